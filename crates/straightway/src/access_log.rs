@@ -33,13 +33,13 @@ pub(crate) struct AccessLogger {
     is_on: AtomicBool,
     is_json: AtomicBool,
     /// The queue to the thread that writes. The thread starts with the first format that is not off.
-    sender: OnceLock<SyncSender<(AccessLog, Record)>>,
+    sender: OnceLock<SyncSender<(AccessLog, RequestRecord)>>,
     left_out: Arc<AtomicU64>,
 }
 
 /// One request.
 #[derive(Debug)]
-pub(crate) struct Record {
+pub(crate) struct RequestRecord {
     pub(crate) peer: Option<SocketAddr>,
     /// The name of the node's token that the client has shown.
     pub(crate) token: Option<Arc<str>>,
@@ -88,7 +88,7 @@ struct Line<'a> {
     reason: Option<&'static str>,
 }
 
-impl Record {
+impl RequestRecord {
     /// The record of a request that has no answer yet.
     pub(crate) fn new(request: &Parts, is_http2: bool) -> Self {
         let Parts { method, uri, headers, .. } = request;
@@ -151,7 +151,7 @@ impl AccessLogger {
     }
 
     /// Queues a record. Never blocks.
-    pub(crate) fn tell(&self, record: Record) {
+    pub(crate) fn tell(&self, record: RequestRecord) {
         let format =
             if self.is_json.load(Ordering::Relaxed) { AccessLog::Json } else { AccessLog::Text };
         let Some(sender) = self.sender.get() else { return };
@@ -161,7 +161,7 @@ impl AccessLogger {
     }
 }
 
-fn write_all(lines: &Receiver<(AccessLog, Record)>, left_out: &AtomicU64) {
+fn write_all(lines: &Receiver<(AccessLog, RequestRecord)>, left_out: &AtomicU64) {
     let mut out = BufWriter::new(io::stderr());
     while let Ok((format, record)) = lines.recv() {
         let mut written = write_line(&mut out, &record, format);
@@ -179,8 +179,10 @@ fn write_all(lines: &Receiver<(AccessLog, Record)>, left_out: &AtomicU64) {
     }
 }
 
-fn write_line(out: &mut impl Write, record: &Record, format: AccessLog) -> io::Result<()> {
-    let Record { peer, method, target, status, bytes, took, complete, served, origin, .. } = record;
+fn write_line(out: &mut impl Write, record: &RequestRecord, format: AccessLog) -> io::Result<()> {
+    let RequestRecord {
+        peer, method, target, status, bytes, took, complete, served, origin, ..
+    } = record;
     let target = redacted(target);
     let seconds = took.as_secs_f64();
     let now_ms = now_ms();
@@ -247,8 +249,8 @@ fn write_escaped(out: &mut impl Write, target: &str) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn record() -> Record {
-        Record {
+    fn record() -> RequestRecord {
+        RequestRecord {
             peer: Some(SocketAddr::from(([10, 0, 0, 1], 5))),
             token: None,
             method: Method::GET,
@@ -274,7 +276,7 @@ mod tests {
         {
             let request = http::Request::get(target).header(HOST, "b.example");
             let request = request.header(USER_AGENT, agent.as_slice()).body(()).expect("valid");
-            let mut record = Record::new(&request.into_parts().0, false);
+            let mut record = RequestRecord::new(&request.into_parts().0, false);
             record.route = Some("pypi".into());
             record.reason = Some(Reason::ALL[0]);
             let mut text = Vec::new();
@@ -293,7 +295,8 @@ mod tests {
     fn a_target_stays_inside_its_quotes() {
         let target = "/a\" 200 0 \\\n\u{7f}ä".to_owned();
         let mut text = Vec::new();
-        write_line(&mut text, &Record { target, ..record() }, AccessLog::Text).expect("written");
+        write_line(&mut text, &RequestRecord { target, ..record() }, AccessLog::Text)
+            .expect("written");
         let text = String::from_utf8(text).expect("text");
         assert!(
             text.contains(r#""GET /a\x22 200 0 \x5C\x0A\x7F\xC3\xA4 HTTP/1.1" 200 1234 "#),
@@ -310,7 +313,7 @@ mod tests {
         assert_eq!(common_time(1_767_323_045_000), "02/Jan/2026:03:04:05 +0000");
         assert!(text.ends_with("] \"GET /a/b?c HTTP/1.1\" 200 1234 0.000250\n"), "{text}");
         let mut text = Vec::new();
-        let broken = Record { complete: false, ..record() };
+        let broken = RequestRecord { complete: false, ..record() };
         write_line(&mut text, &broken, AccessLog::Json).expect("written");
         let line: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
         assert_eq!(
@@ -321,15 +324,19 @@ mod tests {
 
     #[test]
     fn requests_behind_a_route_have_two_fields_more() {
-        let line = |record: &Record, format| {
+        let line = |record: &RequestRecord, format| {
             let mut text = Vec::new();
             write_line(&mut text, record, format).expect("written");
             String::from_utf8(text).expect("text")
         };
-        let hit = Record { served: Some(Served::Hit), ..record() };
+        let hit = RequestRecord { served: Some(Served::Hit), ..record() };
         let took = Duration::from_millis(12);
-        let miss =
-            Record { served: Some(Served::Miss), origin: Some(took), complete: false, ..record() };
+        let miss = RequestRecord {
+            served: Some(Served::Miss),
+            origin: Some(took),
+            complete: false,
+            ..record()
+        };
         let text = line(&hit, AccessLog::Text);
         assert!(text.ends_with("\" 200 1234 0.000250 hit -\n"), "{text}");
         let text = line(&miss, AccessLog::Text);

@@ -14,7 +14,7 @@ use parking_lot::RwLock;
 use sha2::{Digest, Sha256};
 
 pub(crate) use self::changes::TokenChange;
-use self::paths::Paths;
+use self::paths::PathPrefixes;
 use crate::config::groups::Access;
 use crate::config::secret_text::node_token;
 use crate::config::settings::{Secret, TokenAccess, TokenSettings};
@@ -32,7 +32,7 @@ pub(crate) struct Tokens {
 #[derive(Debug, Default)]
 struct Rules {
     tokens: Vec<Token>,
-    private: Paths,
+    private: PathPrefixes,
 }
 
 /// A token, which is compared by its digest.
@@ -44,14 +44,14 @@ struct Token {
     name: Arc<str>,
     access: TokenAccess,
     /// `None`: the token is valid for all paths.
-    paths: Option<Paths>,
+    paths: Option<PathPrefixes>,
     /// Lives as long as the token may read the feed with this access.
     permits: Arc<()>,
 }
 
 /// An operation that needs a right. Paths are written as in a request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Act<'a> {
+pub(crate) enum GuardedAction<'a> {
     /// Read the object with this path.
     Read(&'a str),
     /// Store or remove the object with this path.
@@ -66,7 +66,7 @@ pub(crate) enum Act<'a> {
 
 /// Why an operation is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum TokenRefusal {
     /// The request has no token of this node.
     Unknown,
     /// The token does not allow the operation.
@@ -84,7 +84,8 @@ impl Tokens {
     pub(crate) fn replace(&self, settings: &Access) {
         let mut rules = Rules::new(settings);
         let mut current = self.rules.write();
-        for token in rules.tokens.iter_mut().filter(|token| token.allows(Act::List("/"))) {
+        for token in rules.tokens.iter_mut().filter(|token| token.allows(GuardedAction::List("/")))
+        {
             let former = current.feed_reader(&token.digest);
             if let Some(former) = former.filter(|former| former.access <= token.access) {
                 token.permits = Arc::clone(&former.permits);
@@ -116,22 +117,26 @@ impl Tokens {
     }
 
     /// Checks whether a request with these headers may do this.
-    pub(crate) fn judge(&self, headers: &HeaderMap, act: Act<'_>) -> Result<(), Refused> {
+    pub(crate) fn judge(
+        &self,
+        headers: &HeaderMap,
+        act: GuardedAction<'_>,
+    ) -> Result<(), TokenRefusal> {
         let rules = self.rules.read();
         if !rules.concern(act) {
             return Ok(());
         }
         credentials::secret(headers)
-            .map_or(Err(Refused::Unknown), |secret| rules.judge(&secret, act))
+            .map_or(Err(TokenRefusal::Unknown), |secret| rules.judge(&secret, act))
     }
 
     /// Checks whether a request has a token that allows one of these operations, even if they need none.
     pub(crate) fn judge_any<'a>(
         &self,
         headers: &HeaderMap,
-        acts: impl Iterator<Item = Act<'a>>,
-    ) -> Result<(), Refused> {
-        let secret = credentials::secret(headers).ok_or(Refused::Unknown)?;
+        acts: impl Iterator<Item = GuardedAction<'a>>,
+    ) -> Result<(), TokenRefusal> {
+        let secret = credentials::secret(headers).ok_or(TokenRefusal::Unknown)?;
         let rules = self.rules.read();
         acts.map(|act| rules.judge(&secret, act)).reduce(Result::or).unwrap_or(Ok(()))
     }
@@ -155,7 +160,7 @@ impl Tokens {
         let digest = digest(&secret);
         let rules = self.rules.read();
         let limits = rules.matching(&digest).filter_map(|token| token.paths.as_ref());
-        limits.chain([&rules.private]).flat_map(Paths::iter).map(String::from).collect()
+        limits.chain([&rules.private]).flat_map(PathPrefixes::iter).map(String::from).collect()
     }
 
     /// The permit of the strongest token among that of a request and `further` ones.
@@ -172,7 +177,7 @@ impl Tokens {
     }
 
     /// Whether this secret allows this.
-    pub(crate) fn allow(&self, secret: &[u8], act: Act<'_>) -> bool {
+    pub(crate) fn allow(&self, secret: &[u8], act: GuardedAction<'_>) -> bool {
         self.rules.read().judge(secret, act).is_ok()
     }
 
@@ -195,7 +200,7 @@ impl Rules {
             });
             secrets.map(move |secret| Token::new(secret, token))
         });
-        Self { tokens: tokens.collect(), private: Paths::new(private) }
+        Self { tokens: tokens.collect(), private: PathPrefixes::new(private) }
     }
 
     fn guard_reads(&self) -> bool {
@@ -203,17 +208,19 @@ impl Rules {
     }
 
     /// Whether this needs a token.
-    fn concern(&self, act: Act<'_>) -> bool {
+    fn concern(&self, act: GuardedAction<'_>) -> bool {
         match act {
-            Act::Read(path) => self.private.may_hold(path),
+            GuardedAction::Read(path) => self.private.may_hold(path),
             _ => !self.tokens.is_empty(),
         }
     }
 
     /// The strongest token with this digest that may read the feed.
     fn feed_reader(&self, digest: &[u8; 32]) -> Option<&Token> {
-        let readers =
-            self.tokens.iter().filter(|token| token.is(digest) && token.allows(Act::List("/")));
+        let readers = self
+            .tokens
+            .iter()
+            .filter(|token| token.is(digest) && token.allows(GuardedAction::List("/")));
         readers.max_by_key(|token| token.access)
     }
 
@@ -221,14 +228,14 @@ impl Rules {
         self.matching(&digest(secret)).count() > 0
     }
 
-    fn judge(&self, secret: &[u8], act: Act<'_>) -> Result<(), Refused> {
+    fn judge(&self, secret: &[u8], act: GuardedAction<'_>) -> Result<(), TokenRefusal> {
         let digest = digest(secret);
-        let mut refused = Refused::Unknown;
+        let mut refused = TokenRefusal::Unknown;
         for token in self.matching(&digest) {
             if token.allows(act) {
                 return Ok(());
             }
-            refused = Refused::Limited;
+            refused = TokenRefusal::Limited;
         }
         Err(refused)
     }
@@ -247,7 +254,7 @@ impl Token {
             secret: Secret::new(secret),
             name: settings.shown_name().into(),
             access: settings.access,
-            paths: (!settings.paths.is_empty()).then(|| Paths::new(&settings.paths)),
+            paths: (!settings.paths.is_empty()).then(|| PathPrefixes::new(&settings.paths)),
             permits: Arc::default(),
         }
     }
@@ -261,17 +268,17 @@ impl Token {
         std::hint::black_box(differing) == 0
     }
 
-    fn allows(&self, act: Act<'_>) -> bool {
+    fn allows(&self, act: GuardedAction<'_>) -> bool {
         match act {
-            Act::Read(path) | Act::List(path) => {
+            GuardedAction::Read(path) | GuardedAction::List(path) => {
                 self.paths.as_ref().is_none_or(|paths| paths.hold_folder(path))
             }
-            Act::Write(path) => {
+            GuardedAction::Write(path) => {
                 self.access >= TokenAccess::Write
                     && self.paths.as_ref().is_none_or(|paths| paths.hold(path))
             }
-            Act::Purge => self.access >= TokenAccess::Write && self.paths.is_none(),
-            Act::Manage => self.access == TokenAccess::Admin,
+            GuardedAction::Purge => self.access >= TokenAccess::Write && self.paths.is_none(),
+            GuardedAction::Manage => self.access == TokenAccess::Admin,
         }
     }
 }
@@ -312,8 +319,11 @@ mod tests {
         let tokens = tokens();
         let admits = |value: &'static str| {
             let headers = HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_static(value))]);
-            assert_eq!(tokens.are_shown(&headers), tokens.judge(&headers, Act::Manage).is_ok());
-            tokens.judge(&headers, Act::Manage).is_ok()
+            assert_eq!(
+                tokens.are_shown(&headers),
+                tokens.judge(&headers, GuardedAction::Manage).is_ok()
+            );
+            tokens.judge(&headers, GuardedAction::Manage).is_ok()
         };
         assert!(admits("Bearer s3cret") && admits("bearer  s3cret"));
         assert!(admits("Basic Y2k6czNjcmV0") && admits("basic OnMzY3JldA=="), "as a password");
@@ -328,7 +338,10 @@ mod tests {
         ] {
             assert!(!admits(wrong), "{wrong}");
         }
-        assert_eq!(tokens.judge(&HeaderMap::new(), Act::Manage), Err(Refused::Unknown));
+        assert_eq!(
+            tokens.judge(&HeaderMap::new(), GuardedAction::Manage),
+            Err(TokenRefusal::Unknown)
+        );
     }
 
     #[test]
@@ -346,17 +359,21 @@ mod tests {
                 headers.append(AUTHORIZATION, HeaderValue::from_static(line));
             }
             assert_eq!(tokens.are_shown(&headers), is_shown, "{lines:?}");
-            assert_eq!(tokens.judge(&headers, Act::List("/")), Err(Refused::Unknown), "{lines:?}");
+            assert_eq!(
+                tokens.judge(&headers, GuardedAction::List("/")),
+                Err(TokenRefusal::Unknown),
+                "{lines:?}"
+            );
         }
     }
 
     #[test]
     fn a_token_allows_what_its_path_and_access_say() {
-        use Act::{List, Manage, Purge, Read, Write};
+        use GuardedAction::{List, Manage, Purge, Read, Write};
         let tokens = tokens();
         let open = HeaderMap::new();
         assert!(tokens.guard_reads() && tokens.judge(&open, Read("/b/1")).is_ok());
-        assert_eq!(tokens.judge(&open, Read("/b/../a/1")), Err(Refused::Unknown));
+        assert_eq!(tokens.judge(&open, Read("/b/../a/1")), Err(TokenRefusal::Unknown));
         for (secret, allowed, refused) in [
             ("s3cret", &[Read("/a/1"), Write("/b"), List("/"), Purge, Manage][..], &[][..]),
             ("reader", &[Read("/a/1"), List("/")], &[Write("/a/1"), Purge, Manage]),
@@ -375,7 +392,11 @@ mod tests {
                 HeaderValue::try_from(format!("Bearer {secret}")).expect("a value"),
             )]);
             for act in refused {
-                assert_eq!(tokens.judge(&headers, *act), Err(Refused::Limited), "{secret} {act:?}");
+                assert_eq!(
+                    tokens.judge(&headers, *act),
+                    Err(TokenRefusal::Limited),
+                    "{secret} {act:?}"
+                );
             }
         }
     }
@@ -399,7 +420,13 @@ mod tests {
     fn without_tokens_everything_is_allowed() {
         let tokens = Tokens::new(&Access::default());
         assert!(!tokens.exist() && !tokens.guard_reads());
-        for act in [Act::Read("/a"), Act::Write("/a"), Act::List("/"), Act::Purge, Act::Manage] {
+        for act in [
+            GuardedAction::Read("/a"),
+            GuardedAction::Write("/a"),
+            GuardedAction::List("/"),
+            GuardedAction::Purge,
+            GuardedAction::Manage,
+        ] {
             assert_eq!(tokens.judge(&HeaderMap::new(), act), Ok(()));
         }
     }

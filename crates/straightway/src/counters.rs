@@ -12,8 +12,8 @@ pub use self::names::{METHODS, STATUSES};
 pub(crate) use self::quantile::quantile;
 use self::served::ServedCounters;
 pub(crate) use self::served::{ORIGIN_STATUSES, RouteCounts, ServedStats};
-use crate::served::Outcome;
-use crate::top::Top;
+use crate::served::RouteOutcome;
+use crate::top::HottestUrls;
 pub(crate) use straightway_proxy::{ORIGIN_BOUNDS_US, OriginFault, OriginStats, bump};
 
 /// Upper bounds of the latency histogram's buckets, in seconds. One more bucket counts slower requests.
@@ -57,7 +57,7 @@ pub(crate) fn latency_quantile_us(
 
 /// Why the node ended a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum CutReason {
     /// No request came.
     Idle,
     /// A request head took too long.
@@ -71,7 +71,7 @@ pub(crate) enum Cut {
 /// The counters of one network thread, which only this thread writes. The alignment keeps them on their own pair of cache lines.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-pub(crate) struct Shard {
+pub(crate) struct ThreadCounters {
     requests: [[AtomicU64; STATUSES.len()]; METHODS.len()],
     latency: [AtomicU64; LATENCY_BOUNDS.len() + 1],
     latency_sum_ns: AtomicU64,
@@ -84,12 +84,12 @@ pub(crate) struct Shard {
     pub(crate) sent_bytes: AtomicU64,
     pub(crate) aborted_responses: AtomicU64,
     pub(crate) tls_failures: AtomicU64,
-    pub(crate) top: Top,
+    pub(crate) top: HottestUrls,
     /// Last, because requests without a route do not use them.
     served: ServedCounters,
 }
 
-impl Shard {
+impl ThreadCounters {
     pub(crate) fn count_request(&self, method: &Method, status: StatusCode) {
         let method = match *method {
             Method::GET => 0,
@@ -113,17 +113,17 @@ impl Shard {
         bump(&self.latency_sum_ns, ns);
     }
 
-    pub(crate) fn count_cut(&self, cut: Cut) {
+    pub(crate) fn count_cut(&self, cut: CutReason) {
         bump(&self.cuts[cut as usize], 1);
     }
 
     /// Counts a request behind a route.
-    pub(crate) fn count_served(&self, outcome: Outcome) {
+    pub(crate) fn count_served(&self, outcome: RouteOutcome) {
         self.served.count_request(outcome);
     }
 
     /// Counts bytes that were sent to the client of a request behind a route.
-    pub(crate) fn count_served_bytes(&self, outcome: Outcome, bytes: u64) {
+    pub(crate) fn count_served_bytes(&self, outcome: RouteOutcome, bytes: u64) {
         self.served.count_sent(outcome, bytes);
     }
 
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn a_request_lands_in_one_cell_and_one_bucket() {
-        let shard = Shard::default();
+        let shard = ThreadCounters::default();
         shard.count_request(&Method::PUT, StatusCode::CREATED);
         shard.count_request(&Method::PATCH, StatusCode::IM_A_TEAPOT);
         shard.count_request(&Method::GET, StatusCode::BAD_GATEWAY);

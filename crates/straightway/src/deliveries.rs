@@ -29,13 +29,13 @@ const FIN_BYTES: usize = 1;
 
 /// The sockets of all listeners that still deliver bytes.
 #[derive(Debug)]
-pub(crate) struct Deliveries {
+pub(crate) struct PendingDeliveries {
     pending: Mutex<Vec<Delivery>>,
     added: Notify,
     capacity: usize,
 }
 
-impl Deliveries {
+impl PendingDeliveries {
     pub(crate) fn new() -> Self {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let capacity = usize::try_from(files / FILES_PER_SOCKET).unwrap_or(usize::MAX);
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     /// Ends a connection whose queue is full. Returns its client, and the number of bytes that were sent.
-    fn end_connection(deliveries: &Deliveries) -> (TcpStream, usize) {
+    fn end_connection(deliveries: &PendingDeliveries) -> (TcpStream, usize) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");
         let client = TcpStream::connect(address).expect("connected");
@@ -177,14 +177,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_has_left_is_not_waited_for() {
-        let deliveries = Deliveries::new();
+        let deliveries = PendingDeliveries::new();
         drop(end_connection(&deliveries));
         within(deliveries.finish(Duration::MAX)).await;
     }
 
     #[test]
     fn a_running_node_leaves_a_stalled_delivery_to_the_kernel() {
-        let deliveries = Deliveries { capacity: 1, ..Deliveries::new() };
+        let deliveries = PendingDeliveries { capacity: 1, ..PendingDeliveries::new() };
         let (mut client, sent) = end_connection(&deliveries);
         assert!(!deliveries.has_room());
         assert_eq!(deliveries.check(Duration::ZERO), 0);

@@ -8,8 +8,8 @@ mod table;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use self::share::Share;
-use self::table::Table;
+use self::share::RateLimit;
+use self::table::AllowanceTable;
 use crate::config::settings::ClientLimits;
 
 /// How far ahead of its bandwidth a client may be. It bridges the time by which timers are late.
@@ -17,25 +17,26 @@ const BYTES_AHEAD: Duration = Duration::from_millis(100);
 
 /// The limits of a node, and what its clients have used.
 #[derive(Debug)]
-pub(crate) struct Rates {
-    requests: Option<Share>,
-    bytes: Option<Share>,
-    used: Table,
+pub(crate) struct RateLimiter {
+    requests: Option<RateLimit>,
+    bytes: Option<RateLimit>,
+    used: AllowanceTable,
 }
 
-impl Rates {
+impl RateLimiter {
     /// `None`: nothing is limited.
     pub(crate) fn new(limits: &ClientLimits) -> Option<Box<Self>> {
         let requests = limits.requests.map(|rate| {
             let count = u64::from(rate.count.get());
-            let share = Share::new(count, rate.period, Duration::ZERO);
+            let share = RateLimit::new(count, rate.period, Duration::ZERO);
             let burst = share.time_of(limits.burst.map_or(count, u64::from));
-            Share::new(count, rate.period, Duration::from_nanos(burst))
+            RateLimit::new(count, rate.period, Duration::from_nanos(burst))
         });
-        let bytes =
-            limits.bandwidth.map(|bytes| Share::new(bytes, Duration::from_secs(1), BYTES_AHEAD));
+        let bytes = limits
+            .bandwidth
+            .map(|bytes| RateLimit::new(bytes, Duration::from_secs(1), BYTES_AHEAD));
         let has_limits = requests.is_some() || bytes.is_some();
-        has_limits.then(|| Box::new(Self { requests, bytes, used: Table::new() }))
+        has_limits.then(|| Box::new(Self { requests, bytes, used: AllowanceTable::new() }))
     }
 
     /// Counts a request. If the client has to wait before the next one, returns for how long, and does not count it.
@@ -50,7 +51,7 @@ impl Rates {
 
     /// Bytes in each second, if they are limited.
     pub(crate) fn bandwidth(&self) -> Option<u64> {
-        self.bytes.as_ref().map(Share::per_second)
+        self.bytes.as_ref().map(RateLimit::per_second)
     }
 
     /// How long the client has to wait before anything more is sent to it, if it has to.
@@ -71,11 +72,11 @@ impl Rates {
 mod tests {
     use super::*;
 
-    fn rates(requests: &str, burst: Option<u32>) -> Rates {
+    fn rates(requests: &str, burst: Option<u32>) -> RateLimiter {
         let mut limits = ClientLimits::default();
         limits.requests = requests.parse().ok();
         limits.burst = burst;
-        *Rates::new(&limits).expect("a limit")
+        *RateLimiter::new(&limits).expect("a limit")
     }
 
     #[test]
@@ -106,7 +107,7 @@ mod tests {
     fn bytes_are_sent_at_the_rate_over_any_longer_time() {
         let client = IpAddr::from([192, 0, 2, 1]);
         let limits = ClientLimits { bandwidth: Some(1000), ..ClientLimits::default() };
-        let rates = Rates::new(&limits).expect("a limit");
+        let rates = RateLimiter::new(&limits).expect("a limit");
         let mut now_ns = 0;
         let mut sent = 0;
         while now_ns < 100_000_000_000 {

@@ -7,7 +7,7 @@ use straightway_proxy::{Reason, RouteId};
 
 /// Which route has answered a request, how, and why not with a hit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Outcome {
+pub(crate) struct RouteOutcome {
     pub(crate) route: RouteId,
     pub(crate) how: Served,
     pub(crate) reason: Option<Reason>,
@@ -16,7 +16,7 @@ pub(crate) struct Outcome {
 /// How the current request of a connection was answered, if it is behind a route. Written by one thread.
 #[derive(Debug, Default)]
 pub(crate) struct ServedNote {
-    /// An [`Outcome`], from the lowest byte: the number of the result plus one, that of the reason plus one, and the route.
+    /// An [`RouteOutcome`], from the lowest byte: the number of the result plus one, that of the reason plus one, and the route.
     /// 0: there is no route.
     outcome: AtomicU32,
     /// How long the request waited for its origin; 0: not at all.
@@ -25,8 +25,8 @@ pub(crate) struct ServedNote {
 
 impl ServedNote {
     /// `origin`: how long the request waited for its origin.
-    pub(crate) fn set(&self, outcome: Outcome, origin: Option<Duration>) {
-        let Outcome { route, how, reason } = outcome;
+    pub(crate) fn set(&self, outcome: RouteOutcome, origin: Option<Duration>) {
+        let RouteOutcome { route, how, reason } = outcome;
         let reason = reason.map_or(0, |reason| reason as u32 + 1);
         let packed = (how as u32 + 1) | reason << 8 | u32::from(route.0) << 16;
         self.outcome.store(packed, Ordering::Relaxed);
@@ -35,14 +35,14 @@ impl ServedNote {
     }
 
     /// `None` without a route.
-    pub(crate) fn outcome(&self) -> Option<Outcome> {
+    pub(crate) fn outcome(&self) -> Option<RouteOutcome> {
         let packed = self.outcome.load(Ordering::Relaxed);
         if packed == 0 {
             return None;
         }
         let how = packed as usize & 0xff;
         let reason = (packed as usize >> 8) & 0xff;
-        Some(Outcome {
+        Some(RouteOutcome {
             route: RouteId((packed >> 16) as u16),
             how: Served::ALL[how - 1],
             reason: if reason == 0 { None } else { Some(Reason::ALL[reason - 1]) },
@@ -85,12 +85,12 @@ mod tests {
         for how in Served::ALL {
             for reason in Reason::ALL.map(Some).into_iter().chain([None]) {
                 for route in [RouteId(0), RouteId(300), RouteId::OTHER] {
-                    note.set(Outcome { route, how, reason }, None);
-                    assert_eq!(note.outcome(), Some(Outcome { route, how, reason }));
+                    note.set(RouteOutcome { route, how, reason }, None);
+                    assert_eq!(note.outcome(), Some(RouteOutcome { route, how, reason }));
                 }
             }
         }
-        let miss = Outcome { route: RouteId(0), how: Served::Miss, reason: None };
+        let miss = RouteOutcome { route: RouteId(0), how: Served::Miss, reason: None };
         note.set(miss, Some(Duration::from_millis(3)));
         assert_eq!(note.origin_time(), Some(Duration::from_millis(3)));
         note.clear();

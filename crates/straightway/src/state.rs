@@ -22,18 +22,18 @@ use crate::auth::Tokens;
 use crate::certificate::ServedCertificate;
 use crate::config::groups::{Limits, Listeners, Requests, Routing, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings, RouteSettings};
-use crate::counters::{HttpStats, ServedStats, Shard};
-use crate::deliveries::Deliveries;
+use crate::counters::{HttpStats, ServedStats, ThreadCounters};
+use crate::deliveries::PendingDeliveries;
 use crate::feed::Feed;
 use crate::objects::Objects;
-use crate::rates::Rates;
+use crate::rates::RateLimiter;
 use crate::storage::{Disk, Storage};
 
-pub(crate) use protocols::{Manner, Protocols};
+pub(crate) use protocols::{EnabledProtocols, ProtocolTable};
 use recent::RecentTroubles;
-pub(crate) use recent::Troubles;
-use reload::Reloads;
-use slots::Slots;
+pub(crate) use recent::TroubleCounts;
+use reload::ReloadHandle;
+use slots::ConnectionSlots;
 use straightway_proxy::{OriginClient, Proxy, Routes};
 
 /// The shared state of a node. Network threads hold it behind one `Arc` for each connection.
@@ -58,7 +58,7 @@ pub struct NodeState {
     has_pages: AtomicBool,
     limits: ArcSwap<Limits>,
     /// Connections that the data listeners may have open.
-    pub(crate) slots: Slots,
+    pub(crate) slots: ConnectionSlots,
     pub(crate) listeners: Listeners,
     pub(crate) requests: Requests,
     /// Handles requests for objects.
@@ -66,19 +66,19 @@ pub struct NodeState {
     /// What is not evicted.
     pub(crate) artifacts: Arc<Artifacts>,
     /// How requests for some objects are answered, where that was switched on.
-    protocols: ArcSwapOption<Protocols>,
+    protocols: ArcSwapOption<ProtocolTable>,
     /// Whether there are such objects.
     has_protocols: AtomicBool,
     /// The origins that requests behind routes go to, once there were routes.
     proxied: OnceLock<Arc<Proxy>>,
     /// The handle for requesting a reload of the settings.
-    pub(crate) reloads: Reloads,
+    pub(crate) reloads: ReloadHandle,
     /// The rate limits for each client, if any.
-    pub(crate) rates: Option<Box<Rates>>,
-    shards: Box<[Shard]>,
+    pub(crate) rates: Option<Box<RateLimiter>>,
+    shards: Box<[ThreadCounters]>,
     /// Set when the node begins to drain.
     reuse_grace: OnceLock<Duration>,
-    pub(crate) deliveries: Deliveries,
+    pub(crate) deliveries: PendingDeliveries,
     pub(crate) troubles: RecentTroubles,
     pub(crate) catalogue: catalogue::SharedRows,
     pub(crate) warm_jobs: warm_jobs::WarmJobs,
@@ -89,7 +89,7 @@ pub struct NodeState {
 }
 
 /// The components from which a node is built.
-pub(crate) struct Parts {
+pub(crate) struct NodeParts {
     pub(crate) storage: Storage,
     pub(crate) url: String,
     pub(crate) addresses: addresses::NodeAddresses,
@@ -99,14 +99,14 @@ pub(crate) struct Parts {
     pub(crate) access: AccessLogger,
     /// Which certificates of origins are trusted.
     pub(crate) tls: Arc<rustls::ClientConfig>,
-    pub(crate) reloads: Reloads,
+    pub(crate) reloads: ReloadHandle,
     pub(crate) artifacts: Arc<Artifacts>,
 }
 
 impl NodeState {
     /// State for a node of `workers` network threads.
-    pub(crate) fn new(parts: Parts, settings: Settings, workers: usize) -> Self {
-        let Parts {
+    pub(crate) fn new(parts: NodeParts, settings: Settings, workers: usize) -> Self {
+        let NodeParts {
             storage,
             url,
             addresses,
@@ -135,8 +135,8 @@ impl NodeState {
             has_pages: AtomicBool::new(!live.pages.is_empty()),
             pages: ArcSwap::from_pointee(live.pages),
             limits: ArcSwap::from_pointee(live.limits),
-            slots: Slots::new(live.limits.max_connections),
-            rates: Rates::new(&requests.client_limits),
+            slots: ConnectionSlots::new(live.limits.max_connections),
+            rates: RateLimiter::new(&requests.client_limits),
             listeners,
             requests,
             objects,
@@ -145,9 +145,9 @@ impl NodeState {
             has_protocols: AtomicBool::new(false),
             proxied: OnceLock::new(),
             reloads,
-            shards: (0..workers.max(1)).map(|_| Shard::default()).collect(),
+            shards: (0..workers.max(1)).map(|_| ThreadCounters::default()).collect(),
             reuse_grace: OnceLock::new(),
-            deliveries: Deliveries::new(),
+            deliveries: PendingDeliveries::new(),
             troubles: RecentTroubles::default(),
             catalogue: catalogue::SharedRows::default(),
             warm_jobs: warm_jobs::WarmJobs::default(),
@@ -182,19 +182,19 @@ impl NodeState {
 
     /// Answers requests for the node's own objects as these settings say.
     pub(crate) fn set_protocols(&self, routing: &Routing) {
-        let protocols = Protocols::new(routing).map(Arc::new);
+        let protocols = ProtocolTable::new(routing).map(Arc::new);
         let has_protocols = protocols.is_some();
         self.protocols.store(protocols);
         self.has_protocols.store(has_protocols, Ordering::Release);
     }
 
     /// How requests for some objects are answered, where that was switched on.
-    pub(crate) fn protocols(&self) -> Option<Arc<Protocols>> {
+    pub(crate) fn protocols(&self) -> Option<Arc<ProtocolTable>> {
         if self.has_protocols.load(Ordering::Acquire) { self.protocols.load_full() } else { None }
     }
 
     /// The protocols that are enabled for a key.
-    pub(crate) fn manner(&self, key: &str) -> Manner {
+    pub(crate) fn manner(&self, key: &str) -> EnabledProtocols {
         self.protocols().map(|protocols| protocols.of(key)).unwrap_or_default()
     }
 
@@ -247,12 +247,12 @@ impl NodeState {
     }
 
     /// The counters of one network thread.
-    pub(crate) fn shard(&self, worker: usize) -> &Shard {
+    pub(crate) fn shard(&self, worker: usize) -> &ThreadCounters {
         &self.shards[worker % self.shards.len()]
     }
 
     /// The counters of each network thread.
-    pub(crate) fn shards(&self) -> &[Shard] {
+    pub(crate) fn shards(&self) -> &[ThreadCounters] {
         &self.shards
     }
 

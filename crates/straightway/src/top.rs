@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use straightway_proxy::RouteId;
 
 use self::sampler::Sampler;
-pub(crate) use self::sketch::{Counts, KEPT};
+pub(crate) use self::sketch::{KEPT, UrlCounts};
 use self::sketch::{STEPS, Sketch};
 
 /// The window moves in steps of this length.
@@ -28,17 +28,17 @@ const SHORT_BODY_BYTES: u64 = 1 << 20;
 
 /// The hottest URLs of one network thread, in at most 0.4 MiB. Only that thread writes them.
 #[derive(Debug, Default)]
-pub(crate) struct Top {
+pub(crate) struct HottestUrls {
     sampler: Sampler,
     /// Locked for chosen requests only. Readers hold it while they copy it.
-    sketch: Mutex<Sketch<Arc<Url>>>,
+    sketch: Mutex<Sketch<Arc<RequestedUrl>>>,
     /// When the sampler's period began, by the thread's clock.
     period_ms: AtomicU64,
 }
 
 /// What a client has asked for.
 #[derive(Debug)]
-pub(crate) struct Url {
+pub(crate) struct RequestedUrl {
     /// `None`: one of the node's own objects.
     pub(crate) route: Option<RouteId>,
     pub(crate) is_https: bool,
@@ -51,7 +51,7 @@ pub(crate) struct Url {
 
 /// A request that was chosen to be counted.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Sample {
+pub(crate) struct SampledRequest {
     weight: u64,
     len: Option<u64>,
     is_miss: bool,
@@ -59,33 +59,33 @@ pub(crate) struct Sample {
 
 /// A long body of a chosen request, while it is sent.
 #[derive(Debug)]
-pub(crate) struct Transfer {
+pub(crate) struct SampledTransfer {
     hash: u64,
-    url: Arc<Url>,
+    url: Arc<RequestedUrl>,
     weight: u64,
     /// `u64::MAX` if it is not known.
     len: u64,
     counted: u64,
 }
 
-impl Top {
+impl HottestUrls {
     /// Decides whether a request is counted. `len` is that of its answer's body, if it is known.
     #[inline]
-    pub(crate) fn sample(&self, len: Option<u64>, is_miss: bool) -> Option<Sample> {
+    pub(crate) fn sample(&self, len: Option<u64>, is_miss: bool) -> Option<SampledRequest> {
         let weight = self.sampler.weight(len, is_miss)?;
-        Some(Sample { weight, len, is_miss })
+        Some(SampledRequest { weight, len, is_miss })
     }
 
     /// Counts a request for the URL with this hash. Returns a transfer if the bytes are left to [`Self::count_progress`].
     pub(crate) fn count(
         &self,
-        Sample { weight, len, is_miss }: Sample,
+        SampledRequest { weight, len, is_miss }: SampledRequest,
         hash: u64,
-        url: impl FnOnce() -> Url,
-    ) -> Option<Transfer> {
+        url: impl FnOnce() -> RequestedUrl,
+    ) -> Option<SampledTransfer> {
         let len = len.unwrap_or(u64::MAX);
         let is_short = len <= SHORT_BODY_BYTES;
-        let counts = Counts {
+        let counts = UrlCounts {
             requests: weight,
             bytes: if is_short { len * weight } else { 0 },
             misses: if is_miss { weight } else { 0 },
@@ -95,15 +95,15 @@ impl Top {
         if is_short {
             return None;
         }
-        Some(Transfer { hash, url: sketch.item(hash)?.clone(), weight, len, counted: 0 })
+        Some(SampledTransfer { hash, url: sketch.item(hash)?.clone(), weight, len, counted: 0 })
     }
 
     /// Counts the bytes since the last call. `sent` includes the head, so the length of the body limits it.
-    pub(crate) fn count_progress(&self, transfer: &mut Transfer, sent: u64) {
+    pub(crate) fn count_progress(&self, transfer: &mut SampledTransfer, sent: u64) {
         let more = sent.min(transfer.len).saturating_sub(transfer.counted);
         if more > 0 {
             transfer.counted += more;
-            let counts = Counts { bytes: more * transfer.weight, ..Counts::default() };
+            let counts = UrlCounts { bytes: more * transfer.weight, ..UrlCounts::default() };
             self.sketch.lock().add(transfer.hash, counts, || transfer.url.clone());
         }
     }
@@ -122,12 +122,12 @@ impl Top {
     }
 
     /// The URLs, with their counts in the window.
-    pub(crate) fn urls(&self) -> Vec<(Arc<Url>, Counts)> {
+    pub(crate) fn urls(&self) -> Vec<(Arc<RequestedUrl>, UrlCounts)> {
         self.sketch.lock().totals().map(|(url, counts)| (url.clone(), counts)).collect()
     }
 }
 
-impl Url {
+impl RequestedUrl {
     /// Keeps the start of a URL.
     pub(crate) fn new(route: Option<RouteId>, is_https: bool, host: &str, target: &str) -> Self {
         let is_cut = host.len() + target.len() > MAX_URL_BYTES;
@@ -153,18 +153,18 @@ impl Url {
 mod tests {
     use super::*;
 
-    fn count(top: &Top, len: u64) -> Option<Transfer> {
+    fn count(top: &HottestUrls, len: u64) -> Option<SampledTransfer> {
         let sample = top.sample(Some(len), false).expect("a quiet thread");
-        top.count(sample, 1, || Url::new(None, false, "", "/a"))
+        top.count(sample, 1, || RequestedUrl::new(None, false, "", "/a"))
     }
 
-    fn counts(top: &Top) -> Vec<(u64, u64)> {
+    fn counts(top: &HottestUrls) -> Vec<(u64, u64)> {
         top.urls().into_iter().map(|(_, counts)| (counts.requests, counts.bytes)).collect()
     }
 
     #[test]
     fn a_request_is_shown_for_a_minute() {
-        let top = Top::default();
+        let top = HottestUrls::default();
         assert!(count(&top, 10).is_none());
         (1..60_000).step_by(250).for_each(|now_ms| top.tick(now_ms));
         assert_eq!(counts(&top), [(1, 10)]);
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_download_that_outlasts_the_window_shows_with_the_bytes_that_were_sent_in_it() {
-        let top = Top::default();
+        let top = HottestUrls::default();
         let mut transfer = count(&top, 1 << 30).expect("a long body");
         top.count_progress(&mut transfer, 1000);
         assert_eq!(counts(&top), [(1, 1000)]);
@@ -185,7 +185,8 @@ mod tests {
 
     #[test]
     fn a_long_url_is_cut_between_characters() {
-        let url = Url::new(None, false, &"h".repeat(1000), &format!("/{}", "ä".repeat(1000)));
+        let url =
+            RequestedUrl::new(None, false, &"h".repeat(1000), &format!("/{}", "ä".repeat(1000)));
         let (host, target) = url.host_and_target();
         assert!(url.is_cut && host.len() + target.len() <= MAX_URL_BYTES && target.ends_with('ä'));
     }

@@ -18,7 +18,7 @@ use super::messages::{Answer, json};
 use super::query::{bad, number, parameters, unknown};
 use crate::artifacts::lookup::with_inventory;
 use crate::artifacts::row::{ArtifactList, ArtifactRow};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::http::purge::preview_document;
@@ -50,7 +50,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     let mut limit = DEFAULT_LIMIT;
     let mut has_files = false;
     // As in the live requests, only an admin learns who the clients are.
-    let shows_clients = node.tokens.judge(headers, Act::Manage).is_ok();
+    let shows_clients = node.tokens.judge(headers, GuardedAction::Manage).is_ok();
     for parameter in parameters(query) {
         match parameter? {
             ("name", value) => typed = value,
@@ -120,7 +120,7 @@ async fn delete(
     query: &str,
     requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
-    authorize(node, headers, Act::Purge)?;
+    authorize(node, headers, GuardedAction::Purge)?;
     let mut typed = String::new();
     let mut is_beginning = false;
     let mut soft = false;

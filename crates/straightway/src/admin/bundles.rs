@@ -31,7 +31,7 @@ use crate::artifacts::export_fields::{
     EXPORTED, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS, WARNING,
 };
 use crate::artifacts::stock::OfflineStock;
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -223,7 +223,7 @@ fn admit<'a>(
     node: &'a NodeState,
     head: &Parts,
 ) -> Result<(&'a Arc<Proxy>, BundleOperator, SemaphorePermit<'static>), Problem> {
-    authorize(node, &head.headers, Act::Manage)?;
+    authorize(node, &head.headers, GuardedAction::Manage)?;
     let detail = "the node has no mirror; start it with --mirror KIND=URL";
     let proxy = node.proxied().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
     let busy = |_| Problem::busy("too many imports and exports are running; try again later");

@@ -4,7 +4,7 @@ use straightway_artifacts::history::{ChangeList, HistoryRequest};
 use tokio::sync::Semaphore;
 
 use super::query::{bad, number, parameters, unknown};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -19,7 +19,7 @@ pub(super) async fn answer(
     query: &str,
 ) -> Result<ChangeList, Problem> {
     // As in the list of artifacts, only an admin learns who the clients are.
-    let shows_clients = node.tokens.judge(headers, Act::Manage).is_ok();
+    let shows_clients = node.tokens.judge(headers, GuardedAction::Manage).is_ok();
     let mut request =
         HistoryRequest { limit: DEFAULT_LIMIT, shows_clients, ..HistoryRequest::default() };
     for parameter in parameters(query) {

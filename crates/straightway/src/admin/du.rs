@@ -10,7 +10,7 @@ use crate::artifacts::lookup::name_unless_key;
 use crate::http::problem::Problem;
 use crate::objects::cluster::questions::MissingMember;
 use crate::objects::cluster::usage::surveys;
-use crate::objects::usage::{Counted, survey};
+use crate::objects::usage::{SurveyScope, survey};
 use crate::state::NodeState;
 
 /// Rows in an answer if the request has no `limit`.
@@ -40,7 +40,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Answer, Prob
             return surveys(cluster, wanted).await;
         }
         let routes = node.proxied().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
-        let report = survey(node.storage.clone(), routes, wanted, Counted::All).await?;
+        let report = survey(node.storage.clone(), routes, wanted, SurveyScope::All).await?;
         Ok((vec![report], Vec::new()))
     };
     let surveyed = tokio::time::timeout(PATIENCE, surveying).await.map_err(|_| {

@@ -31,9 +31,9 @@ use tokio::sync::watch;
 use super::messages::{Answer, full};
 use super::origin;
 use super::pulse::Pulse;
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::feed::{
-    Feed, FeedPermit, Filter, RequestFilter, StreamSeat, Subscriber, Watcher, from_query,
+    Feed, FeedPermit, Filter, RequestFilter, RequestWatcher, StreamSeat, Subscriber, from_query,
 };
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -58,13 +58,13 @@ pub(super) fn answer(
     let headers = request.headers();
     origin::check(node, headers, peer)?;
     let permit = node.tokens.feed_permit(headers, offered_tokens(headers));
-    if !is_allowed(node, headers, Act::List("/")) {
+    if !is_allowed(node, headers, GuardedAction::List("/")) {
         return Err(Problem::unauthorized());
     }
     let (wanted, mut requests) =
         from_query(request.uri().query().unwrap_or_default()).map_err(|e| bad(e.to_string()))?;
     if let Some(filter) = &mut requests {
-        filter.is_admin = is_allowed(node, headers, Act::Manage);
+        filter.is_admin = is_allowed(node, headers, GuardedAction::Manage);
     }
     let upgrades = list(headers, &UPGRADE).any(|token| token.eq_ignore_ascii_case("websocket"));
     if upgrades {
@@ -106,7 +106,7 @@ impl Source {
 
     /// Starts the publishing of requests, if the client asked for them. The client's position must be fixed before, so that it
     /// gets all of them.
-    fn watcher(&self) -> Result<Option<Watcher>, Problem> {
+    fn watcher(&self) -> Result<Option<RequestWatcher>, Problem> {
         let Some((_, filter)) = &self.requests else { return Ok(None) };
         let watcher = self.node.feed.add_watcher(filter);
         watcher.map(Some).ok_or_else(|| Problem::busy("too many clients watch requests"))
@@ -142,7 +142,7 @@ fn list<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &
 
 /// Checks the token, which may also be among the subprotocols. The feed needs one if the node has tokens, because events contain
 /// keys.
-fn is_allowed(node: &NodeState, headers: &HeaderMap, act: Act<'_>) -> bool {
+fn is_allowed(node: &NodeState, headers: &HeaderMap, act: GuardedAction<'_>) -> bool {
     let hidden = offered_tokens(headers).any(|shown| node.tokens.allow(&shown, act));
     hidden || node.tokens.judge(headers, act).is_ok()
 }
@@ -313,7 +313,7 @@ struct Reading {
     pulse: Arc<Pulse>,
     permit: Option<FeedPermit>,
     _seat: StreamSeat,
-    _watcher: Option<Watcher>,
+    _watcher: Option<RequestWatcher>,
 }
 
 impl Reading {

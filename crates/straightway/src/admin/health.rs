@@ -11,7 +11,7 @@ use straightway_proxy::{OriginFault, OriginStats, Outage};
 use super::cache_watch::{STALLED, loss};
 use crate::config::units::human_duration;
 use crate::shown::counted;
-use crate::state::Troubles;
+use crate::state::TroubleCounts;
 
 /// Most keeps that get a reason of their own.
 const MAX_NAMED_KEEPS: usize = 100;
@@ -65,7 +65,7 @@ pub(crate) struct Health {
 pub(super) struct Signs<'a> {
     pub(super) is_draining: bool,
     pub(super) disks: &'a [DiskReport],
-    pub(super) troubles: Troubles,
+    pub(super) troubles: TroubleCounts,
     /// Whether the ledger or the stored responses may have missed purges.
     pub(super) is_in_doubt: bool,
     pub(super) losses: &'a [KeepLoss],
@@ -188,7 +188,7 @@ impl Health {
                 signs.disks.iter().max_by_key(|disk| (count(&disk.stats), disk.fault.is_some()));
             worst.map(|disk| disk.path.to_string_lossy()).unwrap_or_default()
         };
-        let Troubles { io_errors, damaged, index_evictions } = signs.troubles;
+        let TroubleCounts { io_errors, damaged, index_evictions } = signs.troubles;
         let check = "check the device and the kernel's log";
         if io_errors > 0 {
             let failed = if io_errors == 1 {
@@ -349,7 +349,7 @@ mod tests {
 
     #[test]
     fn each_sign_has_its_reason_and_the_worst_one_decides() {
-        let none = Troubles::default();
+        let none = TroubleCounts::default();
         let sound = [disk("file", |_| {})];
         let stalled = [disk("file", |report| report.is_stalled = true)];
         let missing = [disk("file", |report| report.presence = Presence::Missing)];
@@ -373,7 +373,7 @@ mod tests {
         let behind = cluster(true, false, vec![]);
         let spared = origin(false);
         let needed = origin(true);
-        let index = Troubles { index_evictions: 5, ..none };
+        let index = TroubleCounts { index_evictions: 5, ..none };
         let shortages =
             [("a", 2, false), ("b", 1, false), ("c", 2, true)].map(|(name, count, is_full)| {
                 let shortage = json!({ "replicas": count, "wanted": 3, "lacks_room": is_full });
@@ -387,8 +387,14 @@ mod tests {
             (Signs { disks: &stalled, ..well }, "failing disk=file"),
             (Signs { disks: &missing, ..well }, "failing disk=file"),
             (Signs { disks: &several, ..well }, "degraded disk=file disk=other"),
-            (Signs { troubles: Troubles { io_errors: 1, ..none }, ..well }, "degraded disk=file"),
-            (Signs { troubles: Troubles { damaged: 1, ..none }, ..well }, "degraded disk=file"),
+            (
+                Signs { troubles: TroubleCounts { io_errors: 1, ..none }, ..well },
+                "degraded disk=file",
+            ),
+            (
+                Signs { troubles: TroubleCounts { damaged: 1, ..none }, ..well },
+                "degraded disk=file",
+            ),
             (Signs { origins: &spared, ..well }, "degraded origin=http://a:80"),
             (
                 Signs { origins: &needed, troubles: index, ..well },

@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::messages::{Answer, json, read_json, read_json_up_to};
 use super::pulse::with_pulse;
 use super::query::{bad, parameters, unknown};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -39,7 +39,7 @@ pub(super) async fn answer(
     match *request.method() {
         Method::GET | Method::HEAD => json(&node.artifacts.keeps.list()),
         Method::POST => {
-            authorize(node, request.headers(), Act::Purge)?;
+            authorize(node, request.headers(), GuardedAction::Purge)?;
             let token = member_token(node, request.headers());
             let connection = request.extensions().clone();
             let (turn, wanted) = read_paths::<KeepRequest>(request).await?;
@@ -48,7 +48,7 @@ pub(super) async fn answer(
             json(&with_pulse(&connection, node.artifacts.keep(wanted, token, requester)).await?)
         }
         Method::DELETE => {
-            authorize(node, request.headers(), Act::Purge)?;
+            authorize(node, request.headers(), GuardedAction::Purge)?;
             let mut name = None;
             let mut lock = None;
             for parameter in parameters(request.uri().query().unwrap_or_default()) {
@@ -71,7 +71,7 @@ pub(super) async fn lease(
     request: Request<Incoming>,
     requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
-    authorize(node, request.headers(), Act::Purge)?;
+    authorize(node, request.headers(), GuardedAction::Purge)?;
     match *request.method() {
         Method::POST => {
             let connection = request.extensions().clone();
@@ -112,7 +112,7 @@ pub(super) async fn choose(
     request: Request<Incoming>,
     requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
-    authorize(node, request.headers(), Act::Purge)?;
+    authorize(node, request.headers(), GuardedAction::Purge)?;
     let ChoiceRequest { host, names } = read_json(request).await?;
     let model = |name: &String| {
         name.parse::<ArtifactName>()

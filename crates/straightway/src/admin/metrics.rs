@@ -358,8 +358,8 @@ mod tests {
 
     use super::*;
     use crate::config::settings::RouteSettings;
-    use crate::counters::Shard;
-    use crate::served::{Outcome, Served};
+    use crate::counters::ThreadCounters;
+    use crate::served::{RouteOutcome, Served};
     use straightway_proxy::{OriginCounters, OriginFault, Reason, RouteId, Routes};
 
     #[derive(Debug)]
@@ -385,9 +385,10 @@ mod tests {
 
     #[test]
     fn results_and_origins_are_labels() {
-        let shard = Shard::default();
+        let shard = ThreadCounters::default();
         shard.count_request(&http::Method::GET, StatusCode::BAD_GATEWAY);
-        let miss = Outcome { route: RouteId(0), how: Served::Miss, reason: Some(Reason::ALL[0]) };
+        let miss =
+            RouteOutcome { route: RouteId(0), how: Served::Miss, reason: Some(Reason::ALL[0]) };
         shard.count_served(miss);
         shard.count_served_bytes(miss, 1200);
         let origins = OriginCounters::default();

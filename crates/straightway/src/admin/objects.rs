@@ -12,7 +12,7 @@ use super::query::{number, parameters, unknown};
 use crate::artifacts::lookup::with_inventory;
 use crate::http::etag;
 use crate::http::problem::Problem;
-use crate::objects::{self, Cursor, MissingMember};
+use crate::objects::{self, MissingMember, PageCursor};
 use crate::state::NodeState;
 
 /// Objects on a page if the request has no `limit`.
@@ -24,7 +24,7 @@ const MAX_LIMIT: usize = 1000;
 #[derive(Debug, Serialize)]
 pub(super) struct Page {
     objects: Vec<ListedObject>,
-    cursor: Option<Cursor>,
+    cursor: Option<PageCursor>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     missing_members: Vec<MissingMember>,
 }
@@ -63,7 +63,7 @@ impl From<ObjectMeta> for ListedObject {
 /// Reads one page.
 pub(super) async fn list(node: &NodeState, query: &str) -> Result<Page, Problem> {
     let Query { prefix, limit, cursor } = Query::parse(query)?;
-    let objects::Page { objects, cursor, missing } = match node.proxied() {
+    let objects::ObjectPage { objects, cursor, missing } = match node.proxied() {
         Some(_) => node.objects.list_with_responses(&prefix, limit, cursor.as_deref()).await?,
         None => node.objects.list(&prefix, limit, cursor.as_deref()).await?,
     };

@@ -6,7 +6,7 @@ use straightway_artifacts::Requester;
 use super::bundles::operator_of;
 use super::messages::{Answer, json, read_json};
 use super::pulse::with_pulse;
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -16,7 +16,7 @@ pub(super) async fn answer(
     request: Request<Incoming>,
     requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
-    authorize(node, request.headers(), Act::Purge)?;
+    authorize(node, request.headers(), GuardedAction::Purge)?;
     let extensions = request.extensions().clone();
     let operator = operator_of(node, request.headers());
     let wanted = read_json(request).await?;

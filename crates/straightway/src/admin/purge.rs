@@ -14,7 +14,7 @@ use straightway_cache::Purge;
 use straightway_proxy::redacted;
 
 use super::messages::{Answer, json as answer_json, read_json};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::http::purge::{preview, preview_document, purge, purge_softly};
@@ -40,7 +40,7 @@ pub(super) async fn answer(
     request: Request<Incoming>,
     requester: Requester,
 ) -> Result<Response<Answer>, Problem> {
-    authorize(node, request.headers(), Act::Purge)?;
+    authorize(node, request.headers(), GuardedAction::Purge)?;
     let wanted: Wanted = read_json(request).await?;
     let soft = wanted.soft;
     let is_dry_run = wanted.dry_run;

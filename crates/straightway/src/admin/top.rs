@@ -10,16 +10,16 @@ use straightway_proxy::{Routes, redacted};
 use super::query::{bad, number, parameters, unknown};
 use crate::artifacts::filter::{MirrorPlaces, NameFilter};
 use crate::artifacts::lookup::name_unless_key;
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::config::settings::HostHeader;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
-use crate::top::{Counts, KEPT, Url, WINDOW_S};
+use crate::top::{KEPT, RequestedUrl, UrlCounts, WINDOW_S};
 
 /// URLs in an answer if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 20;
 
-type Measure = fn(&Counts) -> u64;
+type Measure = fn(&UrlCounts) -> u64;
 
 /// Answers `/api/top`. Like the feed, it needs a token if the node has one, because it also shows URLs that are never stored.
 pub(super) async fn answer(
@@ -27,7 +27,7 @@ pub(super) async fn answer(
     headers: &HeaderMap,
     query: &str,
 ) -> Result<Value, Problem> {
-    node.tokens.judge(headers, Act::List("/")).map_err(|_| Problem::unauthorized())?;
+    node.tokens.judge(headers, GuardedAction::List("/")).map_err(|_| Problem::unauthorized())?;
     let (measure, limit, prefix) = parse(query)?;
     let routes = node.proxied().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
     let name = name_unless_key(node, &prefix, true).await?;
@@ -45,7 +45,7 @@ pub(super) async fn answer(
     urls.retain(|((url, _), counts)| measure(counts) > 0 && is_wanted(url));
     urls.sort_by_key(|(_, counts)| Reverse((measure(counts), counts.requests, counts.bytes)));
     let urls = urls.into_iter().take(limit).map(|((url, route), counts)| {
-        let Counts { requests, bytes, misses } = counts;
+        let UrlCounts { requests, bytes, misses } = counts;
         let route = route.as_deref();
         json!({ "url": url, "route": route, "requests": requests, "bytes": bytes, "misses": misses })
     });
@@ -53,12 +53,12 @@ pub(super) async fn answer(
 }
 
 /// The counts of all threads, by the URL as it is shown and the name of its route.
-fn add_up(node: &NodeState, routes: &Routes) -> BTreeMap<(String, Option<Arc<str>>), Counts> {
+fn add_up(node: &NodeState, routes: &Routes) -> BTreeMap<(String, Option<Arc<str>>), UrlCounts> {
     let for_any_host = routes.iter().filter(|route| {
         route.settings.host.is_none() && route.settings.host_header != HostHeader::Client
     });
     let for_any_host: HashSet<_> = for_any_host.map(|route| route.id()).collect();
-    let mut sums = BTreeMap::<_, Counts>::new();
+    let mut sums = BTreeMap::<_, UrlCounts>::new();
     for (url, counts) in node.shards().iter().flat_map(|shard| shard.top.urls()) {
         let with_host = url.route.is_some_and(|route| !for_any_host.contains(&route));
         let route = url.route.map(|route| routes.name_of(route));
@@ -68,7 +68,7 @@ fn add_up(node: &NodeState, routes: &Routes) -> BTreeMap<(String, Option<Arc<str
 }
 
 /// A URL in a form that the commands take.
-fn shown(url: &Url, with_host: bool) -> String {
+fn shown(url: &RequestedUrl, with_host: bool) -> String {
     let (host, target) = url.host_and_target();
     let target = redacted(target);
     let end = if url.is_cut { "…" } else { "" };

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::messages::{Answer, read_json, text};
 use super::pulse::{Pulse, with_pulse};
 use crate::artifacts::verify_messages::{VerifyLine, VerifyRequest};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -29,7 +29,7 @@ pub(super) async fn answer(
     node: &NodeState,
     request: Request<Incoming>,
 ) -> Result<Response<Answer>, Problem> {
-    authorize(node, request.headers(), Act::Manage)?;
+    authorize(node, request.headers(), GuardedAction::Manage)?;
     let extensions = request.extensions().clone();
     let VerifyRequest { names } = read_json(request).await?;
     let busy = |_| Problem::busy("too many artifacts are being verified; try again later");

@@ -16,7 +16,7 @@ use straightway_artifacts::warm::{
 use super::keeps::member_token;
 use super::messages::{Answer, json, read_json};
 use super::query::bad;
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::config::settings::HostPattern;
 use crate::config::units::clean;
 use crate::http::authorize::authorize;
@@ -58,7 +58,7 @@ async fn start(
     request: Request<Incoming>,
     requester: Requester,
 ) -> Result<Response<Answer>, Problem> {
-    authorize(node, request.headers(), Act::Purge)?;
+    authorize(node, request.headers(), GuardedAction::Purge)?;
     let token = member_token(node, request.headers());
     let usual = usual_host(node, request.headers());
     let WarmRequest { names, host, keep } = read_json(request).await?;

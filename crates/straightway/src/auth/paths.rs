@@ -9,13 +9,13 @@ use straightway_proxy::reading;
 /// The node uses a path as it is or with its dot segments resolved, and origins differ in how they decode paths. Rights must not
 /// depend on that, so each possible reading of a path is checked.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Paths {
+pub(super) struct PathPrefixes {
     all: Vec<PathPrefix>,
     /// Length of the longest one in bytes.
     longest: usize,
 }
 
-impl Paths {
+impl PathPrefixes {
     pub(super) fn new(all: &[PathPrefix]) -> Self {
         let longest = all.iter().map(|prefix| prefix.as_str().len()).max().unwrap_or(0);
         Self { all: all.to_vec(), longest }
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_path_that_can_be_read_in_two_ways_has_the_rights_of_neither() {
-        let paths = Paths::new(&["/a/", "/größe"].map(|text| text.parse().expect("a path")));
+        let paths = PathPrefixes::new(&["/a/", "/größe"].map(|text| text.parse().expect("a path")));
         for (path, may_hold, holds) in [
             ("/a/b", true, true),
             ("/a/", true, true),
@@ -106,6 +106,6 @@ mod tests {
             assert_eq!((paths.may_hold(path), paths.hold(path)), (may_hold, holds), "{path}");
         }
         assert!(paths.hold_folder("/a") && !paths.hold_folder("/b"));
-        assert!(!Paths::default().may_hold("/a/../b") && !Paths::default().hold("/"));
+        assert!(!PathPrefixes::default().may_hold("/a/../b") && !PathPrefixes::default().hold("/"));
     }
 }

@@ -10,7 +10,7 @@ use super::listeners;
 use super::output::{harmless, print_json, print_line};
 use super::typed_path::typed_path;
 use crate::client::ClientError;
-use crate::state::reload::Reloaded;
+use crate::state::reload::ReloadReport;
 
 const ENDPOINT: &str = "/api/config";
 
@@ -37,11 +37,11 @@ impl Reload {
             }
             reply => reply?,
         };
-        let reloaded: Reloaded = serde_json::from_str(&reply.text(4 << 20).await)?;
+        let reloaded: ReloadReport = serde_json::from_str(&reply.text(4 << 20).await)?;
         if global.json {
             print_json(&reloaded)?;
         } else if !global.quiet {
-            let Reloaded { changed, needs_restart, tokens, files, warnings } = reloaded;
+            let ReloadReport { changed, needs_restart, tokens, files, warnings } = reloaded;
             for warning in &warnings {
                 eprintln!("{}", harmless(warning));
             }

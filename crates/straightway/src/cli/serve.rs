@@ -25,7 +25,7 @@ use crate::config::settings::RouteSettings;
 use crate::config::sources::Sources;
 use crate::config::units::human_bytes;
 use crate::node::{self, Ready};
-use crate::server::inherited::Inherited;
+use crate::server::inherited::InheritedSockets;
 use crate::shown::counted;
 
 /// Flags of client commands, which `serve` accepts too, and what may be meant by them.
@@ -60,7 +60,7 @@ impl Serve {
         warnings: &[String],
     ) -> Result<(), Failure> {
         // First, while there is only one thread.
-        let inherited = Inherited::take()?;
+        let inherited = InheritedSockets::take()?;
         let is_typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
         // The variable says whom client commands trust as a node. A shell that exports it must not widen the trust in origins.
         if let Some(file) = global.ca_file.as_ref().filter(|_| is_typed("ca_file")) {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use straightway_proxy::{OriginStats, Reason, RouteId, bump};
 
 use super::names::METHODS;
-use crate::served::{Outcome, Served};
+use crate::served::{RouteOutcome, Served};
 
 /// Statuses that only the responses of origins have, and failures to get one. [`HttpStats`](super::HttpStats), which is public and
 /// has no room for them, counts them among the others.
@@ -58,7 +58,7 @@ impl<N: Default> Default for RouteCounts<N> {
 }
 
 impl ServedCounters {
-    pub(crate) fn count_request(&self, Outcome { route, how, reason }: Outcome) {
+    pub(crate) fn count_request(&self, RouteOutcome { route, how, reason }: RouteOutcome) {
         let counters = &self.routes[place(route)];
         bump(&counters.requests[how as usize], 1);
         if let Some(reason) = reason {
@@ -73,7 +73,7 @@ impl ServedCounters {
         }
     }
 
-    pub(crate) fn count_sent(&self, Outcome { route, how, .. }: Outcome, bytes: u64) {
+    pub(crate) fn count_sent(&self, RouteOutcome { route, how, .. }: RouteOutcome, bytes: u64) {
         bump(&self.routes[place(route)].sent_bytes[how as usize], bytes);
     }
 
@@ -127,14 +127,14 @@ mod tests {
     #[test]
     fn requests_and_bytes_are_added_up_over_threads_and_routes() {
         let threads: Vec<_> = (0..2).map(|_| ServedCounters::default()).collect();
-        let hit = Outcome { route: RouteId(0), how: Served::Hit, reason: None };
+        let hit = RouteOutcome { route: RouteId(0), how: Served::Hit, reason: None };
         for thread in &threads {
             thread.count_request(hit);
             thread.count_sent(hit, 10);
         }
         for route in [RouteId(MAX_ROUTES - 1), RouteId(MAX_ROUTES), RouteId::OTHER] {
             let reason = Some(Reason::ALL[1]);
-            threads[0].count_request(Outcome { route, how: Served::Failed, reason });
+            threads[0].count_request(RouteOutcome { route, how: Served::Failed, reason });
         }
         let mut stats = ServedStats::default();
         for thread in &threads {

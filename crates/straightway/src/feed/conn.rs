@@ -11,8 +11,8 @@ use straightway_codec::ws::{
 };
 use straightway_codec::{Encoding, Peer};
 
-use super::ring::Form;
-use super::seats::Seat;
+use super::ring::EventEncoding;
+use super::seats::SubscriberSeat;
 
 /// Most fragments in a message of a subscriber.
 const MAX_FRAGMENTS: u32 = 16;
@@ -23,13 +23,13 @@ const MAX_SLICES: usize = 64;
 
 /// The connection of one subscriber.
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-pub(super) struct Conn {
+pub(super) struct SubscriberConnection {
     pub(super) socket: TcpStream,
     pub(super) reader: FrameReader,
     pub(super) peer: Peer,
     pub(super) zstd: bool,
     pub(super) deflate: bool,
-    /// The number of its filter in the hub's [`Filters`](super::view::Filters).
+    /// The number of its filter in the hub's [`FilterTable`](super::view::FilterTable).
     pub(super) filter: u32,
     /// The offset of the next event to send.
     pub(super) cursor: u64,
@@ -37,7 +37,7 @@ pub(super) struct Conn {
     pub(super) ahead: Vec<u64>,
     /// The offset up to which urgent events have been considered for early delivery.
     pub(super) ahead_to: u64,
-    /// Whether it is in [`Hub::talkative`](super::hub::Hub), and so will be served again soon.
+    /// Whether it is in [`FeedHub::talkative`](super::hub::FeedHub), and so will be served again soon.
     pub(super) talkative: bool,
     /// Number of events that it may be behind. Higher until it has caught up with the kept events that it resumed from.
     pub(super) may_lag: u64,
@@ -50,7 +50,7 @@ pub(super) struct Conn {
     out: VecDeque<SharedPacket>,
     /// Bytes of the first frame in `out` that have been written.
     out_at: usize,
-    pub(super) closing: Option<Closing>,
+    pub(super) closing: Option<ClosingHandshake>,
     /// Sweeps since the last message from the subscriber.
     pub(super) silent_for: u16,
     pub(super) pinged: bool,
@@ -58,12 +58,12 @@ pub(super) struct Conn {
     pub(super) partial_for: u16,
     /// Commands and pings that it may still send before the next sweep.
     pub(super) budget: u16,
-    pub(super) seat: Seat,
+    pub(super) seat: SubscriberSeat,
 }
 
 /// The state of the closing handshake.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Closing {
+pub(super) struct ClosingHandshake {
     /// Sweeps until the connection is dropped even if the peer has not closed it.
     pub(super) sweeps_left: u8,
     /// Everything was written, and the write side is shut down.
@@ -76,14 +76,14 @@ pub(super) struct Closing {
 
 /// The result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wrote {
+pub(super) enum WriteProgress {
     /// Everything was written.
     All,
     /// The send buffer is full. The rest is queued.
     Some,
 }
 
-impl Conn {
+impl SubscriberConnection {
     pub(super) fn new(
         socket: TcpStream,
         index: usize,
@@ -91,7 +91,7 @@ impl Conn {
         zstd: bool,
         deflate: bool,
         max_message: usize,
-        seat: Seat,
+        seat: SubscriberSeat,
     ) -> Self {
         let limits = Limits { max_message, max_fragments: MAX_FRAGMENTS };
         Self {
@@ -122,12 +122,12 @@ impl Conn {
     }
 
     /// The encoding in which it currently gets events.
-    pub(super) fn form(&self) -> Form {
+    pub(super) fn form(&self) -> EventEncoding {
         match (self.peer.encoding(), self.zstd, self.deflate) {
-            (Encoding::Rkyv, true, _) => Form::Zstd,
-            (Encoding::Rkyv, false, _) => Form::Rkyv,
-            (Encoding::Json, _, true) => Form::JsonDeflated,
-            (Encoding::Json, _, false) => Form::Json,
+            (Encoding::Rkyv, true, _) => EventEncoding::Zstd,
+            (Encoding::Rkyv, false, _) => EventEncoding::Rkyv,
+            (Encoding::Json, _, true) => EventEncoding::JsonDeflated,
+            (Encoding::Json, _, false) => EventEncoding::Json,
         }
     }
 
@@ -162,7 +162,8 @@ impl Conn {
         if self.closing.is_some() {
             return;
         }
-        self.closing = Some(Closing { sweeps_left: 3, shut: false, agreed: false, deaf: false });
+        self.closing =
+            Some(ClosingHandshake { sweeps_left: 3, shut: false, agreed: false, deaf: false });
         // If the queue is full, the peer does not read, and there is no point in a close frame.
         drop(self.queue(Opcode::Close, &close_payload(code, reason)));
     }
@@ -182,13 +183,14 @@ impl Conn {
             closing.deaf = true;
             return;
         }
-        self.closing = Some(Closing { sweeps_left: 3, shut: false, agreed: true, deaf: true });
+        self.closing =
+            Some(ClosingHandshake { sweeps_left: 3, shut: false, agreed: true, deaf: true });
         let payload = code.map(u16::to_be_bytes);
         drop(self.queue(Opcode::Close, payload.as_ref().map_or(&[][..], |code| &code[..])));
     }
 
     /// Writes the queued frames.
-    pub(super) fn flush(&mut self) -> io::Result<Wrote> {
+    pub(super) fn flush(&mut self) -> io::Result<WriteProgress> {
         while !self.out.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];
             let mut count = 0;
@@ -200,7 +202,7 @@ impl Conn {
             let written = write(|| self.socket.write_vectored(&slices[..count]))?;
             let Some(mut written) = written else {
                 self.blocked = true;
-                return Ok(Wrote::Some);
+                return Ok(WriteProgress::Some);
             };
             while let Some(first) = self.out.front() {
                 let left = first.len() - self.out_at;
@@ -221,25 +223,25 @@ impl Conn {
         }
         // An idle subscriber keeps no queue.
         self.out = VecDeque::new();
-        Ok(Wrote::All)
+        Ok(WriteProgress::All)
     }
 
     /// Writes a frame. The part that the socket does not take is queued by reference. The queue must be empty.
-    pub(super) fn send(&mut self, frame: &SharedPacket) -> io::Result<Wrote> {
+    pub(super) fn send(&mut self, frame: &SharedPacket) -> io::Result<WriteProgress> {
         let written = write(|| self.socket.write(frame))?;
         match written {
-            Some(written) if written == frame.len() => Ok(Wrote::All),
+            Some(written) if written == frame.len() => Ok(WriteProgress::All),
             _ => {
                 self.blocked = true;
                 self.out.push_back(frame.clone());
                 self.out_at = written.unwrap_or(0);
-                Ok(Wrote::Some)
+                Ok(WriteProgress::Some)
             }
         }
     }
 
     /// Writes several frames by reference.
-    pub(super) fn send_all(&mut self, frames: &[SharedPacket]) -> io::Result<Wrote> {
+    pub(super) fn send_all(&mut self, frames: &[SharedPacket]) -> io::Result<WriteProgress> {
         self.out.extend(frames.iter().cloned());
         self.flush()
     }

@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Counters that several threads write.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct FeedCounters {
     pub(super) events: AtomicU64,
     /// Event streams that found no seat. Subscribers are counted by their seats.
     pub(super) refused: AtomicU64,

@@ -4,7 +4,7 @@ use straightway_codec::event::{Kind, OnLag, Scope, Subscribe};
 use thiserror::Error;
 
 use super::request::RequestFilter;
-use super::ring::{Content, Slot};
+use super::ring::{EventSlot, SlotContent};
 
 /// Longest prefix, in bytes.
 const MAX_PREFIX_BYTES: usize = 512;
@@ -66,10 +66,10 @@ impl Filter {
     }
 
     /// Whether the filter accepts this event.
-    pub(crate) fn matches(&self, slot: &Slot) -> bool {
+    pub(crate) fn matches(&self, slot: &EventSlot) -> bool {
         let kind = match &slot.content {
-            Content::Archive(kind) => *kind,
-            Content::Request(request) => {
+            SlotContent::Archive(kind) => *kind,
+            SlotContent::Request(request) => {
                 return self.requests.as_ref().is_some_and(|filter| filter.accepts(&request.event));
             }
         };

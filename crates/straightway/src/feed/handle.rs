@@ -11,16 +11,16 @@ use straightway_codec::{
 };
 use tokio::sync::watch;
 
-use super::counts::{Counts, FeedStats, count};
+use super::counts::{FeedCounters, FeedStats, count};
 use super::filter::{BadFilter, Filter};
-use super::hub::{Hub, WAKE};
+use super::hub::{FeedHub, WAKE};
 use super::limits::FeedLimits;
 use super::observer::FeedObserver;
-use super::ring::{Forms, OBJECT_PRIORITY, Ring, Slot};
-use super::seats::Seats;
+use super::ring::{EventEncoder, EventRing, EventSlot, OBJECT_PRIORITY};
+use super::seats::SubscriberSeats;
 use super::state::FeedState;
-use super::subscriber::{Joining, Reserved, Subscriber};
-use super::watchers::Watchers;
+use super::subscriber::{JoiningSubscriber, Reserved, Subscriber};
+use super::watchers::RequestWatchers;
 use crate::clock::now_ms;
 
 /// Idle bytes that the feed's buffer pool keeps.
@@ -35,7 +35,7 @@ pub struct Feed {
     pub(super) requests: OnceLock<Arc<Self>>,
     /// Held while that feed starts, so that it starts once and [`Self::stop`] does not miss it.
     pub(super) starting: Mutex<()>,
-    pub(super) watchers: Arc<Watchers>,
+    pub(super) watchers: Arc<RequestWatchers>,
 }
 
 /// Why a feed could not be started.
@@ -56,12 +56,12 @@ impl Feed {
         let poll = mio::Poll::new()?;
         let waker = mio::Waker::new(poll.registry(), WAKE)?;
         let optimizer = Arc::new(SerializationOptimizer::new(mode));
-        let ring = Ring::new(limits.history_bytes, limits.history_events, limits.history_age);
+        let ring = EventRing::new(limits.history_bytes, limits.history_events, limits.history_age);
         let shared = Arc::new(FeedState {
             node,
             epoch: now_ms(),
             limits,
-            forms: Forms::new(Encoder::new(optimizer, POOL_BYTES)?),
+            forms: EventEncoder::new(Encoder::new(optimizer, POOL_BYTES)?),
             registry: event::registry()?,
             fallback: FallbackManager::default(),
             ring: RwLock::new(ring),
@@ -72,11 +72,11 @@ impl Feed {
             woken: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             joining: Mutex::new(Some(Vec::new())),
-            seats: Arc::new(Seats::new(&limits)),
-            counts: Counts::default(),
+            seats: Arc::new(SubscriberSeats::new(&limits)),
+            counts: FeedCounters::default(),
             started: Instant::now(),
         });
-        let hub = Hub::new(shared.clone(), poll);
+        let hub = FeedHub::new(shared.clone(), poll);
         let thread =
             std::thread::Builder::new().name("feed".to_owned()).spawn(move || hub.run())?;
         Ok(Self {
@@ -114,7 +114,7 @@ impl Feed {
     }
 
     /// The encodings of events.
-    pub(crate) fn forms(&self) -> &Forms {
+    pub(crate) fn forms(&self) -> &EventEncoder {
         &self.shared.forms
     }
 
@@ -151,8 +151,8 @@ impl Feed {
 }
 
 /// Events that were read from the ring.
-pub(crate) struct Batch {
-    pub(crate) slots: Vec<Arc<Slot>>,
+pub(crate) struct EventBatch {
+    pub(crate) slots: Vec<Arc<EventSlot>>,
     /// The offset at which the next read starts.
     pub(crate) next: u64,
     /// The range of offsets whose events are no longer kept, if the read began there.
@@ -161,7 +161,7 @@ pub(crate) struct Batch {
 
 impl Feed {
     /// Up to `max_events` events from `cursor` on.
-    pub(crate) fn read(&self, cursor: u64, max_events: usize) -> Batch {
+    pub(crate) fn read(&self, cursor: u64, max_events: usize) -> EventBatch {
         let ring = self.shared.ring.read();
         let oldest = ring.oldest();
         let gap = (cursor < oldest).then_some((cursor, oldest));
@@ -171,11 +171,11 @@ impl Feed {
         if gap.is_some() {
             count(&self.shared.counts.gaps, 1);
         }
-        Batch { slots, next, gap }
+        EventBatch { slots, next, gap }
     }
 
     /// The newest statistics, if they are newer than version `seen`.
-    pub(crate) fn newer_stats(&self, seen: &mut u64) -> Option<Arc<Slot>> {
+    pub(crate) fn newer_stats(&self, seen: &mut u64) -> Option<Arc<EventSlot>> {
         let version = self.shared.stats_version.load(Ordering::Acquire);
         if version == *seen {
             return None;
@@ -252,7 +252,7 @@ impl Feed {
         let Reserved { filter, since, seat } = reserved;
         // The number of seats limits its length.
         if let Some(joining) = self.shared.joining.lock().as_mut() {
-            joining.push(Joining { subscriber, filter, since, seat });
+            joining.push(JoiningSubscriber { subscriber, filter, since, seat });
         }
         self.shared.wake();
     }

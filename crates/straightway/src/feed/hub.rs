@@ -18,12 +18,12 @@ use straightway_codec::Stamp;
 use straightway_codec::event::{Gap, GapReason, Kind, OnLag};
 use straightway_codec::ws::{CloseCode, Opcode};
 
-use super::conn::{Conn, Wrote};
+use super::conn::{SubscriberConnection, WriteProgress};
 use super::counts::count;
-use super::ring::{Form, Slot};
+use super::ring::{EventEncoding, EventSlot};
 use super::seats::FeedPermit;
 use super::state::FeedState;
-use super::view::{Filters, View};
+use super::view::{FilterTable, RingView};
 use crate::clock::now_ms;
 
 /// The token of the waker. All other tokens are indexes of connections.
@@ -48,13 +48,13 @@ const MAX_PARTIAL: u16 = 10;
 const DRAIN: Duration = Duration::from_secs(1);
 
 /// The state of the feed's thread.
-pub(super) struct Hub {
+pub(super) struct FeedHub {
     pub(super) shared: Arc<FeedState>,
     pub(super) poll: Poll,
-    pub(super) conns: Vec<Option<Box<Conn>>>,
+    pub(super) conns: Vec<Option<Box<SubscriberConnection>>>,
     pub(super) free: Vec<usize>,
-    pub(super) filters: Filters,
-    pub(super) view: View,
+    pub(super) filters: FilterTable,
+    pub(super) view: RingView,
     /// The index at which the current pass continues.
     pass: Option<usize>,
     last_pass: Instant,
@@ -72,7 +72,7 @@ pub(super) struct Hub {
 struct Burst {
     start: u64,
     filter: u32,
-    form: Form,
+    form: EventEncoding,
     end: u64,
     frames: Vec<SharedPacket>,
     events: u64,
@@ -81,7 +81,7 @@ struct Burst {
     until: Option<u64>,
 }
 
-impl Hub {
+impl FeedHub {
     pub(super) fn new(shared: Arc<FeedState>, poll: Poll) -> Self {
         let now = Instant::now();
         Self {
@@ -89,8 +89,8 @@ impl Hub {
             poll,
             conns: Vec::new(),
             free: Vec::new(),
-            filters: Filters::default(),
-            view: View::default(),
+            filters: FilterTable::default(),
+            view: RingView::default(),
             pass: None,
             last_pass: now,
             dirty: false,
@@ -195,7 +195,12 @@ impl Hub {
         self.put_back(index, conn, outcome);
     }
 
-    pub(super) fn put_back(&mut self, index: usize, conn: Box<Conn>, outcome: io::Result<()>) {
+    pub(super) fn put_back(
+        &mut self,
+        index: usize,
+        conn: Box<SubscriberConnection>,
+        outcome: io::Result<()>,
+    ) {
         match outcome {
             Ok(()) if !conn.is_over() => self.conns[index] = Some(conn),
             Ok(()) => self.let_go(index, *conn),
@@ -206,18 +211,19 @@ impl Hub {
         }
     }
 
-    fn let_go(&mut self, index: usize, mut conn: Conn) {
+    fn let_go(&mut self, index: usize, mut conn: SubscriberConnection) {
         drop(self.poll.registry().deregister(&mut conn.socket));
         self.filters.leave(conn.filter);
         self.free.push(index);
     }
 
-    pub(super) fn pump(&mut self, conn: &mut Conn) -> io::Result<()> {
+    pub(super) fn pump(&mut self, conn: &mut SubscriberConnection) -> io::Result<()> {
         for _ in 0..BURSTS {
             if conn.blocked {
                 return Ok(());
             }
-            if (!conn.is_clear() || conn.closing.is_some()) && conn.flush()? == Wrote::Some {
+            if (!conn.is_clear() || conn.closing.is_some()) && conn.flush()? == WriteProgress::Some
+            {
                 return Ok(());
             }
             if conn.closing.is_some() {
@@ -241,14 +247,14 @@ impl Hub {
     }
 
     /// Schedules another turn for a subscriber before the next pass.
-    pub(super) fn hear_again(&mut self, conn: &mut Conn) {
+    pub(super) fn hear_again(&mut self, conn: &mut SubscriberConnection) {
         if !std::mem::replace(&mut conn.talkative, true) {
             self.talkative.push(conn.index);
         }
     }
 
     /// Reports a gap to a subscriber whose next event is no longer kept, or that is too far behind.
-    fn tell_gap(&mut self, conn: &mut Conn) -> io::Result<bool> {
+    fn tell_gap(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let oldest = self.view.oldest();
         let next = self.view.next();
         let lagging = next.saturating_sub(conn.cursor) > conn.may_lag;
@@ -267,20 +273,25 @@ impl Hub {
         Ok(true)
     }
 
-    pub(super) fn send_gap(&self, conn: &mut Conn, to: u64, reason: GapReason) -> io::Result<()> {
+    pub(super) fn send_gap(
+        &self,
+        conn: &mut SubscriberConnection,
+        to: u64,
+        reason: GapReason,
+    ) -> io::Result<()> {
         let gap = Gap { from: conn.cursor, to, reason };
         count(&self.shared.counts.gaps, 1);
         conn.cursor = to;
         let forms = &self.shared.forms;
         let stamp = Stamp { offset: to, time_us: now_ms() * 1000, ..Stamp::default() };
         let message = forms.encoder.encode(stamp, &gap).map_err(io::Error::other)?;
-        let slot = Slot::new(message, Kind::Gap, self.shared.started.elapsed(), forms);
+        let slot = EventSlot::new(message, Kind::Gap, self.shared.started.elapsed(), forms);
         let slot = slot.map_err(io::Error::other)?;
         conn.queue_frame(slot.frame(conn.form(), forms).clone())
     }
 
     /// Sends an urgent event early if more events are pending before it than fit into one write.
-    fn overtake(&mut self, conn: &mut Conn) -> io::Result<bool> {
+    fn overtake(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let soon = conn.cursor + BURST_EVENTS as u64;
         if self.view.next() <= soon || conn.ahead.len() == MAX_AHEAD {
             return Ok(false);
@@ -298,7 +309,7 @@ impl Hub {
         Ok(true)
     }
 
-    fn send_burst(&mut self, conn: &mut Conn) -> io::Result<()> {
+    fn send_burst(&mut self, conn: &mut SubscriberConnection) -> io::Result<()> {
         let start = conn.cursor;
         let filter = conn.filter;
         let form = conn.form();
@@ -341,7 +352,7 @@ impl Hub {
     }
 
     /// Encodes the events from `start` on that the filter accepts.
-    fn gather(&mut self, start: u64, filter: u32, form: Form, ahead: &[u64]) -> Burst {
+    fn gather(&mut self, start: u64, filter: u32, form: EventEncoding, ahead: &[u64]) -> Burst {
         let mut burst = Burst {
             start,
             filter,
@@ -392,7 +403,7 @@ impl Hub {
     }
 
     /// Sends the node's statistics if there are newer ones. `false`: there are none.
-    fn send_stats(&mut self, conn: &mut Conn) -> io::Result<bool> {
+    fn send_stats(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let version = self.shared.stats_version.load(Ordering::Acquire);
         if conn.stats_seen == version {
             return Ok(false);
@@ -430,7 +441,7 @@ impl Hub {
         let head = self.view.next();
         if self.is_empty() {
             // Without subscribers, the old events need not be kept.
-            self.view = View::default();
+            self.view = RingView::default();
             self.bursts.clear();
         }
         for index in 0..self.conns.len() {
@@ -494,7 +505,7 @@ impl Hub {
 }
 
 /// However the thread ends, waiting and later subscribers are dropped, which closes their connections.
-impl Drop for Hub {
+impl Drop for FeedHub {
     fn drop(&mut self) {
         drop(self.shared.joining.lock().take());
     }

@@ -34,4 +34,4 @@ pub(crate) use observer::FeedObserver;
 pub(crate) use request::{RequestEvent, RequestFilter};
 pub(crate) use seats::FeedPermit;
 pub use subscriber::{Reserved, Subscriber};
-pub(crate) use watchers::Watcher;
+pub(crate) use watchers::RequestWatcher;

@@ -8,7 +8,7 @@ use straightway_codec::OptimizerMode;
 use super::handle::{Feed, FeedError};
 use super::limits::FeedLimits;
 use super::request::{RequestEvent, RequestFilter};
-use super::watchers::Watcher;
+use super::watchers::RequestWatcher;
 
 /// Most requests that are kept for slow watchers.
 const HISTORY_EVENTS: usize = 8192;
@@ -39,7 +39,7 @@ impl Feed {
     }
 
     /// Has the requests that the filter accepts published. `None`: there are too many watchers.
-    pub(crate) fn add_watcher(&self, filter: &RequestFilter) -> Option<Watcher> {
+    pub(crate) fn add_watcher(&self, filter: &RequestFilter) -> Option<RequestWatcher> {
         self.watchers.add(filter)
     }
 

@@ -22,9 +22,9 @@ pub(super) const URGENT_PRIORITY: u8 = 2;
 
 /// An event in each encoding that a subscriber has needed. Each is a whole WebSocket frame and is made once.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub(crate) struct EventSlot {
     pub(crate) offset: u64,
-    pub(super) content: Content,
+    pub(super) content: SlotContent,
     pub(crate) priority: u8,
     /// When it expires, in milliseconds since the Unix epoch.
     pub(crate) expires_ms: Option<u64>,
@@ -38,22 +38,22 @@ pub(crate) struct Slot {
     deflated: OnceLock<Option<SharedPacket>>,
     zstd: OnceLock<Option<SharedPacket>>,
     /// The same event, marked as urgent for early delivery.
-    ahead: OnceLock<Box<Slot>>,
+    ahead: OnceLock<Box<EventSlot>>,
     weight: Weight,
 }
 
 /// What a slot holds.
 #[derive(Debug)]
-pub(super) enum Content {
+pub(super) enum SlotContent {
     /// An archive, in the slot's frame.
     Archive(Kind),
     /// A request. Its only encoding is JSON, and the slot's frame is empty.
-    Request(Box<Finished>),
+    Request(Box<FinishedRequest>),
 }
 
 /// A request, with the time and the node at which it ended.
 #[derive(Debug, serde::Serialize)]
-pub(super) struct Finished {
+pub(super) struct FinishedRequest {
     pub(super) timestamp: u64,
     pub(super) node: String,
     #[serde(flatten)]
@@ -89,7 +89,7 @@ struct Text {
 
 /// The encoding of an event for a subscriber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Form {
+pub(crate) enum EventEncoding {
     Rkyv,
     Zstd,
     Json,
@@ -98,7 +98,7 @@ pub(crate) enum Form {
 
 /// Makes the encodings and counts them: one for each event and form, however many subscribers there are.
 #[derive(Debug)]
-pub(crate) struct Forms {
+pub(crate) struct EventEncoder {
     pub(crate) encoder: Encoder,
     pub(super) json: AtomicU64,
     pub(super) deflated: AtomicU64,
@@ -107,7 +107,7 @@ pub(crate) struct Forms {
     weight: Arc<AtomicUsize>,
 }
 
-impl Forms {
+impl EventEncoder {
     pub(super) fn new(encoder: Encoder) -> Self {
         let (json, deflated, zstd) = Default::default();
         Self { encoder, json, deflated, zstd, weight: Arc::default() }
@@ -117,13 +117,13 @@ impl Forms {
 /// Shorter texts are not compressed. Without the context of earlier messages they hardly shrink.
 const DEFLATE_FROM: usize = 1024;
 
-impl Slot {
+impl EventSlot {
     /// Makes a slot from an encoded message and its header.
     pub(crate) fn new(
         message: PooledBuffer,
         kind: Kind,
         at: Duration,
-        forms: &Forms,
+        forms: &EventEncoder,
     ) -> Result<Self, CodecError> {
         let (header, _) = Header::parse(&message)?;
         let len = message.len();
@@ -134,12 +134,17 @@ impl Slot {
             expires_ms: header.expires_ms(),
             head: message.len() - len,
             frame: message.share(),
-            ..Self::unencoded(header.offset, Content::Archive(kind), at, forms)
+            ..Self::unencoded(header.offset, SlotContent::Archive(kind), at, forms)
         })
     }
 
     /// A slot without any encoding.
-    pub(super) fn unencoded(offset: u64, content: Content, at: Duration, forms: &Forms) -> Self {
+    pub(super) fn unencoded(
+        offset: u64,
+        content: SlotContent,
+        at: Duration,
+        forms: &EventEncoder,
+    ) -> Self {
         Self {
             offset,
             content,
@@ -159,16 +164,16 @@ impl Slot {
     /// The `kind` in JSON.
     pub(crate) fn kind_name(&self) -> &'static str {
         match self.content {
-            Content::Archive(kind) => kind.name(),
-            Content::Request(_) => "request",
+            SlotContent::Archive(kind) => kind.name(),
+            SlotContent::Request(_) => "request",
         }
     }
 
     /// Length of the form that always exists: the frame in rkyv, or the request.
     pub(crate) fn len(&self) -> usize {
         match &self.content {
-            Content::Archive(_) => self.frame.len(),
-            Content::Request(request) => request.event.weight(),
+            SlotContent::Archive(_) => self.frame.len(),
+            SlotContent::Request(request) => request.event.weight(),
         }
     }
 
@@ -183,30 +188,30 @@ impl Slot {
     }
 
     /// The JSON text, without a frame around it.
-    pub(crate) fn text(&self, forms: &Forms) -> SharedPacket {
+    pub(crate) fn text(&self, forms: &EventEncoder) -> SharedPacket {
         let text = self.json.get_or_init(|| self.make_json(forms));
         text.frame.slice(text.head..)
     }
 
     /// The frame in this encoding. If it cannot be made, the uncompressed one.
-    pub(crate) fn frame(&self, form: Form, forms: &Forms) -> &SharedPacket {
+    pub(crate) fn frame(&self, form: EventEncoding, forms: &EventEncoder) -> &SharedPacket {
         match form {
-            Form::Rkyv => &self.frame,
-            Form::Zstd => {
+            EventEncoding::Rkyv => &self.frame,
+            EventEncoding::Zstd => {
                 let packed = self.zstd.get_or_init(|| self.make_zstd(forms).ok().flatten());
                 packed.as_ref().unwrap_or(&self.frame)
             }
-            Form::Json => &self.json.get_or_init(|| self.make_json(forms)).frame,
-            Form::JsonDeflated => {
+            EventEncoding::Json => &self.json.get_or_init(|| self.make_json(forms)).frame,
+            EventEncoding::JsonDeflated => {
                 let packed = self.deflated.get_or_init(|| self.make_deflated(forms).ok().flatten());
-                packed.as_ref().unwrap_or_else(|| self.frame(Form::Json, forms))
+                packed.as_ref().unwrap_or_else(|| self.frame(EventEncoding::Json, forms))
             }
         }
     }
 
     /// The event for early delivery. Its mark tells the subscriber not to move its position to this offset.
-    pub(crate) fn ahead(&self, forms: &Forms) -> Result<&Slot, CodecError> {
-        let Content::Archive(kind) = self.content else { return Ok(self) };
+    pub(crate) fn ahead(&self, forms: &EventEncoder) -> Result<&EventSlot, CodecError> {
+        let SlotContent::Archive(kind) = self.content else { return Ok(self) };
         if let Some(ahead) = self.ahead.get() {
             return Ok(ahead);
         }
@@ -219,7 +224,7 @@ impl Slot {
         Ok(self.ahead.get_or_init(|| Box::new(slot)))
     }
 
-    fn make_zstd(&self, forms: &Forms) -> Result<Option<SharedPacket>, CodecError> {
+    fn make_zstd(&self, forms: &EventEncoder) -> Result<Option<SharedPacket>, CodecError> {
         count(&forms.zstd, 1);
         let packed = forms.encoder.compress::<Event>(self.message())?;
         let Some(mut packed) = packed else { return Ok(None) };
@@ -228,7 +233,7 @@ impl Slot {
         Ok(Some(packed.share()))
     }
 
-    fn make_deflated(&self, forms: &Forms) -> Result<Option<SharedPacket>, CodecError> {
+    fn make_deflated(&self, forms: &EventEncoder) -> Result<Option<SharedPacket>, CodecError> {
         let text = self.text(forms);
         if text.len() < DEFLATE_FROM {
             return Ok(None);
@@ -244,7 +249,7 @@ impl Slot {
         Ok(Some(packed.share()))
     }
 
-    fn make_json(&self, forms: &Forms) -> Text {
+    fn make_json(&self, forms: &EventEncoder) -> Text {
         self.try_json(forms).unwrap_or_else(|error| {
             tracing::warn!(%error, "an event could not be written as JSON");
             Text::default()
@@ -254,7 +259,7 @@ impl Slot {
     fn write_json(&self, buffer: &mut PooledBuffer) -> Result<usize, CodecError> {
         let offset = self.offset;
         let kind = self.kind_name();
-        if let Content::Request(body) = &self.content {
+        if let SlotContent::Request(body) = &self.content {
             return JsonCodec.encode_any(&RequestLine { offset, kind, key: "", body }, buffer);
         }
         let (header, payload) = Header::parse(self.message())?;
@@ -273,7 +278,7 @@ impl Slot {
         }
     }
 
-    fn try_json(&self, forms: &Forms) -> Result<Text, CodecError> {
+    fn try_json(&self, forms: &EventEncoder) -> Result<Text, CodecError> {
         count(&forms.json, 1);
         let pool = forms.encoder.pool();
         // JSON is a little longer than the archive, unless many characters have to be escaped.
@@ -301,20 +306,23 @@ impl Slot {
     }
 
     /// The fields of the event that filters use.
-    pub(crate) fn subject(&self) -> Option<Subject<'_>> {
-        if matches!(self.content, Content::Archive(Kind::Stats | Kind::Gap) | Content::Request(_)) {
+    pub(crate) fn subject(&self) -> Option<EventSubject<'_>> {
+        if matches!(
+            self.content,
+            SlotContent::Archive(Kind::Stats | Kind::Gap) | SlotContent::Request(_)
+        ) {
             return None;
         }
         let event = Codec::<Event>::access(&RkyvCodec, self.payload()).ok()?;
-        Some(Subject(event))
+        Some(EventSubject(event))
     }
 }
 
 /// The archived event of a slot.
 #[derive(Clone, Copy)]
-pub(crate) struct Subject<'a>(&'a straightway_codec::Archived<Event>);
+pub(crate) struct EventSubject<'a>(&'a straightway_codec::Archived<Event>);
 
-impl<'a> Subject<'a> {
+impl<'a> EventSubject<'a> {
     pub(crate) fn key(self) -> &'a str {
         self.0.key.as_str()
     }
@@ -351,7 +359,7 @@ struct RequestLine<'a> {
     kind: &'static str,
     key: &'static str,
     #[serde(flatten)]
-    body: &'a Finished,
+    body: &'a FinishedRequest,
 }
 
 #[derive(serde::Serialize)]
@@ -378,17 +386,17 @@ struct GapLine {
 
 /// The newest events, in order, bounded in number, bytes and age.
 #[derive(Debug)]
-pub(crate) struct Ring {
+pub(crate) struct EventRing {
     /// The offset that the next event gets.
     next: u64,
-    slots: VecDeque<Arc<Slot>>,
+    slots: VecDeque<Arc<EventSlot>>,
     bytes: usize,
     max_bytes: usize,
     max_events: usize,
     max_age: Duration,
 }
 
-impl Ring {
+impl EventRing {
     pub(crate) fn new(max_bytes: usize, max_events: usize, max_age: Duration) -> Self {
         Self {
             next: 1,
@@ -411,7 +419,7 @@ impl Ring {
     }
 
     /// Appends an event, which must have the next offset, and drops old events that exceed a limit.
-    pub(crate) fn push(&mut self, slot: Arc<Slot>, forms: &Forms) {
+    pub(crate) fn push(&mut self, slot: Arc<EventSlot>, forms: &EventEncoder) {
         debug_assert_eq!(slot.offset, self.next, "offsets have no holes");
         let now = slot.at;
         // Encodings that were made on request count too.
@@ -430,7 +438,7 @@ impl Ring {
     }
 
     /// The events from an offset on.
-    pub(crate) fn from(&self, offset: u64) -> impl Iterator<Item = &Arc<Slot>> {
+    pub(crate) fn from(&self, offset: u64) -> impl Iterator<Item = &Arc<EventSlot>> {
         let skip = offset.saturating_sub(self.oldest());
         self.slots.iter().skip(usize::try_from(skip).unwrap_or(usize::MAX))
     }

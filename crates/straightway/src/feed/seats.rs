@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 
 use super::counts::count;
 use super::limits::FeedLimits;
-use super::watchers::Watcher;
+use super::watchers::RequestWatcher;
 
 /// The seats for subscribers.
 #[derive(Debug)]
-pub(super) struct Seats {
+pub(super) struct SubscriberSeats {
     limit: usize,
     limit_per_address: usize,
     taken: AtomicUsize,
@@ -33,16 +33,16 @@ impl FeedPermit {
 
 /// One subscriber's seat. Dropping it frees the seat.
 #[derive(Debug)]
-pub(super) struct Seat {
-    seats: Arc<Seats>,
+pub(super) struct SubscriberSeat {
+    seats: Arc<SubscriberSeats>,
     address: Option<IpAddr>,
     /// Present if the subscriber watches requests.
-    pub(super) watcher: Option<Box<Watcher>>,
+    pub(super) watcher: Option<Box<RequestWatcher>>,
     /// Present if the subscriber has shown a token.
     pub(super) permit: Option<FeedPermit>,
 }
 
-impl Seats {
+impl SubscriberSeats {
     pub(super) fn new(limits: &FeedLimits) -> Self {
         Self {
             limit: limits.max_subscribers,
@@ -60,7 +60,7 @@ impl Seats {
     }
 
     /// Takes a seat for a subscriber from `address`. `None`: there is no free one.
-    pub(super) fn take(self: &Arc<Self>, address: Option<IpAddr>) -> Option<Seat> {
+    pub(super) fn take(self: &Arc<Self>, address: Option<IpAddr>) -> Option<SubscriberSeat> {
         let take = |taken: usize| (taken < self.limit).then_some(taken + 1);
         if self.taken.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).is_err() {
             count(&self.refused, 1);
@@ -68,7 +68,7 @@ impl Seats {
         }
         // All subscribers on this machine share a few addresses, so the limit for each address does not apply to them.
         let address = address.filter(|address| !address.to_canonical().is_loopback());
-        let seat = Seat { seats: self.clone(), address, watcher: None, permit: None };
+        let seat = SubscriberSeat { seats: self.clone(), address, watcher: None, permit: None };
         if let Some(address) = address {
             let mut by_address = self.by_address.lock();
             let taken = by_address.entry(address).or_default();
@@ -84,7 +84,7 @@ impl Seats {
     }
 }
 
-impl Drop for Seat {
+impl Drop for SubscriberSeat {
     fn drop(&mut self) {
         self.seats.taken.fetch_sub(1, Ordering::AcqRel);
         if let Some(address) = self.address {

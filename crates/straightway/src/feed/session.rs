@@ -10,12 +10,12 @@ use straightway_codec::event::{GapReason, Hello, Subscribe, Subscribed, TypeEntr
 use straightway_codec::ws::{CloseCode, Incoming, Opcode, Violation, put_head};
 use straightway_codec::{Codec, CodecError, Encoding, Envelope, FallbackReason, JsonCodec, Stamp};
 
-use super::conn::Conn;
+use super::conn::SubscriberConnection;
 use super::counts::count;
 use super::filter::Filter;
-use super::hub::{Hub, SWEEP};
+use super::hub::{FeedHub, SWEEP};
 use super::limits::FeedLimits;
-use super::subscriber::{Joining, Subscriber};
+use super::subscriber::{JoiningSubscriber, Subscriber};
 use crate::clock::now_ms;
 
 /// Most consecutive reads from one socket.
@@ -23,7 +23,7 @@ const READS: usize = 4;
 /// Size of a subscriber's send buffer in the kernel.
 const SEND_BUFFER_BYTES: usize = 128 * 1024;
 
-impl Hub {
+impl FeedHub {
     /// Adds new subscribers.
     pub(super) fn welcome(&mut self) {
         let joining = self.shared.joining.lock().as_mut().map(std::mem::take).unwrap_or_default();
@@ -38,8 +38,8 @@ impl Hub {
         }
     }
 
-    fn take_in(&mut self, joining: Joining) -> io::Result<()> {
-        let Joining { subscriber, filter, since, seat } = joining;
+    fn take_in(&mut self, joining: JoiningSubscriber) -> io::Result<()> {
+        let JoiningSubscriber { subscriber, filter, since, seat } = joining;
         let Subscriber { stream, unread, agreed, deflate, mut wanted } = subscriber;
         if wanted.from.is_none() {
             wanted.from = Some(since);
@@ -60,8 +60,15 @@ impl Hub {
             return Err(error);
         }
         let max_message = self.shared.limits.max_message;
-        let mut conn =
-            Conn::new(socket, index, agreed.encoding, agreed.zstd, deflate, max_message, seat);
+        let mut conn = SubscriberConnection::new(
+            socket,
+            index,
+            agreed.encoding,
+            agreed.zstd,
+            deflate,
+            max_message,
+            seat,
+        );
         conn.budget = self.full_budget();
         conn.filter = self.filters.enter(filter);
         if self.drained_by.is_some() {
@@ -74,7 +81,7 @@ impl Hub {
 
     fn greet(
         &mut self,
-        conn: &mut Conn,
+        conn: &mut SubscriberConnection,
         wanted: &Subscribe,
         encoding: Encoding,
         unread: Bytes,
@@ -93,7 +100,7 @@ impl Hub {
 
     /// Moves the cursor to the position that the subscriber asked for, and reports a gap if events from there on are missing.
     /// Returns whether there is no gap.
-    fn place(&self, conn: &mut Conn, wanted: &Subscribe) -> io::Result<bool> {
+    fn place(&self, conn: &mut SubscriberConnection, wanted: &Subscribe) -> io::Result<bool> {
         conn.on_lag = wanted.on_lag;
         conn.may_lag = self.shared.limits.max_lag;
         let oldest = self.view.oldest();
@@ -190,7 +197,7 @@ impl Hub {
     }
 
     /// Parses and handles received bytes.
-    fn hear(&mut self, conn: &mut Conn, bytes: &mut [u8]) {
+    fn hear(&mut self, conn: &mut SubscriberConnection, bytes: &mut [u8]) {
         conn.silent_for = 0;
         conn.pinged = false;
         let mut at = 0;
@@ -214,7 +221,11 @@ impl Hub {
         }
     }
 
-    fn answer(&mut self, conn: &mut Conn, incoming: &Incoming<'_>) -> Result<(), Violation> {
+    fn answer(
+        &mut self,
+        conn: &mut SubscriberConnection,
+        incoming: &Incoming<'_>,
+    ) -> Result<(), Violation> {
         if conn.closing.is_some() && !matches!(incoming, Incoming::Close(_)) {
             return Ok(());
         }
@@ -237,7 +248,7 @@ impl Hub {
         .map_err(|_| Violation { code: CloseCode::Policy, what: "the answers are not read" })
     }
 
-    fn command_text(&mut self, conn: &mut Conn, text: &str) -> io::Result<()> {
+    fn command_text(&mut self, conn: &mut SubscriberConnection, text: &str) -> io::Result<()> {
         #[derive(serde::Deserialize)]
         #[serde(deny_unknown_fields)]
         struct Command {
@@ -260,7 +271,7 @@ impl Hub {
     }
 
     /// Handles a command in rkyv, whose type the registry checks. An invalid one is answered in JSON.
-    fn command(&mut self, conn: &mut Conn, bytes: &[u8]) -> io::Result<()> {
+    fn command(&mut self, conn: &mut SubscriberConnection, bytes: &[u8]) -> io::Result<()> {
         let shared = self.shared.clone();
         let pool = shared.forms.encoder.pool();
         let limit = shared.limits.max_message;
@@ -280,7 +291,7 @@ impl Hub {
 
     fn subscribe(
         &mut self,
-        conn: &mut Conn,
+        conn: &mut SubscriberConnection,
         id: &str,
         wanted: &Subscribe,
         encoding: Encoding,
@@ -320,7 +331,7 @@ impl Hub {
 
     fn reply(
         &self,
-        conn: &mut Conn,
+        conn: &mut SubscriberConnection,
         id: &str,
         reply: Subscribed,
         encoding: Encoding,

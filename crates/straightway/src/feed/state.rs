@@ -8,12 +8,12 @@ use straightway_codec::event::{Event, EventRef, Kind, Stats};
 use straightway_codec::{FallbackManager, Stamp, TypeRegistry, WireType};
 use tokio::sync::watch;
 
-use super::counts::{Counts, FeedStats, count};
+use super::counts::{FeedCounters, FeedStats, count};
 use super::limits::FeedLimits;
 use super::request::RequestEvent;
-use super::ring::{Content, Finished, Forms, Ring, Slot};
-use super::seats::Seats;
-use super::subscriber::Joining;
+use super::ring::{EventEncoder, EventRing, EventSlot, FinishedRequest, SlotContent};
+use super::seats::SubscriberSeats;
+use super::subscriber::JoiningSubscriber;
 use crate::clock::{now_ms, now_us};
 
 /// The node's statistics expire after this time, in milliseconds.
@@ -25,12 +25,12 @@ pub(super) struct FeedState {
     pub(super) node: String,
     pub(super) epoch: u64,
     pub(super) limits: FeedLimits,
-    pub(super) forms: Forms,
+    pub(super) forms: EventEncoder,
     pub(super) registry: TypeRegistry,
     pub(super) fallback: FallbackManager,
-    pub(super) ring: RwLock<Ring>,
+    pub(super) ring: RwLock<EventRing>,
     /// The node's newest statistics. Older ones are not kept.
-    pub(super) stats: Mutex<Option<Arc<Slot>>>,
+    pub(super) stats: Mutex<Option<Arc<EventSlot>>>,
     pub(super) stats_version: AtomicU64,
     /// Notifies event streams, which read the ring themselves, of each event.
     pub(super) head: watch::Sender<u64>,
@@ -38,9 +38,9 @@ pub(super) struct FeedState {
     pub(super) woken: AtomicBool,
     pub(super) stopping: AtomicBool,
     /// `None` once the hub has ended.
-    pub(super) joining: Mutex<Option<Vec<Joining>>>,
-    pub(super) seats: Arc<Seats>,
-    pub(super) counts: Counts,
+    pub(super) joining: Mutex<Option<Vec<JoiningSubscriber>>>,
+    pub(super) seats: Arc<SubscriberSeats>,
+    pub(super) counts: FeedCounters,
     pub(super) started: Instant,
 }
 
@@ -61,7 +61,7 @@ impl FeedState {
         let stamp = Stamp { priority, ttl_ms, offset, time_us: now_us() };
         let message = self.forms.encoder.encode_as::<Event, _>(stamp, event.size_hint(), event);
         let slot = message.and_then(|message| {
-            Slot::new(message, event.kind, self.started.elapsed(), &self.forms)
+            EventSlot::new(message, event.kind, self.started.elapsed(), &self.forms)
         });
         match slot {
             Ok(slot) => ring.push(Arc::new(slot), &self.forms),
@@ -76,12 +76,13 @@ impl FeedState {
 
     /// Appends a request. The first watcher that reads it encodes it, so the network thread does not.
     pub(super) fn publish_request(&self, event: RequestEvent) {
-        let request = Box::new(Finished { timestamp: now_ms(), node: self.node.clone(), event });
+        let request =
+            Box::new(FinishedRequest { timestamp: now_ms(), node: self.node.clone(), event });
         let at = self.started.elapsed();
         let mut ring = self.ring.write();
         let offset = ring.next();
         ring.push(
-            Arc::new(Slot::unencoded(offset, Content::Request(request), at, &self.forms)),
+            Arc::new(EventSlot::unencoded(offset, SlotContent::Request(request), at, &self.forms)),
             &self.forms,
         );
         drop(ring);
@@ -107,7 +108,7 @@ impl FeedState {
         let stamp = Stamp { priority: 0, ttl_ms: STATS_TTL_MS, offset, time_us: now_us() };
         let message = self.forms.encoder.encode(stamp, stats);
         match message.and_then(|message| {
-            Slot::new(message, Kind::Stats, self.started.elapsed(), &self.forms)
+            EventSlot::new(message, Kind::Stats, self.started.elapsed(), &self.forms)
         }) {
             Ok(slot) => *self.stats.lock() = Some(Arc::new(slot)),
             Err(error) => {

@@ -8,8 +8,8 @@ use straightway_codec::Agreed;
 use straightway_codec::event::Subscribe;
 
 use super::filter::Filter;
-use super::seats::{FeedPermit, Seat};
-use super::watchers::Watcher;
+use super::seats::{FeedPermit, SubscriberSeat};
+use super::watchers::RequestWatcher;
 
 /// An upgraded connection with the result of the negotiation.
 #[derive(Debug)]
@@ -27,12 +27,12 @@ pub struct Subscriber {
 }
 
 #[derive(Debug)]
-pub(super) struct Joining {
+pub(super) struct JoiningSubscriber {
     pub(super) subscriber: Subscriber,
     pub(super) filter: Filter,
     /// The offset of the next event when the seat was reserved. The subscriber gets all events from there on.
     pub(super) since: u64,
-    pub(super) seat: Seat,
+    pub(super) seat: SubscriberSeat,
 }
 
 /// A seat that was reserved for a subscriber before its connection was upgraded.
@@ -40,7 +40,7 @@ pub(super) struct Joining {
 pub struct Reserved {
     pub(super) filter: Filter,
     pub(super) since: u64,
-    pub(super) seat: Seat,
+    pub(super) seat: SubscriberSeat,
 }
 
 impl Reserved {
@@ -55,7 +55,7 @@ impl Reserved {
     }
 
     /// Keeps a watcher of requests for as long as the subscriber has its seat.
-    pub(crate) fn keep(&mut self, watcher: Option<Watcher>) {
+    pub(crate) fn keep(&mut self, watcher: Option<RequestWatcher>) {
         self.seat.watcher = watcher.map(Box::new);
     }
 }

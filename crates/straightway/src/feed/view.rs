@@ -5,19 +5,19 @@ use std::sync::Arc;
 use straightway_codec::event::Kind;
 
 use super::filter::Filter;
-use super::ring::{Ring, Slot, URGENT_PRIORITY};
+use super::ring::{EventRing, EventSlot, URGENT_PRIORITY};
 
 /// The events that the ring held at the last [`Self::catch_up`].
 #[derive(Debug, Default)]
-pub(super) struct View {
-    slots: VecDeque<Arc<Slot>>,
+pub(super) struct RingView {
+    slots: VecDeque<Arc<EventSlot>>,
     next: u64,
-    urgent: VecDeque<Arc<Slot>>,
+    urgent: VecDeque<Arc<EventSlot>>,
 }
 
-impl View {
+impl RingView {
     /// Takes over the changes of the ring. Returns whether there were any.
-    pub(super) fn catch_up(&mut self, ring: &Ring) -> bool {
+    pub(super) fn catch_up(&mut self, ring: &EventRing) -> bool {
         let oldest = ring.oldest();
         let next = ring.next();
         let changed = next != self.next || oldest != self.oldest();
@@ -49,13 +49,13 @@ impl View {
         self.next - self.slots.len() as u64
     }
 
-    pub(super) fn from(&self, offset: u64) -> impl Iterator<Item = &Arc<Slot>> {
+    pub(super) fn from(&self, offset: u64) -> impl Iterator<Item = &Arc<EventSlot>> {
         let skip = offset.saturating_sub(self.oldest());
         self.slots.range(usize::try_from(skip).unwrap_or(usize::MAX).min(self.slots.len())..)
     }
 
     /// The first urgent event after this offset.
-    pub(super) fn urgent_after(&self, offset: u64) -> Option<&Arc<Slot>> {
+    pub(super) fn urgent_after(&self, offset: u64) -> Option<&Arc<EventSlot>> {
         let at = self.urgent.partition_point(|slot| slot.offset <= offset);
         self.urgent.get(at)
     }
@@ -63,7 +63,7 @@ impl View {
 
 /// The filters in use. Subscribers with equal filters share one entry, which evaluates each event once.
 #[derive(Debug, Default)]
-pub(super) struct Filters {
+pub(super) struct FilterTable {
     by_value: HashMap<Filter, u32>,
     entries: HashMap<u32, SharedFilter>,
     /// Numbers are never reused, because bursts that were made for a removed filter must not be sent to subscribers with another
@@ -80,7 +80,7 @@ struct SharedFilter {
     verdicts: VecDeque<bool>,
 }
 
-impl Filters {
+impl FilterTable {
     pub(super) fn enter(&mut self, filter: Filter) -> u32 {
         if let Some(id) = self.by_value.get(&filter) {
             if let Some(entry) = self.entries.get_mut(id) {
@@ -111,7 +111,7 @@ impl Filters {
     }
 
     /// Whether the filter accepts an event.
-    pub(super) fn wants(&mut self, id: u32, slot: &Slot) -> bool {
+    pub(super) fn wants(&mut self, id: u32, slot: &EventSlot) -> bool {
         let Some(entry) = self.entries.get_mut(&id) else { return false };
         if entry.users == 1 {
             return entry.filter.matches(slot);

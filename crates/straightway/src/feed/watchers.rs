@@ -11,7 +11,7 @@ const MAX_WATCHERS: usize = 64;
 
 /// The filters of all watchers.
 #[derive(Debug, Default)]
-pub(super) struct Watchers {
+pub(super) struct RequestWatchers {
     /// The length of `filters`, which every request reads.
     count: AtomicUsize,
     filters: RwLock<Vec<RequestFilter>>,
@@ -19,25 +19,25 @@ pub(super) struct Watchers {
 
 /// One watcher. The requests that it wants are published until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Watcher {
-    watchers: Arc<Watchers>,
+pub(crate) struct RequestWatcher {
+    watchers: Arc<RequestWatchers>,
     filter: RequestFilter,
 }
 
-impl Watchers {
+impl RequestWatchers {
     pub(super) fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
     /// Adds a watcher. `None`: the limit is reached.
-    pub(super) fn add(self: &Arc<Self>, filter: &RequestFilter) -> Option<Watcher> {
+    pub(super) fn add(self: &Arc<Self>, filter: &RequestFilter) -> Option<RequestWatcher> {
         let mut filters = self.filters.write();
         if filters.len() == MAX_WATCHERS {
             return None;
         }
         filters.push(filter.clone());
         self.count.store(filters.len(), Ordering::Relaxed);
-        Some(Watcher { watchers: self.clone(), filter: filter.clone() })
+        Some(RequestWatcher { watchers: self.clone(), filter: filter.clone() })
     }
 
     /// Whether any watcher wants this request.
@@ -46,7 +46,7 @@ impl Watchers {
     }
 }
 
-impl Drop for Watcher {
+impl Drop for RequestWatcher {
     fn drop(&mut self) {
         let mut filters = self.watchers.filters.write();
         if let Some(at) = filters.iter().position(|filter| *filter == self.filter) {
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn watchers_are_limited_and_equal_ones_leave_one_by_one() {
-        let watchers = Arc::new(Watchers::default());
+        let watchers = Arc::new(RequestWatchers::default());
         let all = RequestFilter::default();
         let mut added: Vec<_> = (0..=MAX_WATCHERS).filter_map(|_| watchers.add(&all)).collect();
         assert_eq!((added.len(), watchers.count()), (MAX_WATCHERS, MAX_WATCHERS));

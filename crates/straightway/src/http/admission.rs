@@ -8,11 +8,11 @@ use straightway_cluster::Cluster;
 use straightway_mirrors::{Preset, XET_FOLDER};
 
 use super::authorize::{authorize, authorize_aliases, is_listed};
-use super::client::Forwarded;
+use super::client::ForwardedClient;
 use super::exchange::Exchange;
 use super::problem::Problem;
 use super::{forwarded, health, proxied};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::state::NodeState;
 use straightway_proxy::{FROM_MEMBER, Route};
 
@@ -61,7 +61,7 @@ fn identify(exchange: &Exchange, parts: &Parts) {
         is_trusted.then(|| forwarded::client(headers, peer, proxies))
     };
     let forwarded =
-        client.map(|client| Forwarded { client, is_https: forwarded::is_https(headers) });
+        client.map(|client| ForwardedClient { client, is_https: forwarded::is_https(headers) });
     exchange.client.identify(forwarded, is_member);
 }
 
@@ -148,14 +148,14 @@ fn private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
     let parts = redeemed.as_deref().unwrap_or(parts);
     let host = proxied::host_of(&parts.uri, &parts.headers);
     let path = parts.uri.path();
-    authorize(node, &parts.headers, Act::Read(path))?;
+    authorize(node, &parts.headers, GuardedAction::Read(path))?;
     let routes = node.proxied().map(|origins| origins.routes.load());
     let route = routes.as_ref().and_then(|routes| routes.choose(host, path).ok()?);
     let mut aliases = route.map(|route| route.aliases(&parts.uri)).unwrap_or_default();
     if route.is_some_and(|route| route.ignores_case()) {
         aliases.extend(node.tokens.private_in_other_case(&aliases));
     }
-    authorize_aliases(node, &parts.headers, &aliases, Act::Read)?;
+    authorize_aliases(node, &parts.headers, &aliases, GuardedAction::Read)?;
     Ok(node.tokens.make_private(path)
         || aliases.iter().any(|alias| node.tokens.make_private(alias)))
 }

@@ -13,7 +13,9 @@ use straightway_proxy::DISK_TIMEOUT;
 
 use super::exchange::{Exchange, Phase};
 use super::object_body::{BodyError, BodyForm, ObjectBody};
-use crate::objects::{Arriving, Finding, Next, ObjectError, Rest, Source};
+use crate::objects::{
+    ArrivingObject, BodySource, ObjectError, RestLocation, RestSearch, SourceStep,
+};
 
 /// A body that is served while it arrives.
 pub struct ArrivingBody {
@@ -24,18 +26,18 @@ pub struct ArrivingBody {
     rest: Range<u64>,
     /// The offset at which it last switched to another source.
     resumed: Option<u64>,
-    fallback: Option<Fallback>,
+    fallback: Option<FallbackSource>,
     /// The current wait for a stored body that has a fallback.
     wait: DiskWait,
 }
 
 /// Makes the source for the rest of a stored body that the cache fails to send, given the number of bytes sent.
-pub(super) type Fallback = Box<dyn FnOnce(u64) -> Option<Box<dyn Source>> + Send>;
+pub(super) type FallbackSource = Box<dyn FnOnce(u64) -> Option<Box<dyn BodySource>> + Send>;
 
 /// The source of the next bytes.
 enum Way {
-    Arriving(Box<dyn Source>),
-    Resuming(Finding),
+    Arriving(Box<dyn BodySource>),
+    Resuming(RestSearch),
     Here(Box<ObjectBody>),
     Over,
 }
@@ -48,7 +50,7 @@ impl fmt::Debug for ArrivingBody {
 
 impl ArrivingBody {
     /// A body of this range of an object, whose `first` bytes have come.
-    pub(crate) fn new(exchange: Arc<Exchange>, range: Range<u64>, begun: Arriving) -> Self {
+    pub(crate) fn new(exchange: Arc<Exchange>, range: Range<u64>, begun: ArrivingObject) -> Self {
         let first = Some(begun.first);
         let way = Way::Arriving(begun.source);
         Self {
@@ -67,7 +69,7 @@ impl ArrivingBody {
         exchange: Arc<Exchange>,
         start: u64,
         end: Option<u64>,
-        source: Box<dyn Source>,
+        source: Box<dyn BodySource>,
     ) -> Self {
         let rest = start..end.unwrap_or(u64::MAX);
         Self {
@@ -85,7 +87,7 @@ impl ArrivingBody {
     pub(super) fn stored(
         exchange: Arc<Exchange>,
         body: Box<ObjectBody>,
-        fallback: Fallback,
+        fallback: FallbackSource,
     ) -> Self {
         let rest = 0..body.remaining;
         let way = Way::Here(body);
@@ -118,22 +120,22 @@ impl ArrivingBody {
         loop {
             match &mut self.way {
                 Way::Arriving(arriving) => match ready!(arriving.poll_next(cx)) {
-                    Ok(Next::Bytes(chunk)) => return Poll::Ready(Some(self.sent(chunk))),
-                    Ok(Next::End) if self.remaining().is_none() => {
+                    Ok(SourceStep::Bytes(chunk)) => return Poll::Ready(Some(self.sent(chunk))),
+                    Ok(SourceStep::End) if self.remaining().is_none() => {
                         self.rest.end = self.rest.start;
                         return Poll::Ready(None);
                     }
-                    Ok(Next::End) => return self.lost(None),
+                    Ok(SourceStep::End) => return self.lost(None),
                     Err(error) => return self.lost(Some(error)),
                     // The reader fell behind. If that happens twice without progress, there is no source left.
-                    Ok(Next::Elsewhere) if self.resumed == Some(self.rest.start) => {
+                    Ok(SourceStep::Elsewhere) if self.resumed == Some(self.rest.start) => {
                         return self.lost(None);
                     }
-                    Ok(Next::Elsewhere) => self.resume(),
+                    Ok(SourceStep::Elsewhere) => self.resume(),
                 },
                 Way::Resuming(job) => match ready!(job.as_mut().poll(cx)) {
-                    Ok(Rest::Arriving(arriving)) => self.way = Way::Arriving(arriving),
-                    Ok(Rest::Here(object)) => {
+                    Ok(RestLocation::Arriving(arriving)) => self.way = Way::Arriving(arriving),
+                    Ok(RestLocation::Here(object)) => {
                         self.rest.end = self.rest.end.min(object.len());
                         let exchange = self.exchange.clone();
                         let rest = self.rest.clone();

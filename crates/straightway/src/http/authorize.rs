@@ -9,7 +9,7 @@ use straightway_proxy::Route;
 use super::exchange::Exchange;
 use super::problem::Problem;
 use super::{forwarded, host, key};
-use crate::auth::{Act, Refused};
+use crate::auth::{GuardedAction, TokenRefusal};
 use crate::state::NodeState;
 
 /// Refuses an operation that needs a token, unless the request has one that allows it. A node without tokens refuses changes
@@ -17,9 +17,12 @@ use crate::state::NodeState;
 pub(crate) fn authorize(
     node: &NodeState,
     headers: &HeaderMap,
-    act: Act<'_>,
+    act: GuardedAction<'_>,
 ) -> Result<(), Problem> {
-    if matches!(act, Act::Write(_)) && is_foreign_page(node, headers) && !node.tokens.exist() {
+    if matches!(act, GuardedAction::Write(_))
+        && is_foreign_page(node, headers)
+        && !node.tokens.exist()
+    {
         let detail = "this page may not change objects; list its origin with --allow-origin, or its host with --host if that is a name of the node";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }
@@ -50,7 +53,7 @@ pub(super) fn authorize_aliases<'a>(
     node: &NodeState,
     headers: &HeaderMap,
     paths: &'a [String],
-    act: fn(&'a str) -> Act<'a>,
+    act: fn(&'a str) -> GuardedAction<'a>,
 ) -> Result<(), Problem> {
     let Some(private) = paths.iter().find(|path| node.tokens.make_private(path)) else {
         return Ok(());
@@ -72,23 +75,25 @@ pub(super) fn authorize_purge(
     route: &Route,
     target: &Uri,
 ) -> Result<(), Problem> {
-    let may_write = |path: &str| authorize(node, headers, Act::Write(path));
+    let may_write = |path: &str| authorize(node, headers, GuardedAction::Write(path));
     may_write(target.path())?;
     route.aliases(target).iter().map(|path| may_write(path)).reduce(Result::or).unwrap_or(Ok(()))
 }
 
-fn refusal(node: &NodeState, refused: Refused, act: Act<'_>) -> Problem {
+fn refusal(node: &NodeState, refused: TokenRefusal, act: GuardedAction<'_>) -> Problem {
     match (refused, act) {
         // Container tools would take the realm of a `Bearer` challenge for the URL of a token service.
-        (Refused::Unknown, Act::Read(path))
+        (TokenRefusal::Unknown, GuardedAction::Read(path))
             if path.starts_with("/v2/")
                 && node.proxied().is_some_and(|origins| origins.routes.load().has_mirror()) =>
         {
             Problem::basic_login()
         }
-        (Refused::Unknown, Act::Read(_) | Act::List(_)) => Problem::login(),
-        (Refused::Unknown, _) => Problem::unauthorized(),
-        (Refused::Limited, _) => {
+        (TokenRefusal::Unknown, GuardedAction::Read(_) | GuardedAction::List(_)) => {
+            Problem::login()
+        }
+        (TokenRefusal::Unknown, _) => Problem::unauthorized(),
+        (TokenRefusal::Limited, _) => {
             let detail = "the token does not allow this; use one whose path and access do";
             Problem::new(StatusCode::FORBIDDEN, detail)
         }
@@ -97,7 +102,8 @@ fn refusal(node: &NodeState, refused: Refused, act: Act<'_>) -> Problem {
 
 /// Whether a request may read the object with this key. For answers about other objects than the one that the request names.
 pub(crate) fn may_read(node: &NodeState, headers: &HeaderMap, key: &str) -> bool {
-    !node.tokens.guard_reads() || authorize(node, headers, Act::Read(&path_of(key))).is_ok()
+    !node.tokens.guard_reads()
+        || authorize(node, headers, GuardedAction::Read(&path_of(key))).is_ok()
 }
 
 /// Refuses to list the folder with this key, or to show the object with this key in a list. `--web` opens lists to every client.
@@ -107,7 +113,11 @@ pub(super) fn authorize_list(
     headers: &HeaderMap,
     key: &str,
 ) -> Result<(), Problem> {
-    if node.manner(key).web { Ok(()) } else { authorize(node, headers, Act::List(&path_of(key))) }
+    if node.manner(key).web {
+        Ok(())
+    } else {
+        authorize(node, headers, GuardedAction::List(&path_of(key)))
+    }
 }
 
 /// Whether a list may show the object or folder with this key. The key of a folder ends with a slash, and its name gives away no key.
@@ -118,7 +128,7 @@ pub(super) fn may_show(node: &NodeState, headers: &HeaderMap, key: &str) -> bool
 
 /// Refuses a request to change the node itself without a token that allows it.
 pub(crate) fn require_token(node: &NodeState, headers: &HeaderMap) -> Result<(), Problem> {
-    authorize(node, headers, Act::Manage)
+    authorize(node, headers, GuardedAction::Manage)
 }
 
 /// Whether a browser has sent the request for a page that is neither listed nor the node's own.
@@ -136,9 +146,16 @@ fn is_foreign_page(node: &NodeState, headers: &HeaderMap) -> bool {
 }
 
 /// Judges an operation on its path, and on the key that the node uses if the path has no object ([`key::resolved`]).
-fn judge(node: &NodeState, headers: &HeaderMap, act: Act<'_>) -> Result<(), Refused> {
+fn judge(
+    node: &NodeState,
+    headers: &HeaderMap,
+    act: GuardedAction<'_>,
+) -> Result<(), TokenRefusal> {
     node.tokens.judge(headers, act)?;
-    let (Act::Read(path) | Act::Write(path) | Act::List(path)) = act else { return Ok(()) };
+    let (GuardedAction::Read(path) | GuardedAction::Write(path) | GuardedAction::List(path)) = act
+    else {
+        return Ok(());
+    };
     // The tokens know every other reading of a path. They do not know that an encoded `?` ends the part of a key that is resolved.
     if !path.as_bytes().contains(&b'%') {
         return Ok(());
@@ -147,9 +164,9 @@ fn judge(node: &NodeState, headers: &HeaderMap, act: Act<'_>) -> Result<(), Refu
     let Some(resolved) = key.and_then(|key| key::resolved(&key)) else { return Ok(()) };
     let path = path_of(resolved.split_inclusive('?').next().unwrap_or_default());
     let act = match act {
-        Act::Write(_) => Act::Write(&path),
-        Act::List(_) => Act::List(&path),
-        _ => Act::Read(&path),
+        GuardedAction::Write(_) => GuardedAction::Write(&path),
+        GuardedAction::List(_) => GuardedAction::List(&path),
+        _ => GuardedAction::Read(&path),
     };
     node.tokens.judge(headers, act)
 }

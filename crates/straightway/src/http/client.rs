@@ -6,7 +6,7 @@ use straightway_proxy::LoginHandshake;
 
 /// The two ends of a connection that may be a proxy's.
 #[derive(Debug)]
-pub(crate) struct Client {
+pub(crate) struct ConnectionClient {
     /// The socket's other end.
     peer: Option<SocketAddr>,
     /// Information about the client from trusted proxies and members.
@@ -30,13 +30,13 @@ struct ReportedClient {
 }
 
 /// Information about the client from the headers of a request.
-pub(super) struct Forwarded {
+pub(super) struct ForwardedClient {
     pub(super) client: IpAddr,
     /// Whether the client speaks HTTPS to the first proxy. `None`: no proxy says so.
     pub(super) is_https: Option<bool>,
 }
 
-impl Client {
+impl ConnectionClient {
     pub(super) fn new(peer: Option<SocketAddr>) -> Self {
         Self { peer, reported: Mutex::default() }
     }
@@ -73,7 +73,7 @@ impl Client {
     }
 
     /// Notes the client of the current request. `forwarded` is left out unless a trusted proxy or a member has sent it.
-    pub(super) fn identify(&self, forwarded: Option<Forwarded>, is_member: bool) {
+    pub(super) fn identify(&self, forwarded: Option<ForwardedClient>, is_member: bool) {
         let mut reported = self.reported.lock();
         let connected = reported.connection.or(self.peer).map(|peer| peer.ip().to_canonical());
         let client = forwarded.as_ref().map(|forwarded| forwarded.client);

@@ -17,7 +17,7 @@ use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
 use super::{admission, delete, proxied, purge, warming};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::objects::names::is_url;
 
 /// Marks the request of a command, with [`NAME`] or [`OWN`]. In the answer to `OPTIONS` it says that the node knows this field.
@@ -115,7 +115,7 @@ pub(super) async fn answer(
         return if is_lost { Err(Problem::new(StatusCode::NOT_FOUND, detail)) } else { Ok(None) };
     }
     if !is_own || is_preview {
-        authorize(node, headers, Act::Write(path))?;
+        authorize(node, headers, GuardedAction::Write(path))?;
     } else if may_be_key {
         match delete::answer(exchange, parts.clone()).await {
             Err(problem) if problem.status() == StatusCode::NOT_FOUND => {}
@@ -125,7 +125,7 @@ pub(super) async fn answer(
         return Ok(None);
     }
     // No path says who may remove such a response.
-    if may_be_key && authorize(node, headers, Act::Purge).is_ok() {
+    if may_be_key && authorize(node, headers, GuardedAction::Purge).is_ok() {
         return remove(exchange, headers, name.into_owned(), is_preview).await.map(Some);
     }
     Err(Problem::not_found())

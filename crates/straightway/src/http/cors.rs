@@ -28,22 +28,22 @@ const ANY: HeaderValue = HeaderValue::from_static("*");
 
 /// The data for the CORS headers of a response.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(super) struct CorsContext {
     /// The site that the answer names; `None`: the request comes from no page that is allowed.
     allowed: Option<HeaderValue>,
     /// Whether answers to other pages differ.
     varies: bool,
-    question: Option<Question>,
+    question: Option<Preflight>,
 }
 
 /// A preflight request, by which a browser asks whether it may send a request.
 #[derive(Debug)]
-struct Question {
+struct Preflight {
     method: HeaderValue,
     headers: Option<HeaderValue>,
 }
 
-impl Page {
+impl CorsContext {
     /// The CORS data for a request. `None`: the node allows no pages. `*` allows all pages to read.
     pub(super) fn of(node: &NodeState, parts: &Parts) -> Option<Box<Self>> {
         // Boxed: the requests of other nodes do not carry its state.
@@ -59,7 +59,7 @@ impl Page {
             let method = parts.headers.get(ACCESS_CONTROL_REQUEST_METHOD)?;
             let method = if named.is_some() { method.clone() } else { READ };
             let headers = parts.headers.get(ACCESS_CONTROL_REQUEST_HEADERS).cloned();
-            Some(Question { method, headers })
+            Some(Preflight { method, headers })
         };
         let question = if parts.method == Method::OPTIONS { question() } else { None };
         let open = allowed.iter().any(|page| page == "*").then_some(ANY);
@@ -132,7 +132,7 @@ mod tests {
         let allowed: Vec<String> = allowed.iter().map(|page| (*page).to_owned()).collect();
         let (parts, ()) = request.body(()).expect("a request").into_parts();
         if !allowed.is_empty() {
-            Page::among(&allowed, &parts).add_to(&mut response);
+            CorsContext::among(&allowed, &parts).add_to(&mut response);
         }
         let exposed = response.headers_mut().remove(ACCESS_CONTROL_EXPOSE_HEADERS);
         let mut lines: Vec<String> = response

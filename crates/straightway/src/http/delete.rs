@@ -9,8 +9,8 @@ use super::body::Body;
 use super::exchange::Exchange;
 use super::key;
 use super::problem::Problem;
-use crate::auth::Act;
-use crate::objects::{Condition, ObjectError};
+use crate::auth::GuardedAction;
+use crate::objects::{ObjectError, WriteCondition};
 
 /// Answers DELETE.
 pub(crate) async fn answer(
@@ -18,10 +18,10 @@ pub(crate) async fn answer(
     parts: Parts,
 ) -> Result<Response<Body>, Problem> {
     let headers = &parts.headers;
-    authorize(exchange.node(), headers, Act::Write(parts.uri.path()))?;
+    authorize(exchange.node(), headers, GuardedAction::Write(parts.uri.path()))?;
     let key = key::from_target(parts.uri.path(), parts.uri.query())?;
     let objects = &exchange.node().objects;
-    match objects.remove(&key, Condition::of(headers)).await {
+    match objects.remove(&key, WriteCondition::of(headers)).await {
         // A WebDAV client would conclude from 404 that the folder is gone (RFC 4918 §9.6.1).
         Err(ObjectError::NotFound) if key.ends_with('/') && objects.is_folder(&key).await? => {
             let detail =

@@ -4,27 +4,27 @@ use std::time::Duration;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE, HeaderMap};
 use http::{HeaderName, StatusCode};
 
-use super::digest::{self, Announced};
+use super::digest::{self, AnnouncedDigests};
 use super::problem::Problem;
 use super::{cache_control, kept};
 use crate::config::groups::Requests;
-use crate::objects::fields::Fields;
+use crate::objects::fields::StoredFields;
 
 /// Tags of the object, comma-separated.
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 
 /// The description of a body.
 #[derive(Debug)]
-pub(super) struct Described {
+pub(super) struct UploadDescription {
     pub(super) content_type: Option<String>,
     pub(super) ttl: Option<Duration>,
     pub(super) tags: Vec<String>,
     /// Further headers for readers.
-    pub(super) fields: Fields,
-    pub(super) announced: Announced,
+    pub(super) fields: StoredFields,
+    pub(super) announced: AnnouncedDigests,
 }
 
-impl Described {
+impl UploadDescription {
     pub(super) fn by(headers: &HeaderMap, settings: &Requests) -> Result<Self, Problem> {
         // A PUT stores whole objects only (RFC 9110 §14.5).
         if headers.contains_key(CONTENT_RANGE) {
@@ -35,14 +35,14 @@ impl Described {
                 "the content coding aws-chunked is not decoded here; send the object without it";
             return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
         }
-        let announced = Announced {
+        let announced = AnnouncedDigests {
             sha256: digest::announced(headers).map_err(|error| bad_request(error.to_string()))?,
             md5: digest::announced_md5(headers).map_err(|error| bad_request(error.to_string()))?,
         };
         let ttl = cache_control::lifetime(headers);
         // `shared_second` counts towards the size limit. It is set for this check, because its real value is known only at the store.
         let list = kept::of_request(headers, &settings.keep_headers);
-        let fields = Fields { list, shared_second: true };
+        let fields = StoredFields { list, shared_second: true };
         // Refuse headers that are too long before the client sends the body.
         fields.encode().map_err(|error| bad_request(error.to_string()))?;
         Ok(Self {

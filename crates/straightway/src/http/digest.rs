@@ -95,7 +95,7 @@ fn decode<const LEN: usize>(encoded: &[u8]) -> Option<[u8; LEN]> {
 
 /// The digests that a request announces for its body.
 #[derive(Debug)]
-pub(crate) struct Announced {
+pub(crate) struct AnnouncedDigests {
     pub(crate) sha256: Vec<[u8; 32]>,
     pub(crate) md5: Vec<[u8; 16]>,
 }
@@ -106,7 +106,7 @@ pub(crate) struct BodyHasher {
     md5: Option<Md5>,
 }
 
-impl Announced {
+impl AnnouncedDigests {
     pub(crate) fn hasher(&self) -> BodyHasher {
         BodyHasher { sha256: Sha256::new(), md5: (!self.md5.is_empty()).then(Md5::new) }
     }

@@ -26,15 +26,15 @@ use parking_lot::Mutex;
 use straightway_buffer::Reason;
 use straightway_cache::{Object, ReadPath};
 
-use super::client::Client;
-use super::interim::Interim;
-use super::parking::{PAUSE, Parking};
-use super::presence::Presence;
-use crate::access_log::Record;
-use crate::counters::{Cut, Shard, bump};
+use super::client::ConnectionClient;
+use super::interim::InterimResponses;
+use super::parking::{PAUSE, ParkingState};
+use super::presence::SilenceWatch;
+use crate::access_log::RequestRecord;
+use crate::counters::{CutReason, ThreadCounters, bump};
 use crate::served::ServedNote;
 use crate::state::NodeState;
-use crate::top::Transfer;
+use crate::top::SampledTransfer;
 
 /// From this body length on, the cost of sending is always measured. Below it is sampled, because reading the clock twice takes
 /// 50 ns.
@@ -90,7 +90,7 @@ impl Phase {
 }
 
 /// A read from the disk, with the number of bytes that were sent after it.
-pub(crate) type Reading = Pin<Box<dyn Future<Output = io::Result<usize>> + Send>>;
+pub(crate) type DiskRead = Pin<Box<dyn Future<Output = io::Result<usize>> + Send>>;
 
 /// The record that service, socket and sweep share for one connection.
 #[derive(Debug)]
@@ -105,7 +105,7 @@ pub(crate) struct Exchange {
     /// Set for the connections of the S3 listener.
     s3: Option<Box<Mutex<s3::S3Note>>>,
     /// The client of the connection.
-    pub(crate) client: Client,
+    pub(crate) client: ConnectionClient,
     phase: AtomicU8,
     since_ms: AtomicU64,
     /// Since when the socket has taken no bytes. 0: it takes them.
@@ -128,18 +128,18 @@ pub(crate) struct Exchange {
     /// See [`Self::is_asked_to_unpin`].
     unpin: AtomicBool,
     /// The record of the request, which is handed on once the response was sent.
-    record: Mutex<Option<Box<Record>>>,
+    record: Mutex<Option<Box<RequestRecord>>>,
     /// Whether there is such a record.
     has_record: AtomicBool,
     route: ServedNote,
     /// The current body, if it is counted among the hottest URLs while it is sent.
-    transfer: Mutex<Option<Transfer>>,
+    transfer: Mutex<Option<SampledTransfer>>,
     /// Whether there is such a body.
     has_transfer: AtomicBool,
     /// Interim responses of an origin that are not sent yet.
-    pub(crate) interim: Interim,
-    pub(crate) presence: Presence,
-    pub(crate) parking: Parking,
+    pub(crate) interim: InterimResponses,
+    pub(crate) presence: SilenceWatch,
+    pub(crate) parking: ParkingState,
     /// The origin's side of the tunnel that the connection becomes after the current answer.
     tunnel: Mutex<Option<OnUpgrade>>,
     cut: AtomicU8,
@@ -165,7 +165,7 @@ impl Exchange {
             encrypted,
             is_stream: false,
             s3: None,
-            client: Client::new(peer),
+            client: ConnectionClient::new(peer),
             phase: AtomicU8::new(Phase::Head as u8),
             since_ms: AtomicU64::new(now_ms),
             stalled_ms: AtomicU64::new(0),
@@ -187,9 +187,9 @@ impl Exchange {
             route: ServedNote::default(),
             transfer: Mutex::new(None),
             has_transfer: AtomicBool::new(false),
-            interim: Interim::default(),
-            presence: Presence::default(),
-            parking: Parking::default(),
+            interim: InterimResponses::default(),
+            presence: SilenceWatch::default(),
+            parking: ParkingState::default(),
             tunnel: Mutex::new(None),
             cut: AtomicU8::new(NOT_CUT),
             waker: Mutex::new(None),
@@ -201,7 +201,7 @@ impl Exchange {
         let Self { node, worker, clock_ms, encrypted, client, .. } = connection;
         let mut stream =
             Self::new(node.clone(), *worker, clock_ms.clone(), *encrypted, client.peer());
-        stream.client = Client::of_stream(client);
+        stream.client = ConnectionClient::of_stream(client);
         stream.is_stream = true;
         // As in HTTP/1.1, where one record sees all requests.
         let now_ns = connection.node.now_ns().max(1);
@@ -218,7 +218,7 @@ impl Exchange {
         self.worker
     }
 
-    pub(crate) fn counters(&self) -> &Shard {
+    pub(crate) fn counters(&self) -> &ThreadCounters {
         self.node.shard(self.worker)
     }
 
@@ -495,13 +495,13 @@ impl Exchange {
     }
 
     /// Why the connection must end now, if it must.
-    pub(crate) fn cut(&self) -> Option<Cut> {
+    pub(crate) fn cut(&self) -> Option<CutReason> {
         match self.cut.load(Ordering::Relaxed) {
             NOT_CUT => None,
-            1 => Some(Cut::Idle),
-            2 => Some(Cut::Header),
-            3 => Some(Cut::Stalled),
-            _ => Some(Cut::Revoked),
+            1 => Some(CutReason::Idle),
+            2 => Some(CutReason::Header),
+            3 => Some(CutReason::Stalled),
+            _ => Some(CutReason::Revoked),
         }
     }
 
@@ -520,24 +520,24 @@ impl Exchange {
         let since_ms = self.since_ms.load(Ordering::Relaxed);
         let stalled_ms = self.stalled_ms.load(Ordering::Relaxed);
         let cut = match self.phase() {
-            Phase::Head if lasts(since_ms, limits.header_timeout) => Cut::Header,
+            Phase::Head if lasts(since_ms, limits.header_timeout) => CutReason::Header,
             // Its task closes it.
             Phase::Head if self.node.is_draining() && lasts(since_ms, NEW) => return self.wake(),
-            Phase::Idle | Phase::Waiting if lasts(since_ms, limits.idle_timeout) => Cut::Idle,
+            Phase::Idle | Phase::Waiting if lasts(since_ms, limits.idle_timeout) => CutReason::Idle,
             Phase::Idle if self.node.is_draining() => return self.wake(),
             // Its task parks it.
             Phase::Idle if lasts(since_ms, PAUSE) && self.parking.set_busy(false) => {
                 return self.wake();
             }
-            Phase::Receiving if lasts(since_ms, limits.send_timeout) => Cut::Stalled,
-            Phase::Lingering if lasts(since_ms, LINGER) => Cut::Idle,
-            Phase::Tunnelling if lasts(since_ms, IDLE_TUNNEL) => Cut::Idle,
+            Phase::Receiving if lasts(since_ms, limits.send_timeout) => CutReason::Stalled,
+            Phase::Lingering if lasts(since_ms, LINGER) => CutReason::Idle,
+            Phase::Tunnelling if lasts(since_ms, IDLE_TUNNEL) => CutReason::Idle,
             Phase::Handling | Phase::Flushing | Phase::Tunnelling
                 if stalled_ms != 0 && lasts(stalled_ms, limits.send_timeout) =>
             {
-                Cut::Stalled
+                CutReason::Stalled
             }
-            Phase::Handling | Phase::Flushing if self.is_revoked() => Cut::Revoked,
+            Phase::Handling | Phase::Flushing if self.is_revoked() => CutReason::Revoked,
             Phase::Handling | Phase::Flushing if self.ask_to_unpin(now_ms) => return self.wake(),
             // Its socket looks whether the client is still there.
             Phase::Handling if stalled_ms == 0 && self.is_silent(now_ms) => return self.wake(),

@@ -12,7 +12,7 @@ use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
 use super::{health, key, object, protocols};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 
 /// Answers GET and HEAD.
 pub(crate) async fn answer(
@@ -22,7 +22,7 @@ pub(crate) async fn answer(
     let Parts { method, uri, headers, .. } = parts;
     // All other private paths are refused by now.
     if uri.path() == health::PATH
-        && (authorize(exchange.node(), headers, Act::Read(health::PATH)).is_err()
+        && (authorize(exchange.node(), headers, GuardedAction::Read(health::PATH)).is_err()
             || !exchange.node().client_lists.admit(exchange.peer()))
     {
         return health::answer(exchange.node());

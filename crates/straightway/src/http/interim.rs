@@ -1,7 +1,7 @@
 //! Interim responses (1xx) of an origin on their way to the client (RFC 9110 §15.2).
 //!
 //! hyper's server sends none. So their heads are queued here, and the socket under hyper writes them when hyper has nothing of its
-//! own to write. The service keeps its response back until then ([`Interim::sent`]).
+//! own to write. The service keeps its response back until then ([`InterimResponses::sent`]).
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
@@ -14,7 +14,7 @@ const MAX_BYTES: usize = 16 * 1024;
 
 /// Heads that wait for the socket.
 #[derive(Debug, Default)]
-pub(crate) struct Interim {
+pub(crate) struct InterimResponses {
     waits: AtomicBool,
     /// Whether the response to the request has not begun yet.
     is_open: AtomicBool,
@@ -28,7 +28,7 @@ struct Queue {
     service: Option<Waker>,
 }
 
-impl Interim {
+impl InterimResponses {
     /// Takes interim responses from now on, for a request that has just begun.
     pub(crate) fn open(&self) {
         self.is_open.store(true, Ordering::Release);
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn heads_are_written_in_order_whatever_the_socket_takes() {
-        let interim = Interim::default();
+        let interim = InterimResponses::default();
         let link = HeaderMap::from_iter([(http::header::LINK, HeaderValue::from_static("</a>"))]);
         interim.push(StatusCode::EARLY_HINTS, &link);
         assert!(!interim.waits(), "no request has begun");

@@ -15,13 +15,13 @@ use super::body::Body;
 use super::cache_status::{CACHE_STATUS, HIT, MEMBER_HIT};
 use super::exchange::Exchange;
 use super::key;
-use super::object_body::{BodyForm, COPY_BYTES, ObjectBody, Piece, WINDOW_BYTES};
-use super::object_headers::{self, Known, ObjectHeaders};
+use super::object_body::{BodyForm, BodyPiece, COPY_BYTES, ObjectBody, WINDOW_BYTES};
+use super::object_headers::{self, DescribedObject, ObjectHeaders};
 use super::plan;
 use super::problem::Problem;
 use super::protocol_rules::{may_serve, set_type};
 use crate::clock::now_ms;
-use crate::objects::{Arriving, Found, Remote};
+use crate::objects::{ArrivingObject, ObjectLocation, RemoteObject};
 
 /// Number of lookups before giving up on an object that keeps disappearing while it is being fetched.
 const TRIES: usize = 3;
@@ -41,7 +41,7 @@ pub(super) async fn of_key(
     let objects = &exchange.node().objects;
     for _ in 0..TRIES {
         match objects.find(&key, headers).await? {
-            Found::Here(object, description) => {
+            ObjectLocation::Here(object, description) => {
                 let known = (&object, description.as_ref());
                 let plan = plan(method, headers, known);
                 match send(exchange, known, plan, method == Method::HEAD, headers).await {
@@ -54,7 +54,7 @@ pub(super) async fn of_key(
                     Err(error) => objects.unreadable(description.as_ref(), error)?,
                 }
             }
-            Found::Elsewhere(remote) => {
+            ObjectLocation::Elsewhere(remote) => {
                 // Boxed: a connection that is served from this node's cache does not carry the state of a fetch.
                 let answer = Box::pin(elsewhere(exchange, &remote, method, headers));
                 if let Some(mut response) = answer.await? {
@@ -64,7 +64,7 @@ pub(super) async fn of_key(
                     return Ok(Some(response));
                 }
             }
-            Found::Nothing => {
+            ObjectLocation::Nothing => {
                 let Some(resolved) = key::resolved(&key) else { return Ok(None) };
                 key = Cow::Owned(resolved);
             }
@@ -79,7 +79,7 @@ pub(super) async fn of_key(
 /// description, so no bytes are fetched if none are needed.
 async fn elsewhere(
     exchange: &Arc<Exchange>,
-    remote: &Remote,
+    remote: &RemoteObject,
     method: &Method,
     headers: &mut HeaderMap,
 ) -> Result<Option<Response<Body>>, Problem> {
@@ -109,12 +109,12 @@ async fn elsewhere(
     Ok(Some(respond(&mut head, &plan, len, body, headers, now_ms())))
 }
 
-fn arriving(exchange: &Arc<Exchange>, range: Range<u64>, begun: Arriving) -> Body {
+fn arriving(exchange: &Arc<Exchange>, range: Range<u64>, begun: ArrivingObject) -> Body {
     exchange.start_body(ReadPath::Pread, range.end - range.start, None);
     Body::Arriving(Box::new(ArrivingBody::new(exchange.clone(), range, begun)))
 }
 
-fn plan(method: &Method, headers: &HeaderMap, known: Known<'_>) -> ReadPlan {
+fn plan(method: &Method, headers: &HeaderMap, known: DescribedObject<'_>) -> ReadPlan {
     if plan::is_plain(headers) {
         return ReadPlan::Whole;
     }
@@ -125,7 +125,7 @@ fn plan(method: &Method, headers: &HeaderMap, known: Known<'_>) -> ReadPlan {
 /// into it. On an error, `headers` is unchanged.
 async fn send(
     exchange: &Arc<Exchange>,
-    known: Known<'_>,
+    known: DescribedObject<'_>,
     mut plan: ReadPlan,
     head_only: bool,
     headers: &mut HeaderMap,
@@ -266,10 +266,10 @@ fn several(
     let mut pieces = VecDeque::with_capacity(2 * ranges.len() + 1);
     let framing = MultipartFraming::new(boundary, content_type.clone(), object.len());
     for range in ranges {
-        pieces.push_back(Piece::Framing(framing.before(range)));
-        pieces.push_back(Piece::Span(range.clone()));
+        pieces.push_back(BodyPiece::Framing(framing.before(range)));
+        pieces.push_back(BodyPiece::Span(range.clone()));
     }
-    pieces.push_back(Piece::Framing(framing.end()));
+    pieces.push_back(BodyPiece::Framing(framing.end()));
     let len = ranges.iter().map(|range| range.end - range.start).sum();
     let (way, form) = way_out(exchange, object, len);
     exchange.start_body(way, len, Some(object.clone()));

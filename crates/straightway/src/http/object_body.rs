@@ -62,7 +62,7 @@ impl Error for BodyError {
 
 /// A part of a body.
 #[derive(Debug)]
-pub(crate) enum Piece {
+pub(crate) enum BodyPiece {
     /// Bytes of the multipart framing.
     Framing(Bytes),
     /// Bytes of the object.
@@ -86,7 +86,7 @@ pub struct ObjectBody {
     object: Object,
     form: BodyForm,
     span: Range<u64>,
-    rest: VecDeque<Piece>,
+    rest: VecDeque<BodyPiece>,
     pub(super) remaining: u64,
     /// The window in preparation: always the next one to go out.
     job: Option<Job>,
@@ -138,9 +138,9 @@ impl ObjectBody {
         exchange: Arc<Exchange>,
         object: Object,
         form: BodyForm,
-        pieces: VecDeque<Piece>,
+        pieces: VecDeque<BodyPiece>,
     ) -> Self {
-        let remaining = pieces.iter().map(Piece::len).sum();
+        let remaining = pieces.iter().map(BodyPiece::len).sum();
         Self { exchange, object, form, span: 0..0, rest: pieces, remaining, job: None, ahead: 0 }
     }
 
@@ -153,11 +153,11 @@ impl ObjectBody {
         }
         while self.span.is_empty() {
             match self.rest.pop_front() {
-                Some(Piece::Framing(bytes)) => {
+                Some(BodyPiece::Framing(bytes)) => {
                     self.remaining -= bytes.len() as u64;
                     return Poll::Ready(Some(Ok(bytes)));
                 }
-                Some(Piece::Span(range)) => self.span = range,
+                Some(BodyPiece::Span(range)) => self.span = range,
                 None => return Poll::Ready(None),
             }
         }
@@ -249,7 +249,7 @@ impl Drop for ObjectBody {
     }
 }
 
-impl Piece {
+impl BodyPiece {
     fn len(&self) -> u64 {
         match self {
             Self::Framing(bytes) => bytes.len() as u64,

@@ -18,8 +18,8 @@ use straightway_cache::{Object, ObjectMeta, Version};
 use super::cache_status::{CACHE_STATUS, HIT};
 use super::conditional::{Current, format_date};
 use super::{cache_control, date, digest, etag};
-use crate::objects::Description;
-use crate::objects::fields::{CDN_CACHE_CONTROL, Fields};
+use crate::objects::ObjectDescription;
+use crate::objects::fields::{CDN_CACHE_CONTROL, StoredFields};
 
 /// Objects whose headers a network thread remembers; a power of two.
 const SLOTS: usize = 1024;
@@ -31,19 +31,19 @@ thread_local! {
 }
 
 /// An object in this node's cache, with its description if it belongs to a cluster.
-pub(crate) type Known<'a> = (&'a Object, Option<&'a Description>);
+pub(crate) type DescribedObject<'a> = (&'a Object, Option<&'a ObjectDescription>);
 
 /// Runs `with` on the header values of an object.
 pub(crate) fn of<R>(
-    (object, description): Known<'_>,
+    (object, description): DescribedObject<'_>,
     with: impl FnOnce(&mut ObjectHeaders) -> R,
 ) -> R {
     let version = object.version();
-    let attributes = description.map_or(object.attributes(), Description::attributes);
+    let attributes = description.map_or(object.attributes(), ObjectDescription::attributes);
     // Copies of an object of a cluster differ in their times: those of the cluster's description count.
     let new = |version| match description {
         Some(description) => ObjectHeaders::new(version, &description.meta(), description.fields()),
-        None => ObjectHeaders::new(version, object.meta(), Fields::decode(attributes)),
+        None => ObjectHeaders::new(version, object.meta(), StoredFields::decode(attributes)),
     };
     // Values are remembered by the copy's version, so not those that come from another copy's attributes.
     if attributes.len() > MAX_ATTRIBUTES_BYTES || attributes.len() != object.attributes().len() {
@@ -87,7 +87,7 @@ pub(crate) struct ObjectHeaders {
 }
 
 impl ObjectHeaders {
-    fn new(version: Option<Version>, meta: &ObjectMeta, fields: Fields) -> Self {
+    fn new(version: Option<Version>, meta: &ObjectMeta, fields: StoredFields) -> Self {
         let stored_ms = meta.stored_ms;
         let is_repeated = |(name, _): &(HeaderName, HeaderValue)| REPEATED.contains(name);
         let (mut kept, others): (Vec<_>, Vec<_>) = fields.list.into_iter().partition(is_repeated);
@@ -130,7 +130,7 @@ impl ObjectHeaders {
     }
 
     /// The headers of an object that is not here.
-    pub(crate) fn of_description(description: &Description) -> Self {
+    pub(crate) fn of_description(description: &ObjectDescription) -> Self {
         Self::new(None, &description.meta(), description.fields())
     }
 
@@ -279,7 +279,8 @@ mod tests {
     fn a_repeated_hit_has_the_headers_of_the_first_hit_of_its_second() {
         for kept in ["public", "no-cache"] {
             let list = vec![(CACHE_CONTROL, HeaderValue::from_static(kept))];
-            let mut head = ObjectHeaders::new(None, &meta(), Fields { list, ..Fields::default() });
+            let mut head =
+                ObjectHeaders::new(None, &meta(), StoredFields { list, ..StoredFields::default() });
             // At the end, the clock is set back to before the object was stored.
             for now_ms in [1_300_000, 1_301_000, 999_000] {
                 assert_eq!(head.repeated_hit(now_ms), None);
@@ -301,7 +302,8 @@ mod tests {
             (Some("public"), "300", "max-age=3600, public"),
         ] {
             let list = kept.map(|value| (CACHE_CONTROL, HeaderValue::from_static(value)));
-            let fields = Fields { list: list.into_iter().collect(), ..Fields::default() };
+            let fields =
+                StoredFields { list: list.into_iter().collect(), ..StoredFields::default() };
             let mut headers = HeaderMap::new();
             ObjectHeaders::new(None, &meta(), fields).validators(&mut headers, 1_300_999);
             assert_eq!(headers[AGE], age, "{expected}");

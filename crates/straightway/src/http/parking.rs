@@ -10,7 +10,7 @@ pub(super) const PAUSE: Duration = Duration::from_millis(500);
 
 /// What service, socket and sweep know about the need for a connection's buffers. All use it on the same thread.
 #[derive(Debug, Default)]
-pub(crate) struct Parking {
+pub(crate) struct ParkingState {
     is_busy: AtomicBool,
     /// Whether the last use of the socket was a read that found no bytes.
     is_starved: AtomicBool,
@@ -20,7 +20,7 @@ pub(crate) struct Parking {
     open_body: AtomicU64,
 }
 
-impl Parking {
+impl ParkingState {
     /// Notes whether the connection is busy, and returns whether it was.
     pub(super) fn set_busy(&self, is_busy: bool) -> bool {
         self.is_busy.swap(is_busy, Relaxed)
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_connection_is_not_parked_inside_a_body() {
-        let parking = Parking::default();
+        let parking = ParkingState::default();
         parking.set_starved(true);
         let first = parking.body_began();
         let second = parking.body_began();

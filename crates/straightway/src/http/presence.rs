@@ -8,7 +8,7 @@ const SILENCE_MS: u64 = 1500;
 
 /// What the sweep and the socket of one connection know about its silence. All use it on the same thread.
 #[derive(Debug, Default)]
-pub(crate) struct Presence {
+pub(crate) struct SilenceWatch {
     /// The start time of the last request that went to an origin.
     request: AtomicU64,
     /// The bytes sent when the sweep last saw that number change, and the time of that sweep. Time 0: it has not looked yet.
@@ -18,7 +18,7 @@ pub(crate) struct Presence {
     is_probed: AtomicBool,
 }
 
-impl Presence {
+impl SilenceWatch {
     /// Watches the request that began at this time.
     pub(super) fn watch(&self, request: u64) {
         self.request.store(request, Relaxed);

@@ -20,13 +20,13 @@ use super::exchange::Exchange;
 use super::problem::Problem;
 use super::request_body::RequestBody;
 use super::{purge, tunnel};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::state::NodeState;
 pub(crate) use reply::problem;
 use reply::respond;
 pub(super) use request::{host_of, request, route};
 use straightway_proxy::{Proxy, ProxyRequest, ReadOnlyClient, Route};
-use upload::Upload;
+use upload::ForwardedBody;
 
 /// Times that a stored response may turn out to be unreadable before the origin alone answers.
 const TRIES: usize = 3;
@@ -124,12 +124,12 @@ fn may_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Pro
     let headers = &parts.headers;
     let aliases = route.aliases_as_forwarded(&parts.uri);
     if matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS) {
-        return authorize_aliases(node, headers, &aliases, Act::Read);
+        return authorize_aliases(node, headers, &aliases, GuardedAction::Read);
     }
     if node.tokens.make_private(path) {
-        authorize(node, headers, Act::Write(path))?;
+        authorize(node, headers, GuardedAction::Write(path))?;
     }
-    authorize_aliases(node, headers, &aliases, Act::Write)
+    authorize_aliases(node, headers, &aliases, GuardedAction::Write)
 }
 
 /// Refuses what the proxy would not sign, before it counts as a failure of the origin.
@@ -203,7 +203,8 @@ async fn forward(
         exchange.linger();
     }
     let (present, has_left) = oneshot::channel();
-    let body = Upload { exchange: exchange.clone(), body, has_left: Some(has_left) }.boxed_unsync();
+    let body =
+        ForwardedBody { exchange: exchange.clone(), body, has_left: Some(has_left) }.boxed_unsync();
     let mut extensions = extensions(exchange, request, version);
     if !may_write {
         extensions.insert(ReadOnlyClient);

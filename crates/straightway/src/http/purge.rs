@@ -18,8 +18,8 @@ use super::body::Body;
 use super::exchange::Exchange;
 use super::key;
 use super::problem::Problem;
-use crate::auth::Act;
-use crate::objects::Count;
+use crate::auth::GuardedAction;
+use crate::objects::ObjectCount;
 use crate::state::NodeState;
 
 /// How long a purge in a cluster waits for the count of the responses that it is about to remove.
@@ -37,7 +37,7 @@ pub(crate) async fn answer(
 ) -> Result<Response<Body>, Problem> {
     let path = parts.uri.path();
     let key = key::from_target(path, parts.uri.query())?.into_owned();
-    authorize(exchange.node(), &parts.headers, Act::Write(path))?;
+    authorize(exchange.node(), &parts.headers, GuardedAction::Write(path))?;
     answer_key(exchange, &parts.headers, key).await
 }
 
@@ -100,7 +100,10 @@ pub(crate) async fn purge(
     let purging = tokio::spawn(async move {
         let cuts_count = timeout(MAX_DELAY, counted).await.is_err();
         let (count, kept) = purge_as_meant(&for_task, what, &requester).await?;
-        Ok::<_, Problem>((Count { is_partial: count.is_partial || cuts_count, ..count }, kept))
+        Ok::<_, Problem>((
+            ObjectCount { is_partial: count.is_partial || cuts_count, ..count },
+            kept,
+        ))
     });
     let mut count = node.objects.count_responses(&covered).await;
     drop(counting);
@@ -115,7 +118,7 @@ async fn purge_as_meant(
     node: &NodeState,
     what: Purge,
     requester: &Requester,
-) -> Result<(Count, KeptNames), Problem> {
+) -> Result<(ObjectCount, KeptNames), Problem> {
     let meant = meant_by(&what);
     let (mut purged, mut kept) = node.artifacts.purge(what, requester).await?;
     if let Some(meant) = meant.filter(|_| purged.objects == 0 && purged.complete) {
@@ -123,7 +126,14 @@ async fn purge_as_meant(
         purged = resolved;
         kept.merge(also_kept);
     }
-    Ok((Count { found: purged.objects, is_partial: !purged.complete, ..Count::default() }, kept))
+    Ok((
+        ObjectCount {
+            found: purged.objects,
+            is_partial: !purged.complete,
+            ..ObjectCount::default()
+        },
+        kept,
+    ))
 }
 
 fn meant_by(what: &Purge) -> Option<Purge> {
@@ -148,7 +158,7 @@ pub(crate) async fn purge_softly(
     node.artifacts.purge_softly(what.clone()).await?;
     let count = match node.proxied() {
         Some(_) => node.objects.count_responses(&what).await,
-        None => Count::default(),
+        None => ObjectCount::default(),
     };
     let mut document = document(&count, &KeptNames::default());
     document["soft"] = true.into();
@@ -167,7 +177,7 @@ fn is_soft(headers: &HeaderMap) -> Result<bool, Problem> {
     })
 }
 
-fn document(count: &Count, kept: &KeptNames) -> serde_json::Value {
+fn document(count: &ObjectCount, kept: &KeptNames) -> serde_json::Value {
     let mut document = json!(kept);
     document["purged"] = count.found.into();
     if count.is_partial {

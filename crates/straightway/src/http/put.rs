@@ -10,15 +10,15 @@ use straightway_proxy::BackgroundHasher;
 
 use super::authorize::authorize;
 use super::body::Body;
-use super::described::{Described, bad_request};
-use super::digest::{Announced, BodyHasher};
+use super::described::{UploadDescription, bad_request};
+use super::digest::{AnnouncedDigests, BodyHasher};
 use super::exchange::{Exchange, Phase};
 use super::problem::Problem;
 use super::request_body::RequestBody;
 use super::{etag, key, protocols};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::counters::bump;
-use crate::objects::{Condition, ObjectOptions, Storing};
+use crate::objects::{ObjectOptions, ObjectUpload, WriteCondition};
 
 /// Answers PUT.
 pub(crate) async fn answer(
@@ -55,13 +55,14 @@ async fn store(
     upload: &mut Upload,
 ) -> Result<Response<Body>, Problem> {
     let headers = &parts.headers;
-    authorize(exchange.node(), headers, Act::Write(parts.uri.path()))?;
+    authorize(exchange.node(), headers, GuardedAction::Write(parts.uri.path()))?;
     let key = key::from_target(parts.uri.path(), parts.uri.query())?;
     let len = upload.body.size_hint().exact();
-    let described = Described::by(headers, &exchange.node().requests)?;
-    let Described { content_type, ttl, tags, fields, announced } = described;
+    let described = UploadDescription::by(headers, &exchange.node().requests)?;
+    let UploadDescription { content_type, ttl, tags, fields, announced } = described;
     let options = ObjectOptions { len, content_type, ttl, tags, fields };
-    let mut storing = exchange.node().objects.store(&key, options, Condition::of(headers)).await?;
+    let mut storing =
+        exchange.node().objects.store(&key, options, WriteCondition::of(headers)).await?;
     let digest = take_in(exchange, upload, &mut storing, &announced).await?;
     let replaced = storing.finish(digest).await?;
     Ok(created(replaced, &digest))
@@ -71,8 +72,8 @@ async fn store(
 async fn take_in(
     exchange: &Arc<Exchange>,
     upload: &mut Upload,
-    storing: &mut Storing<'_>,
-    announced: &Announced,
+    storing: &mut ObjectUpload<'_>,
+    announced: &AnnouncedDigests,
 ) -> Result<[u8; 32], Problem> {
     let mut hashing = BackgroundHasher::new(announced.hasher(), BodyHasher::update);
     let stopped = |_| Problem::busy("the node is stopping; send the request again");

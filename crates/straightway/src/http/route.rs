@@ -13,7 +13,7 @@ use straightway_mirrors::Preset;
 use tracing::Span;
 
 use super::body::Body;
-use super::cors::Page;
+use super::cors::CorsContext;
 use super::exchange::{Exchange, Phase};
 use super::problem::Problem;
 use super::request_body::RequestBody;
@@ -21,7 +21,7 @@ use super::{
     admission, command, date, delete, get, host, protocols, proxied, public, purge, put, s3,
     welcome,
 };
-use crate::access_log::Record;
+use crate::access_log::RequestRecord;
 use crate::boxed;
 
 /// Answers one request. Errors become answers, so that this never fails.
@@ -46,7 +46,7 @@ pub(crate) fn handle(
         let record = exchange.begin_record(&parts);
         let method = parts.method.clone();
         let is_http10 = parts.version == http::Version::HTTP_10;
-        let page = Page::of(exchange.node(), &parts);
+        let page = CorsContext::of(exchange.node(), &parts);
         let may_skip_address = public::may_be_skipped(exchange.node(), &parts.headers);
         let mut responding = pin!(respond(exchange, &mut parts, &mut body));
         let result = poll_fn(|cx| {
@@ -168,7 +168,7 @@ async fn look_ahead(exchange: &Exchange, body: &mut RequestBody) -> Result<(), P
 fn finish(
     exchange: &Exchange,
     method: &Method,
-    record: Option<Box<Record>>,
+    record: Option<Box<RequestRecord>>,
     response: &mut Response<Body>,
 ) {
     // The client must take its next request to another node.

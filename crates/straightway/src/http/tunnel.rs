@@ -18,7 +18,7 @@ use tokio::io::copy_bidirectional;
 
 use super::body::Body;
 use super::exchange::{Exchange, Phase};
-use crate::counters::Cut;
+use crate::counters::CutReason;
 
 const WEBSOCKET: HeaderValue = HeaderValue::from_static("websocket");
 
@@ -58,7 +58,7 @@ pub(crate) async fn run(
     exchange: &Exchange,
     client: impl Read + Write + Unpin,
     origin: OnUpgrade,
-) -> Option<Cut> {
+) -> Option<CutReason> {
     exchange.enter(Phase::Tunnelling);
     let mut copying = pin!(async {
         let mut origin = TokioIo::new(origin.await.map_err(std::io::Error::other)?);

@@ -16,7 +16,7 @@ use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
 use super::{admission, proxied};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::state::NodeState;
 
 /// Answers the `OPTIONS` of a command. `None`: it has none of these questions, or the node has nothing to say.
@@ -34,7 +34,7 @@ pub(super) async fn answer(
             && let Ok(Some(route)) = routes.choose(host, path)
             && is_listed(exchange, route) != Some(true)
         {
-            authorize(node, &parts.headers, Act::Read(path))?;
+            authorize(node, &parts.headers, GuardedAction::Read(path))?;
         }
         return Ok(Some(with_path(path).map(|()| Body::Empty)));
     }
@@ -47,7 +47,7 @@ pub(super) async fn answer(
         if route.settings.bucket.is_none() {
             return Ok(None);
         }
-        authorize(node, &parts.headers, Act::List(parts.uri.path()))?;
+        authorize(node, &parts.headers, GuardedAction::List(parts.uri.path()))?;
     }
     admission::identify_member(exchange, parts);
     let mut get = parts.clone();

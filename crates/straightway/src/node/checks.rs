@@ -6,7 +6,7 @@ use crate::config::file::ConfigFile;
 use crate::config::groups::{Access, Listeners, Settings};
 use crate::config::space;
 use crate::server::is_loopback;
-use crate::server::tls::Renewed;
+use crate::server::tls::LoadedCertificate;
 use crate::storage::Storage;
 
 /// Adds the faults that a start with this file would meet. Opens neither the cache nor a listener.
@@ -32,7 +32,7 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
     for (key, warning) in space::warnings(&file.options, &storage.path) {
         file.add_finding(key, warning, true);
     }
-    if let Some(Err(error)) = live.certificate.as_ref().map(Renewed::read) {
+    if let Some(Err(error)) = live.certificate.as_ref().map(LoadedCertificate::read) {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
         file.add_finding("tls_cert", format!("{error}{cause}"), false);
     }

@@ -16,9 +16,9 @@ use crate::config::named_files::NamedFile;
 use crate::config::options;
 use crate::config::settings::{DiskSettings, TokenSettings};
 use crate::config::sources::Sources;
-use crate::server::tls::{Certificate, Renewed};
+use crate::server::tls::{LoadedCertificate, RenewableCertificate};
 use crate::state::NodeState;
-use crate::state::reload::{Outcome, ReloadError, Reloaded};
+use crate::state::reload::{ReloadError, ReloadOutcome, ReloadReport};
 use straightway_proxy::tls_config;
 
 /// How often the files of the certificate are looked at.
@@ -51,7 +51,7 @@ fn contents_of(text: &toml::Table) -> Contents {
 struct Reader {
     /// `None`: the node was started by a program that holds its settings.
     sources: Option<Sources>,
-    certificate: Option<Arc<Certificate>>,
+    certificate: Option<Arc<RenewableCertificate>>,
     /// The addresses on which the node listens. They do not change, even if the settings do.
     listeners: Listeners,
 }
@@ -63,7 +63,7 @@ struct Checked {
     text: toml::Table,
     contents: Contents,
     warnings: Vec<String>,
-    renewed: Option<Renewed>,
+    renewed: Option<LoadedCertificate>,
     /// For connections to origins.
     tls: Arc<rustls::ClientConfig>,
 }
@@ -88,7 +88,7 @@ impl Reader {
         let Settings { live, storage: files, .. } = loaded.settings;
         check_exposure(&self.listeners, &live.access)?;
         let paths = live.certificate.as_ref().filter(|_| self.certificate.is_some());
-        let renewed = paths.map(Renewed::read).transpose()?;
+        let renewed = paths.map(LoadedCertificate::read).transpose()?;
         let tls = tls_config(&live.routing.routes, is_member && self.certificate.is_some())?;
         Ok(Some(Checked { live, files, text, contents, warnings, renewed, tls }))
     }
@@ -97,7 +97,7 @@ impl Reader {
 impl Reloader {
     pub(super) fn new(
         origin: Option<(Sources, toml::Table)>,
-        certificate: Option<Arc<Certificate>>,
+        certificate: Option<Arc<RenewableCertificate>>,
         listeners: Listeners,
         settings: &Settings,
     ) -> Self {
@@ -117,7 +117,7 @@ impl Reloader {
     pub(super) async fn run(
         mut self,
         node: Weak<NodeState>,
-        mut requests: mpsc::Receiver<oneshot::Sender<Outcome>>,
+        mut requests: mpsc::Receiver<oneshot::Sender<ReloadOutcome>>,
     ) {
         loop {
             tokio::select! {
@@ -148,7 +148,7 @@ impl Reloader {
         }
     }
 
-    async fn reload(&mut self, node: &Weak<NodeState>) -> Outcome {
+    async fn reload(&mut self, node: &Weak<NodeState>) -> ReloadOutcome {
         let is_member = node.upgrade().ok_or(ReloadError::Busy)?.cluster().is_some();
         let reader = self.reader.clone();
         let read = spawn_blocking(move || reader.read(is_member)).await;
@@ -156,7 +156,7 @@ impl Reloader {
         // The node may have stopped meanwhile.
         let node = node.upgrade().ok_or(ReloadError::Busy)?;
         let Some(checked) = read.map_err(ReloadError::Refused)? else {
-            return Ok(Reloaded::default());
+            return Ok(ReloadReport::default());
         };
         let tokens = TokenChange::between(&self.tokens, &checked.live.access.tokens)
             .map_err(|why| ReloadError::Refused(why.into()))?;
@@ -178,7 +178,12 @@ impl Reloader {
             && self.disks.iter().all(|disk| files.disks.contains(disk) || is_absent(disk))
     }
 
-    fn apply(&mut self, node: &NodeState, checked: Checked, tokens: Vec<TokenChange>) -> Outcome {
+    fn apply(
+        &mut self,
+        node: &NodeState,
+        checked: Checked,
+        tokens: Vec<TokenChange>,
+    ) -> ReloadOutcome {
         let rewritten = self.rewritten(&checked.contents);
         let mut changed = self.changed(&checked.text);
         changed.extend(rewritten.iter().map(|file| file.setting.clone()));
@@ -229,7 +234,7 @@ impl Reloader {
             rewritten.into_iter().filter(is_in_force).map(|file| file.name).collect();
         files.sort();
         files.dedup();
-        Ok(Reloaded { changed: applied, needs_restart: pending, tokens, files, warnings })
+        Ok(ReloadReport { changed: applied, needs_restart: pending, tokens, files, warnings })
     }
 
     /// The files whose content is another one than that in force.
@@ -263,9 +268,9 @@ impl Reloader {
 }
 
 /// Logs the outcome of a reload.
-fn tell(outcome: &Outcome) {
+fn tell(outcome: &ReloadOutcome) {
     match outcome {
-        Ok(Reloaded { changed, needs_restart, tokens, .. }) => {
+        Ok(ReloadReport { changed, needs_restart, tokens, .. }) => {
             tracing::info!(changed = changed.join(", "), "the settings were read again");
             for change in tokens {
                 tracing::info!("{change}");

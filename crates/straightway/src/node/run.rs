@@ -6,12 +6,12 @@ use futures_util::future::Fuse;
 
 use super::error::NodeError;
 use super::notify;
-use super::start::{Launch, Node, Ready};
+use super::start::{LaunchOptions, Node, Ready};
 use crate::config::groups::Settings;
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::{Loaded, Sources};
-use crate::server::drain::{Asked, Signals};
-use crate::server::inherited::Inherited;
+use crate::server::drain::{SignalAction, SignalHandlers};
+use crate::server::inherited::InheritedSockets;
 
 /// A client whose connection has been idle for less than this may be about to use it again, so a stop waits for that request.
 const REUSE_GRACE: Duration = Duration::from_secs(2);
@@ -27,29 +27,29 @@ pub async fn run_with(
     more: MoreSettings,
     ready: impl FnOnce(&Ready),
 ) -> Result<(), NodeError> {
-    run_until_stopped(Settings::new(settings, more), Launch::default(), ready).await
+    run_until_stopped(Settings::new(settings, more), LaunchOptions::default(), ready).await
 }
 
 /// As [`run`], with settings that SIGHUP has the node read again, and with sockets of a service manager.
 pub(crate) async fn run_from(
     loaded: Loaded,
     sources: Sources,
-    inherited: Inherited,
+    inherited: InheritedSockets,
     ready: impl FnOnce(&Ready),
 ) -> Result<(), NodeError> {
     let sources = Some((sources, loaded.text()));
-    run_until_stopped(loaded.settings, Launch { sources, inherited }, ready).await
+    run_until_stopped(loaded.settings, LaunchOptions { sources, inherited }, ready).await
 }
 
 async fn run_until_stopped(
     settings: Settings,
-    launch: Launch,
+    launch: LaunchOptions,
     ready: impl FnOnce(&Ready),
 ) -> Result<(), NodeError> {
     let refused = |source| NodeError::System { what: "a signal handler", source };
     keep_in_memory();
     // Installed before the node reports that it is ready, because signals may follow at once.
-    let mut signals = Signals::install().map_err(refused)?;
+    let mut signals = SignalHandlers::install().map_err(refused)?;
     let node = {
         let starting = notify::while_running(Node::start_from(settings, launch));
         let mut starting = std::pin::pin!(starting);
@@ -58,11 +58,11 @@ async fn run_until_stopped(
                 node = &mut starting => break node?,
                 asked = signals.next() => match asked {
                     // No client was served yet. The next start continues the work, as after a crash.
-                    Asked::Stop(signal) => {
+                    SignalAction::Stop(signal) => {
                         tracing::info!(signal, "the node was stopped while it was starting");
                         return Ok(());
                     }
-                    Asked::Reload => tracing::info!("SIGHUP is ignored while the node starts"),
+                    SignalAction::Reload => tracing::info!("SIGHUP is ignored while the node starts"),
                 },
             }
         }
@@ -76,7 +76,7 @@ async fn run_until_stopped(
 }
 
 /// Serves until a signal or the cluster ends the node. In the second case the result says why.
-async fn wait_for_end(node: &Node, signals: &mut Signals) -> Option<String> {
+async fn wait_for_end(node: &Node, signals: &mut SignalHandlers) -> Option<String> {
     let expelled = async {
         match node.state().cluster() {
             Some(cluster) => cluster.failed().await,
@@ -91,11 +91,11 @@ async fn wait_for_end(node: &Node, signals: &mut Signals) -> Option<String> {
     loop {
         tokio::select! {
             asked = signals.next() => match asked {
-                Asked::Stop(signal) => {
+                SignalAction::Stop(signal) => {
                     tracing::info!(signal, "draining");
                     return None;
                 }
-                Asked::Reload => {
+                SignalAction::Reload => {
                     notify::reloading();
                     reload.set(node.state().reloads.ask().fuse());
                 }

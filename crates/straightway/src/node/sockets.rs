@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use super::error::NodeError;
 use crate::admin::Starting;
 use crate::config::groups::Listeners;
-use crate::server::inherited::Inherited;
+use crate::server::inherited::InheritedSockets;
 use crate::server::listen;
 
 /// How long a start waits for an address that another process listens on.
@@ -16,7 +16,7 @@ const ADDRESS_WAIT: Duration = Duration::from_secs(1);
 
 /// Listening sockets.
 #[derive(Debug)]
-pub(super) struct Sockets {
+pub(super) struct ListeningSockets {
     pub(super) data: Vec<TcpListener>,
     /// Data listeners without TLS.
     pub(super) plain: Vec<TcpListener>,
@@ -24,9 +24,12 @@ pub(super) struct Sockets {
     pub(super) s3: Option<TcpListener>,
 }
 
-impl Sockets {
+impl ListeningSockets {
     /// Takes the sockets of a service manager. Their addresses replace those of the settings.
-    pub(super) fn adopt(inherited: Inherited, settings: &mut Listeners) -> Result<Self, NodeError> {
+    pub(super) fn adopt(
+        inherited: InheritedSockets,
+        settings: &mut Listeners,
+    ) -> Result<Self, NodeError> {
         let adopt = |socket| {
             TcpListener::from_std(socket).map_err(|source| NodeError::System {
                 what: "a socket of the service manager",
@@ -34,7 +37,7 @@ impl Sockets {
             })
         };
         let all = |sockets: Vec<_>| sockets.into_iter().map(adopt).collect::<Result<Vec<_>, _>>();
-        let Inherited { data, plain, admin } = inherited;
+        let InheritedSockets { data, plain, admin } = inherited;
         let data = all(data)?;
         let plain = all(plain)?;
         let admin = admin.map(adopt).transpose()?;

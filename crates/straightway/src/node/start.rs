@@ -21,7 +21,7 @@ use super::first_share::FirstShare;
 use super::member::{ClusterRuntime, Membership, cluster_config, join, limit_catalogue};
 use super::names::{host_name, public_url, url};
 use super::reload::Reloader;
-use super::sockets::{EarlyListeners, Sockets, local};
+use super::sockets::{EarlyListeners, ListeningSockets, local};
 use crate::access_log::AccessLogger;
 use crate::admin::AdminServer;
 use crate::artifacts::pulls::SavedTables;
@@ -32,12 +32,12 @@ use crate::feed::{Feed, FeedError};
 use crate::objects::CacheEvents;
 use crate::objects::cluster::{ClusterObserver, RaftLink, check_keeps, warn_of_member};
 use crate::server::DataServer;
-use crate::server::inherited::Inherited;
-use crate::server::listen::Listener;
-use crate::server::tls::{Certificate, Renewed};
+use crate::server::inherited::InheritedSockets;
+use crate::server::listen::DataListener;
+use crate::server::tls::{LoadedCertificate, RenewableCertificate};
 use crate::state::addresses::NodeAddresses;
-use crate::state::reload::Reloads;
-use crate::state::{NodeState, Parts};
+use crate::state::reload::ReloadHandle;
+use crate::state::{NodeParts, NodeState};
 use crate::storage::Storage;
 
 /// Information about a running node.
@@ -86,10 +86,10 @@ pub struct Node {
 
 /// Further arguments for a node that is a process of its own.
 #[derive(Debug, Default)]
-pub(super) struct Launch {
+pub(super) struct LaunchOptions {
     /// The sources of the settings, and the settings as text.
     pub(super) sources: Option<(Sources, toml::Table)>,
-    pub(super) inherited: Inherited,
+    pub(super) inherited: InheritedSockets,
 }
 
 impl Node {
@@ -100,22 +100,22 @@ impl Node {
 
     /// As [`Self::start`], with further settings.
     pub async fn start_with(settings: NodeSettings, more: MoreSettings) -> Result<Self, NodeError> {
-        Box::pin(Self::start_from(Settings::new(settings, more), Launch::default())).await
+        Box::pin(Self::start_from(Settings::new(settings, more), LaunchOptions::default())).await
     }
 
     /// As [`Self::start_with`], with what only the program's own command line has.
     pub(super) async fn start_from(
         mut settings: Settings,
-        launch: Launch,
+        launch: LaunchOptions,
     ) -> Result<Self, NodeError> {
-        let Launch { sources, inherited } = launch;
-        let sockets = Sockets::adopt(inherited, &mut settings.listeners)?;
+        let LaunchOptions { sources, inherited } = launch;
+        let sockets = ListeningSockets::adopt(inherited, &mut settings.listeners)?;
         let Settings { listeners, storage: files, events, live, .. } = &settings;
         check_exposure(listeners, &live.access)?;
         allow_many_sockets();
-        let renewable = live.certificate.as_ref().map(Renewed::read).transpose();
-        let renewable = renewable.map_err(NodeError::Tls)?.map(Certificate::new);
-        let certificate = renewable.as_deref().map(Certificate::served);
+        let renewable = live.certificate.as_ref().map(LoadedCertificate::read).transpose();
+        let renewable = renewable.map_err(NodeError::Tls)?.map(RenewableCertificate::new);
+        let certificate = renewable.as_deref().map(RenewableCertificate::served);
         let acceptor = renewable
             .as_ref()
             .map(|certificate| certificate.acceptor(listeners.http1_only))
@@ -126,7 +126,7 @@ impl Node {
         let tls = tls_config(&live.routing.routes, encrypted_members)
             .map_err(|error| NodeError::Origins(Box::new(error)))?;
         // Ports first: opening a cache may take seconds, and may format a file.
-        let Sockets { data, plain, admin, s3 } = sockets.open(listeners).await?;
+        let ListeningSockets { data, plain, admin, s3 } = sockets.open(listeners).await?;
         let early = EarlyListeners::begin(admin, listeners).await?;
         let failed = |error: FeedError| NodeError::Feed(Box::new(error));
         let name = events.node_name.clone().unwrap_or_else(host_name);
@@ -160,7 +160,7 @@ impl Node {
         let workers = network_threads(listeners.workers);
         let access = access_logger(&settings)?;
         let typed = sources.as_ref().map(|(sources, _)| sources);
-        let (reloads, requests) = Reloads::new(typed.cloned());
+        let (reloads, requests) = ReloadHandle::new(typed.cloned());
         let data_now = data_addresses.clone();
         let plain_now = plain_addresses.clone();
         let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
@@ -170,7 +170,7 @@ impl Node {
         let share = FirstShare::due(&settings, &storage);
         let artifacts = open_artifacts(&settings, &storage, ledger, cluster.as_ref()).await?;
         observer.member.use_artifacts(&artifacts);
-        let parts = Parts {
+        let parts = NodeParts {
             storage,
             url,
             addresses,
@@ -289,11 +289,11 @@ fn data_listeners(
     plain: Vec<TcpListener>,
     s3: Option<TcpListener>,
     is_encrypted: bool,
-) -> Vec<Listener> {
-    let data = data.into_iter().map(|socket| Listener { socket, is_encrypted, is_s3: false });
+) -> Vec<DataListener> {
+    let data = data.into_iter().map(|socket| DataListener { socket, is_encrypted, is_s3: false });
     let plain =
-        plain.into_iter().map(|socket| Listener { socket, is_encrypted: false, is_s3: false });
-    let s3 = s3.map(|socket| Listener { socket, is_encrypted, is_s3: true });
+        plain.into_iter().map(|socket| DataListener { socket, is_encrypted: false, is_s3: false });
+    let s3 = s3.map(|socket| DataListener { socket, is_encrypted, is_s3: true });
     data.chain(plain).chain(s3).collect()
 }
 

@@ -10,16 +10,16 @@ use straightway_cache::Object;
 use super::ObjectError;
 
 /// A source that sends the bytes of an object, in order.
-pub(crate) trait Source: Send {
+pub(crate) trait BodySource: Send {
     /// Polls for the next bytes.
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Next, ObjectError>>;
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<SourceStep, ObjectError>>;
 
-    /// Finds the bytes of this range after the source said [`Next::Elsewhere`].
-    fn rest(self: Box<Self>, range: Range<u64>) -> Finding;
+    /// Finds the bytes of this range after the source said [`SourceStep::Elsewhere`].
+    fn rest(self: Box<Self>, range: Range<u64>) -> RestSearch;
 }
 
 /// The next step of a source.
-pub(crate) enum Next {
+pub(crate) enum SourceStep {
     /// The next bytes.
     Bytes(Bytes),
     /// This source sends no more. The rest of the object may be available elsewhere.
@@ -29,21 +29,22 @@ pub(crate) enum Next {
 }
 
 /// The search for the rest of an object.
-pub(crate) type Finding = Pin<Box<dyn Future<Output = Result<Rest, ObjectError>> + Send>>;
+pub(crate) type RestSearch =
+    Pin<Box<dyn Future<Output = Result<RestLocation, ObjectError>> + Send>>;
 
 /// The location of the rest of an object.
-pub(crate) enum Rest {
+pub(crate) enum RestLocation {
     /// In this node's cache.
     Here(Object),
     /// On its way from a source.
-    Arriving(Box<dyn Source>),
+    Arriving(Box<dyn BodySource>),
 }
 
 /// A transfer whose first bytes have arrived. The status of an answer is sent only after that, so a 200 is never followed by an
 /// empty transfer.
-pub(crate) struct Arriving {
+pub(crate) struct ArrivingObject {
     /// The first bytes.
     pub(crate) first: Bytes,
     /// The source of the remaining bytes.
-    pub(crate) source: Box<dyn Source>,
+    pub(crate) source: Box<dyn BodySource>,
 }

@@ -9,9 +9,9 @@ use crate::validators::etag;
 
 /// The condition in a request that changes an object, about the currently stored object.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Condition<'a>(Option<&'a HeaderMap>);
+pub(crate) struct WriteCondition<'a>(Option<&'a HeaderMap>);
 
-impl<'a> Condition<'a> {
+impl<'a> WriteCondition<'a> {
     /// The condition in the headers of a request.
     pub(crate) fn of(headers: &'a HeaderMap) -> Self {
         let names = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE];

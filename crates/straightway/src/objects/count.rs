@@ -20,7 +20,7 @@ const BATCH_RESPONSES: usize = 3000;
 
 /// A number of responses or objects.
 #[derive(Debug, Default)]
-pub(crate) struct Count {
+pub(crate) struct ObjectCount {
     pub(crate) found: u64,
     /// Whether there may be more.
     pub(crate) is_partial: bool,
@@ -31,7 +31,7 @@ pub(crate) struct Count {
 /// The responses to count.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Covered {
+pub(crate) enum CountScope {
     /// The response with this key, its variants and its other forms.
     Key(String),
     Prefix(String),
@@ -40,14 +40,14 @@ pub(crate) enum Covered {
 
 /// Some of the covered responses.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Batch {
+pub(super) struct CountBatch {
     /// A hash for each response, which is the same on all members.
     pub(super) hashes: Vec<u64>,
     /// Where the next batch begins. `None`: this is the last one.
     pub(super) cursor: Option<u64>,
 }
 
-impl Covered {
+impl CountScope {
     pub(super) fn by(what: &Purge) -> Self {
         match what {
             Purge::Key(key) => Self::Key(key.clone()),
@@ -58,7 +58,7 @@ impl Covered {
     }
 
     /// Counts them, for at most [`PATIENCE`].
-    pub(super) async fn count(&self, storage: &Storage) -> Count {
+    pub(super) async fn count(&self, storage: &Storage) -> ObjectCount {
         let deadline = Instant::now() + PATIENCE;
         let mut found = 0;
         let mut cursor = Some(0);
@@ -68,11 +68,15 @@ impl Covered {
             found += batch.hashes.len() as u64;
             cursor = batch.cursor;
         }
-        Count { found, is_partial: cursor.is_some(), missing: Vec::new() }
+        ObjectCount { found, is_partial: cursor.is_some(), missing: Vec::new() }
     }
 
     /// The batch that begins at `cursor`. The first one begins at 0.
-    pub(super) async fn next(&self, storage: &Storage, cursor: u64) -> Result<Batch, ObjectError> {
+    pub(super) async fn next(
+        &self,
+        storage: &Storage,
+        cursor: u64,
+    ) -> Result<CountBatch, ObjectError> {
         let mut hashes = Vec::new();
         let (prefix, tag) = match self {
             Self::Key(key) => {
@@ -97,11 +101,11 @@ impl Covered {
                 hashes.push(hash(&meta));
             }
             if hashes.len() == BATCH_RESPONSES || Instant::now() >= deadline {
-                return Ok(Batch { hashes, cursor: Some(walk.cursor()) });
+                return Ok(CountBatch { hashes, cursor: Some(walk.cursor()) });
             }
             tokio::task::consume_budget().await;
         }
-        Ok(Batch { hashes, cursor: None })
+        Ok(CountBatch { hashes, cursor: None })
     }
 }
 

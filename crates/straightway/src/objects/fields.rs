@@ -15,7 +15,7 @@ const VERSION: u8 = 1;
 const NAMED: u8 = 0;
 /// Kinds from here on are notes, not fields.
 const NOTES: u8 = 0x80;
-/// [`Fields::shared_second`]; no payload.
+/// [`StoredFields::shared_second`]; no payload.
 const SHARED_SECOND: u8 = NOTES;
 
 /// The header's name (RFC 9213); `http` has no constant for it.
@@ -42,14 +42,14 @@ pub(crate) struct TooLong;
 
 /// The response fields that are stored with an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Fields {
+pub(crate) struct StoredFields {
     /// Names and values; a name may stand several times.
     pub(crate) list: Vec<(HeaderName, HeaderValue)>,
     /// Another version of the object may have had the same `Last-Modified`.
     pub(crate) shared_second: bool,
 }
 
-impl Fields {
+impl StoredFields {
     /// The bytes to keep; none for an object without fields.
     pub(crate) fn encode(&self) -> Result<Bytes, TooLong> {
         let mut bytes = BytesMut::new();
@@ -146,16 +146,16 @@ mod tests {
             shared_second: bool,
             unknown in (kind_of(COMMON.len())..=u8::MAX, prop::collection::vec(any::<u8>(), 0..40)),
         ) {
-            let fields = Fields { list, shared_second };
+            let fields = StoredFields { list, shared_second };
             let bytes = fields.encode().expect("short");
-            prop_assert_eq!(bytes.is_empty(), fields == Fields::default());
-            prop_assert_eq!(&Fields::decode(&bytes), &fields);
+            prop_assert_eq!(bytes.is_empty(), fields == StoredFields::default());
+            prop_assert_eq!(&StoredFields::decode(&bytes), &fields);
             let (kind, payload) = unknown;
             if kind != SHARED_SECOND {
                 let mut later = BytesMut::new();
                 record(&mut later, kind, &[&payload]).expect("short");
                 later.extend_from_slice(bytes.get(1..).unwrap_or_default());
-                prop_assert_eq!(&Fields::decode(&later.freeze()), &fields);
+                prop_assert_eq!(&StoredFields::decode(&later.freeze()), &fields);
             }
         }
 
@@ -164,13 +164,13 @@ mod tests {
             if let Some(first) = bytes.first_mut() {
                 *first = VERSION;
             }
-            let _ = Fields::decode(&bytes.into());
+            let _ = StoredFields::decode(&bytes.into());
         }
     }
 
     #[test]
     fn fields_over_the_limit_of_the_store_are_refused() {
-        let fields = |len| Fields {
+        let fields = |len| StoredFields {
             list: vec![(http::header::LINK, HeaderValue::try_from("x".repeat(len)).expect("text"))],
             shared_second: false,
         };
@@ -184,7 +184,7 @@ mod tests {
     /// The format is on disks: this text may only grow.
     #[test]
     fn the_encoding_stays_as_it_is() {
-        let fields = Fields {
+        let fields = StoredFields {
             list: vec![
                 (http::header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
                 (HeaderName::from_static("x-a"), HeaderValue::from_static("b")),

@@ -20,16 +20,16 @@ const OF_RESPONSES: [&str; 3] = ["file:", "http:", "https:"];
 
 /// A page of a folder.
 #[derive(Debug)]
-pub(crate) struct Folder {
+pub(crate) struct FolderPage {
     /// In the order of their keys.
-    pub(crate) children: Vec<Child>,
+    pub(crate) children: Vec<FolderEntry>,
     /// The cursor of the next page, or `None` on the last page.
     pub(crate) next: Option<String>,
 }
 
 /// An object or a folder in a folder.
 #[derive(Debug)]
-pub(crate) struct Child {
+pub(crate) struct FolderEntry {
     /// The part of the key that follows the folder's, without a slash at its end.
     pub(crate) name: String,
     /// The object; `None`: a folder.
@@ -44,9 +44,9 @@ impl Objects {
         prefix: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Folder, ObjectError> {
+    ) -> Result<FolderPage, ObjectError> {
         let deadline = Instant::now() + MAX_TIME;
-        let mut children: Vec<Child> = Vec::new();
+        let mut children: Vec<FolderEntry> = Vec::new();
         // The folder whose keys are passed over.
         let mut passed: Option<String> = None;
         let mut place = after.map(str::to_owned);
@@ -62,7 +62,7 @@ impl Objects {
                 }
                 let found = self.stat(key).await?;
                 if found.is_some() && children.len() >= limit {
-                    return Ok(Folder { children, next: place });
+                    return Ok(FolderPage { children, next: place });
                 }
                 let is_hidden = prefix.is_empty()
                     && found.is_none()
@@ -74,15 +74,15 @@ impl Objects {
                 }
                 if let Some(object) = found {
                     let name = folder.unwrap_or(rest).to_owned();
-                    children.push(Child { name, object: folder.is_none().then_some(object) });
+                    children.push(FolderEntry { name, object: folder.is_none().then_some(object) });
                 }
                 // Behind the first key, so that the next page begins further on.
                 if Instant::now() >= deadline {
-                    return Ok(Folder { children, next: place });
+                    return Ok(FolderPage { children, next: place });
                 }
             }
             let Some(last) = keys.last().filter(|_| keys.len() >= BATCH) else {
-                return Ok(Folder { children, next: None });
+                return Ok(FolderPage { children, next: None });
             };
             from = place.as_deref().map(|place| end_of(prefix, place)).max(Some(last.clone()));
         }

@@ -6,24 +6,24 @@ use straightway_cache::{CacheError, ObjectMeta, Purge};
 use straightway_cluster::Cluster;
 use straightway_proxy::may_cover_responses;
 
-use super::Found;
 use super::ObjectError;
-use super::cluster::{Description, Member};
-use super::condition::Condition;
-use super::count::{Count, Covered};
-use super::local::{self, Local};
+use super::ObjectLocation;
+use super::cluster::{ClusterObjects, ObjectDescription};
+use super::condition::WriteCondition;
+use super::count::{CountScope, ObjectCount};
+use super::local::{self, LocalObjects};
 use super::options::ObjectOptions;
-use super::page::Page;
-use super::storing::{Put, Storing};
+use super::page::ObjectPage;
+use super::storing::{ObjectUpload, PendingPut};
 use crate::storage::Storage;
 
 /// The objects that a node serves.
 #[derive(Debug)]
 pub(crate) enum Objects {
     /// The objects in its own cache.
-    Local(Local),
+    Local(LocalObjects),
     /// The objects of its cluster.
-    Cluster(Member),
+    Cluster(ClusterObjects),
 }
 
 impl Objects {
@@ -36,14 +36,18 @@ impl Objects {
     ) -> Self {
         match cluster {
             Some(cluster) => {
-                Self::Cluster(Member::new(cluster.clone(), storage.clone(), default_ttl))
+                Self::Cluster(ClusterObjects::new(cluster.clone(), storage.clone(), default_ttl))
             }
-            None => Self::Local(Local::new(storage.clone())),
+            None => Self::Local(LocalObjects::new(storage.clone())),
         }
     }
 
     /// Looks `key` up. A cluster reads from the `headers` of the request how recent the answer must be.
-    pub(crate) async fn find(&self, key: &str, headers: &HeaderMap) -> Result<Found, ObjectError> {
+    pub(crate) async fn find(
+        &self,
+        key: &str,
+        headers: &HeaderMap,
+    ) -> Result<ObjectLocation, ObjectError> {
         match self {
             Self::Local(local) => local.find(key).await,
             // Boxed, so that the connections of a node outside a cluster do not carry the state of a question to its members.
@@ -67,10 +71,10 @@ impl Objects {
         }
     }
 
-    /// Handles an `error` in reading an object that was [`Found::Here`]. `Ok`: it may be available elsewhere, so look it up again.
+    /// Handles an `error` in reading an object that was [`ObjectLocation::Here`]. `Ok`: it may be available elsewhere, so look it up again.
     pub(crate) fn unreadable(
         &self,
-        description: Option<&Description>,
+        description: Option<&ObjectDescription>,
         error: CacheError,
     ) -> Result<(), ObjectError> {
         match self {
@@ -87,16 +91,16 @@ impl Objects {
         &'a self,
         key: &'a str,
         options: ObjectOptions,
-        condition: Condition<'a>,
-    ) -> Result<Storing<'a>, ObjectError> {
+        condition: WriteCondition<'a>,
+    ) -> Result<ObjectUpload<'a>, ObjectError> {
         match self {
             Self::Local(local) => {
                 let (writer, put) = local.store(key, options, condition).await?;
-                Ok(Storing { writer, put: Put::Local(put) })
+                Ok(ObjectUpload { writer, put: PendingPut::Local(put) })
             }
             Self::Cluster(member) => {
                 let (writer, put) = member.store(key, options, condition).await?;
-                Ok(Storing { writer, put: Put::Cluster(put) })
+                Ok(ObjectUpload { writer, put: PendingPut::Cluster(put) })
             }
         }
     }
@@ -108,7 +112,7 @@ impl Objects {
     pub(crate) async fn remove(
         &self,
         key: &str,
-        condition: Condition<'_>,
+        condition: WriteCondition<'_>,
     ) -> Result<(), ObjectError> {
         match self {
             Self::Local(local) => local.remove(key, condition).await,
@@ -123,7 +127,7 @@ impl Objects {
         prefix: &str,
         limit: usize,
         cursor: Option<&str>,
-    ) -> Result<Page, ObjectError> {
+    ) -> Result<ObjectPage, ObjectError> {
         match self {
             Self::Local(local) => local.list(prefix, limit, cursor).await,
             Self::Cluster(member) => Ok(member.list(prefix, limit, cursor)),
@@ -136,7 +140,7 @@ impl Objects {
         prefix: &str,
         limit: usize,
         cursor: Option<&str>,
-    ) -> Result<Page, ObjectError> {
+    ) -> Result<ObjectPage, ObjectError> {
         match self {
             Self::Cluster(member) if may_cover_responses(&Purge::Prefix(prefix.to_owned())) => {
                 Ok(member.list_with_responses(prefix, limit, cursor).await)
@@ -146,11 +150,11 @@ impl Objects {
     }
 
     /// Counts the responses of origins that a purge covers, within a few seconds. A key stands for all its variants and forms.
-    pub(crate) async fn count_responses(&self, what: &Purge) -> Count {
+    pub(crate) async fn count_responses(&self, what: &Purge) -> ObjectCount {
         match self {
-            _ if !may_cover_responses(what) => Count::default(),
-            Self::Local(local) => local.count(&Covered::by(what)).await,
-            Self::Cluster(member) => member.count(&Covered::by(what)).await,
+            _ if !may_cover_responses(what) => ObjectCount::default(),
+            Self::Local(local) => local.count(&CountScope::by(what)).await,
+            Self::Cluster(member) => member.count(&CountScope::by(what)).await,
         }
     }
 

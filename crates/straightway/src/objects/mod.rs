@@ -20,24 +20,24 @@ mod sorted;
 mod storing;
 pub(crate) mod usage;
 
-pub(crate) use arriving::{Arriving, Finding, Next, Rest, Source};
-pub(crate) use cluster::{Description, Remote};
-pub(crate) use condition::Condition;
-pub(crate) use count::Count;
+pub(crate) use arriving::{ArrivingObject, BodySource, RestLocation, RestSearch, SourceStep};
+pub(crate) use cluster::{ObjectDescription, RemoteObject};
+pub(crate) use condition::WriteCondition;
+pub(crate) use count::ObjectCount;
 pub(crate) use error::ObjectError;
 pub(crate) use events::CacheEvents;
-pub(crate) use folder::{Child, Folder};
+pub(crate) use folder::{FolderEntry, FolderPage};
 pub(crate) use front::Objects;
 pub(crate) use options::ObjectOptions;
-pub(crate) use page::{Cursor, MissingMember, Page};
-pub(crate) use storing::Storing;
+pub(crate) use page::{MissingMember, ObjectPage, PageCursor};
+pub(crate) use storing::ObjectUpload;
 
 /// The object of a key.
-pub(crate) enum Found {
+pub(crate) enum ObjectLocation {
     /// An object in this node's cache. One of a cluster comes with the description that its members agree on.
-    Here(straightway_cache::Object, Option<cluster::Description>),
+    Here(straightway_cache::Object, Option<cluster::ObjectDescription>),
     /// An object whose bytes must be fetched.
-    Elsewhere(cluster::Remote),
+    Elsewhere(cluster::RemoteObject),
     /// Nothing.
     Nothing,
 }

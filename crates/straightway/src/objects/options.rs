@@ -1,7 +1,7 @@
 //! The description of an object that a client stores.
 use std::time::Duration;
 
-use super::fields::Fields;
+use super::fields::StoredFields;
 
 /// The properties of an object that are known before its body.
 #[derive(Debug)]
@@ -15,5 +15,5 @@ pub(crate) struct ObjectOptions {
     /// Tags to purge it by.
     pub(crate) tags: Vec<String>,
     /// Fields that its readers get. Whether it shares its second with another version is found out when it is stored.
-    pub(crate) fields: Fields,
+    pub(crate) fields: StoredFields,
 }

@@ -6,11 +6,11 @@ use straightway_cache::ObjectMeta;
 
 /// One page of a list.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub(crate) struct ObjectPage {
     /// The descriptions of the objects.
     pub(crate) objects: Vec<ObjectMeta>,
     /// The cursor of the next page, or `None` on the last page.
-    pub(crate) cursor: Option<Cursor>,
+    pub(crate) cursor: Option<PageCursor>,
     /// The members whose responses are left out.
     pub(crate) missing: Vec<MissingMember>,
 }
@@ -18,7 +18,7 @@ pub(crate) struct Page {
 /// The start of a page. The client gets it as JSON, and sends it back with the next request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub(crate) enum Cursor {
+pub(crate) enum PageCursor {
     /// A place in the index of the cache.
     Place(u64),
     /// The key after which the page begins, in a cluster.

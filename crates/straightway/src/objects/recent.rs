@@ -33,7 +33,7 @@ pub(super) struct RecentKeys {
 /// A version of an object that is being stored. Further ones of its key wait until this is dropped, so versions are stored in the order in
 /// which they are noted.
 #[derive(Debug)]
-pub(super) struct Version<'a> {
+pub(super) struct PendingVersion<'a> {
     /// Whether another one may have been stored within the last second before.
     pub(super) shares_second: bool,
     _turn: Option<Turn<'a, ()>>,
@@ -51,7 +51,7 @@ impl RecentKeys {
     }
 
     /// Notes that a key is about to be stored, when its turn has come.
-    pub(super) async fn begin(&self, key: &str) -> Version<'_> {
+    pub(super) async fn begin(&self, key: &str) -> PendingVersion<'_> {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
         let hash = hasher.finish();
@@ -61,7 +61,7 @@ impl RecentKeys {
         let now = Instant::now();
         let is_again = self.recent.lock().note(hash, now);
         let shares_second = is_again || self.started.is_some_and(|until| now < until);
-        Version { shares_second, _turn: turn }
+        PendingVersion { shares_second, _turn: turn }
     }
 }
 

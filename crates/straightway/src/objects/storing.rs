@@ -5,18 +5,18 @@ use super::ObjectError;
 use super::{cluster, local};
 
 /// An object whose body is coming in. Nothing is stored unless [`Self::finish`] succeeds.
-pub(crate) struct Storing<'a> {
+pub(crate) struct ObjectUpload<'a> {
     pub(super) writer: TimedWriter,
-    pub(super) put: Put<'a>,
+    pub(super) put: PendingPut<'a>,
 }
 
 /// The last step, once the body is complete.
-pub(super) enum Put<'a> {
-    Local(local::Put<'a>),
-    Cluster(cluster::Put<'a>),
+pub(super) enum PendingPut<'a> {
+    Local(local::LocalPut<'a>),
+    Cluster(cluster::ClusterPut<'a>),
 }
 
-impl Storing<'_> {
+impl ObjectUpload<'_> {
     /// Takes the next bytes of the body.
     pub(crate) async fn write(&mut self, chunk: &[u8]) -> Result<(), ObjectError> {
         Ok(self.writer.write(chunk).await?)
@@ -30,8 +30,8 @@ impl Storing<'_> {
     /// Makes the object visible under its key; `true`: it replaced another one. `digest` is the SHA-256 of the body.
     pub(crate) async fn finish(self, digest: [u8; 32]) -> Result<bool, ObjectError> {
         match self.put {
-            Put::Local(put) => put.finish(self.writer, digest).await,
-            Put::Cluster(put) => put.finish(self.writer, digest).await,
+            PendingPut::Local(put) => put.finish(self.writer, digest).await,
+            PendingPut::Cluster(put) => put.finish(self.writer, digest).await,
         }
     }
 }

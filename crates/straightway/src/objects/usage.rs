@@ -13,7 +13,7 @@ static TURN: Semaphore = Semaphore::const_new(1);
 
 /// Which objects of a cache count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Counted {
+pub(crate) enum SurveyScope {
     /// All that clients can ask for.
     All,
     /// Only responses of origins, because a cluster's catalogue has the rest.
@@ -28,7 +28,7 @@ pub(crate) async fn survey(
     storage: Storage,
     routes: Arc<Routes>,
     (prefix, host): (String, String),
-    counted: Counted,
+    counted: SurveyScope,
 ) -> Result<UsageSurvey, String> {
     in_turn(move || {
         let mut counting = UsageCounter::new(&routes, &prefix, &host);
@@ -36,7 +36,7 @@ pub(crate) async fn survey(
             &counting.ranges(),
             UsageCounter::needs_attributes,
             |key, bytes, attributes| {
-                if is_url(key) || (counted == Counted::All && !is_object_key(key)) {
+                if is_url(key) || (counted == SurveyScope::All && !is_object_key(key)) {
                     counting.add(key, bytes, attributes);
                 }
             },

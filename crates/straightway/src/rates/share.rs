@@ -3,13 +3,13 @@ use std::time::Duration;
 
 /// An amount for each period, with a burst.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Share {
+pub(super) struct RateLimit {
     count: u64,
     period_ns: u64,
     ahead_ns: u64,
 }
 
-impl Share {
+impl RateLimit {
     /// `count` is above 0.
     pub(super) fn new(count: u64, period: Duration, ahead: Duration) -> Self {
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
@@ -55,9 +55,9 @@ mod tests {
             burst in 0..50u64,
             steps in proptest::collection::vec(0..50_000_000u64, 1..300),
         ) {
-            let plain = Share::new(count, Duration::from_secs(1), Duration::ZERO);
+            let plain = RateLimit::new(count, Duration::from_secs(1), Duration::ZERO);
             let ahead = Duration::from_nanos(plain.time_of(burst));
-            let share = Share::new(count, Duration::from_secs(1), ahead);
+            let share = RateLimit::new(count, Duration::from_secs(1), ahead);
             let mut now_ns = 0;
             let mut used = 0;
             let mut admitted = 0;

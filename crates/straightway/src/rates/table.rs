@@ -10,14 +10,14 @@ const SETS: usize = 8192;
 const WAYS: usize = 8;
 
 /// Clients in the order of a hash that they cannot predict.
-pub(super) struct Table {
+pub(super) struct AllowanceTable {
     hasher: RandomState,
     sets: Box<[Mutex<[Client; WAYS]>]>,
 }
 
 /// Until when a client has used up its shares, in the node's nanoseconds.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Used {
+pub(super) struct UsedAllowance {
     pub(super) requests: u64,
     pub(super) bytes: u64,
 }
@@ -26,22 +26,22 @@ pub(super) struct Used {
 struct Client {
     /// 0 for an entry without a client.
     client: u64,
-    used: Used,
+    used: UsedAllowance,
 }
 
-impl std::fmt::Debug for Table {
+impl std::fmt::Debug for AllowanceTable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Table").field("sets", &self.sets.len()).finish_non_exhaustive()
     }
 }
 
-impl Table {
+impl AllowanceTable {
     pub(super) fn new() -> Self {
         Self { hasher: RandomState::new(), sets: (0..SETS).map(|_| Mutex::default()).collect() }
     }
 
     /// Accesses a client's usage. If its set is full, the client with the least usage is evicted, and may then send a whole burst again.
-    pub(super) fn with<R>(&self, client: IpAddr, look: impl FnOnce(&mut Used) -> R) -> R {
+    pub(super) fn with<R>(&self, client: IpAddr, look: impl FnOnce(&mut UsedAllowance) -> R) -> R {
         let client = name(client);
         #[expect(clippy::cast_possible_truncation, reason = "any bits of the hash will do")]
         let place = self.hasher.hash_one(client) as usize % SETS;
@@ -49,7 +49,7 @@ impl Table {
         if let Some(entry) = set.iter_mut().find(|entry| entry.client == client) {
             return look(&mut entry.used);
         }
-        let mut entry = Client { client, used: Used::default() };
+        let mut entry = Client { client, used: UsedAllowance::default() };
         let result = look(&mut entry.used);
         if let Some(least) =
             set.iter_mut().min_by_key(|other| other.used.requests.max(other.used.bytes))
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn clients_that_used_much_are_remembered_among_many_others() {
-        let table = Table::new();
+        let table = AllowanceTable::new();
         let busy = IpAddr::from([192, 0, 2, 1]);
         table.with(busy, |used| used.requests = u64::MAX);
         for other in 0..1_000_000_u32 {

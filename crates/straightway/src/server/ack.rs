@@ -8,7 +8,7 @@ use crate::http::exchange::Phase;
 
 /// Whether the kernel may be delaying an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ack {
+pub(super) enum AckState {
     /// Nothing was received since the last write, which acknowledged all bytes.
     Sent,
     /// Bytes were received since then.
@@ -17,7 +17,7 @@ pub(super) enum Ack {
     Quick,
 }
 
-impl Ack {
+impl AckState {
     pub(super) fn received(&mut self) {
         if *self == Self::Sent {
             *self = Self::Delayed;

@@ -20,13 +20,13 @@ type Copying = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
 
 /// The copies of one connection, in the order of sending.
 #[derive(Default)]
-pub(super) struct Backlog {
+pub(super) struct SendBacklog {
     copies: VecDeque<Bytes>,
     /// The copy of the first slice in hyper's queue, which another thread makes.
     copying: Option<Copying>,
 }
 
-impl Backlog {
+impl SendBacklog {
     pub(super) fn is_copying(&self) -> bool {
         self.copying.is_some()
     }

@@ -11,8 +11,8 @@ use hyper::server::conn::http1::{Builder, Parts};
 use hyper::service::service_fn;
 
 use super::http2;
-use super::pool::Pool;
-use super::socket::Socket;
+use super::pool::WorkerConnections;
+use super::socket::ClientSocket;
 use super::transport::Transport;
 use crate::http::exchange::{Exchange, Phase};
 use crate::http::request_body::RequestBody;
@@ -45,14 +45,18 @@ pub(super) fn builder() -> Builder {
 
 /// Answers requests until the client or a time limit ends the connection, or the node drains. A new or
 /// [parked](Exchange::is_to_be_parked) connection is only its socket.
-pub(super) async fn serve<T: Transport>(pool: &Arc<Pool>, transport: T, exchange: &Arc<Exchange>) {
+pub(super) async fn serve<T: Transport>(
+    pool: &Arc<WorkerConnections>,
+    transport: T,
+    exchange: &Arc<Exchange>,
+) {
     // The task's waker stays the same for its whole life.
     poll_fn(|cx| {
         exchange.register(cx.waker());
         Poll::Ready(())
     })
     .await;
-    let mut parked = Some(Socket::new(transport, exchange.clone()));
+    let mut parked = Some(ClientSocket::new(transport, exchange.clone()));
     while let Some(mut socket) = parked {
         poll_fn(|cx| {
             let is_needed =
@@ -77,10 +81,10 @@ enum End {
 
 /// Answers requests, and returns the socket if the connection is parked. `None`: it has ended.
 async fn answer<T: Transport>(
-    pool: &Arc<Pool>,
-    socket: Socket<T>,
+    pool: &Arc<WorkerConnections>,
+    socket: ClientSocket<T>,
     exchange: &Arc<Exchange>,
-) -> Option<Socket<T>> {
+) -> Option<ClientSocket<T>> {
     let service = service_fn(|request: Request<Incoming>| {
         let (parts, body) = request.into_parts();
         route::handle(exchange, parts, RequestBody::of_connection(body, exchange))

@@ -6,7 +6,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Handlers for SIGTERM, SIGINT and SIGHUP, in place from the moment this exists.
 #[derive(Debug)]
-pub(crate) struct Signals {
+pub(crate) struct SignalHandlers {
     terminate: Signal,
     interrupt: Signal,
     hangup: Signal,
@@ -16,14 +16,14 @@ pub(crate) struct Signals {
 
 /// The action that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum SignalAction {
     /// To stop. The name is that of the signal.
     Stop(&'static str),
     /// To read the settings again.
     Reload,
 }
 
-impl Signals {
+impl SignalHandlers {
     /// Puts the handlers in place.
     pub(crate) fn install() -> io::Result<Self> {
         // Must be checked first, because installing the handler changes the answer.
@@ -37,15 +37,15 @@ impl Signals {
     }
 
     /// Waits for the next signal, and returns the action that it requests.
-    pub(crate) async fn next(&mut self) -> Asked {
+    pub(crate) async fn next(&mut self) -> SignalAction {
         tokio::select! {
-            _ = self.terminate.recv() => Asked::Stop("SIGTERM"),
-            _ = self.interrupt.recv() => Asked::Stop("SIGINT"),
+            _ = self.terminate.recv() => SignalAction::Stop("SIGTERM"),
+            _ = self.interrupt.recv() => SignalAction::Stop("SIGINT"),
             _ = self.hangup.recv() => {
                 if self.follows_terminal && !has_terminal() {
-                    Asked::Stop("SIGHUP")
+                    SignalAction::Stop("SIGHUP")
                 } else {
-                    Asked::Reload
+                    SignalAction::Reload
                 }
             }
         }

@@ -21,12 +21,12 @@ use http_body::Body as _;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 
-use super::http2_closing::Closing;
-use super::http2_socket::{Gathering, Http2Socket};
-use super::pool::{Pool, Registration};
-use super::socket::Socket;
+use super::http2_closing::GoawayTimer;
+use super::http2_socket::{GatheringSocket, Http2Socket};
+use super::pool::{ConnectionRegistration, WorkerConnections};
+use super::socket::ClientSocket;
 use super::transport::Transport;
-use crate::counters::Cut;
+use crate::counters::CutReason;
 use crate::http::body::Body;
 use crate::http::exchange::{Exchange, Phase};
 use crate::http::request_body::RequestBody;
@@ -50,7 +50,7 @@ const MAX_HEAD_BYTES: u32 = 16 * 1024;
 
 /// The state that the streams of a connection share.
 struct Connection {
-    pool: Arc<Pool>,
+    pool: Arc<WorkerConnections>,
     exchange: Arc<Exchange>,
     open: AtomicUsize,
 }
@@ -59,7 +59,7 @@ struct Connection {
 struct Stream {
     connection: Arc<Connection>,
     exchange: Arc<Exchange>,
-    _registration: Registration,
+    _registration: ConnectionRegistration,
 }
 
 impl Stream {
@@ -68,7 +68,8 @@ impl Stream {
             connection.exchange.enter(Phase::Handling);
         }
         let exchange = Arc::new(Exchange::stream_of(&connection.exchange));
-        let registration = Registration::of_stream(connection.pool.clone(), exchange.clone());
+        let registration =
+            ConnectionRegistration::of_stream(connection.pool.clone(), exchange.clone());
         Self { connection: connection.clone(), exchange, _registration: registration }
     }
 
@@ -107,10 +108,10 @@ impl Drop for Stream {
 
 /// Answers requests until the client or a time limit ends the connection, or the node drains.
 pub(super) async fn serve<T: Transport>(
-    pool: &Arc<Pool>,
-    mut io: Socket<T>,
+    pool: &Arc<WorkerConnections>,
+    mut io: ClientSocket<T>,
     exchange: Arc<Exchange>,
-) -> Option<Cut> {
+) -> Option<CutReason> {
     let connection = Arc::new(Connection {
         pool: pool.clone(),
         exchange: exchange.clone(),
@@ -118,7 +119,7 @@ pub(super) async fn serve<T: Transport>(
     });
     io.is_http2 = true;
     let unsent = Unsent::default();
-    let io = Mutex::new(Gathering::new(io));
+    let io = Mutex::new(GatheringSocket::new(io));
     let mut handshake = Builder::new()
         .max_concurrent_streams(MAX_STREAMS)
         .initial_window_size(STREAM_WINDOW_BYTES)
@@ -154,13 +155,13 @@ pub(super) async fn serve<T: Transport>(
             registered = true;
         }
         let cut = exchange.cut();
-        if matches!(cut, Some(Cut::Stalled | Cut::Revoked)) {
+        if matches!(cut, Some(CutReason::Stalled | CutReason::Revoked)) {
             return Poll::Ready(cut);
         }
         // A client that has just connected gets an answer to its first request.
         let is_ending = cut.is_some() || exchange.node().is_draining() && !exchange.is_new();
         if is_ending && closing.is_none() {
-            closing = Some(Closing::begin());
+            closing = Some(GoawayTimer::begin());
         }
         let is_used = || connection.open.load(Ordering::Relaxed) > 0;
         let unused = closing.as_mut().and_then(|closing| closing.poll_unused(cx, is_used()));

@@ -13,12 +13,12 @@ const PERIOD: Duration = Duration::from_millis(500);
 const GRACE: Duration = Duration::from_secs(1);
 
 /// The timer of a connection that has sent GOAWAY.
-pub(super) struct Closing {
+pub(super) struct GoawayTimer {
     checks: Interval,
     unused: Duration,
 }
 
-impl Closing {
+impl GoawayTimer {
     pub(super) fn begin() -> Self {
         let mut checks = interval_at(Instant::now() + PERIOD, PERIOD);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -22,14 +22,14 @@ thread_local! {
 }
 
 /// A socket, and the frames that it has not taken yet.
-pub(super) struct Gathering<S> {
+pub(super) struct GatheringSocket<S> {
     pub(super) socket: S,
     frames: Vec<u8>,
     /// Bytes of `frames` that were sent.
     sent: usize,
 }
 
-impl<S: Write + Unpin> Gathering<S> {
+impl<S: Write + Unpin> GatheringSocket<S> {
     pub(super) fn new(socket: S) -> Self {
         Self { socket, frames: Vec::new(), sent: 0 }
     }
@@ -80,7 +80,7 @@ impl<S: Write + Unpin> Gathering<S> {
 }
 
 /// The handle that h2 gets. Only the connection's task takes the lock.
-pub(super) struct Http2Socket<'a, S>(pub(super) &'a Mutex<Gathering<S>>);
+pub(super) struct Http2Socket<'a, S>(pub(super) &'a Mutex<GatheringSocket<S>>);
 
 impl<S: Read + Unpin> Read for Http2Socket<'_, S> {
     fn poll_read(
@@ -139,7 +139,7 @@ mod tests {
     #[tokio::test]
     async fn frames_leave_together_when_the_task_flushes() {
         let (near, mut far) = duplex(1 << 20);
-        let gathering = Mutex::new(Gathering::new(TokioIo::new(near)));
+        let gathering = Mutex::new(GatheringSocket::new(TokioIo::new(near)));
         let mut socket = TokioIo::new(Http2Socket(&gathering));
         let frames = random_bytes(1, 8 * FRAME_BYTES);
         for frame in frames.chunks(FRAME_BYTES) {
@@ -157,7 +157,7 @@ mod tests {
     #[tokio::test]
     async fn a_slow_client_binds_one_buffer_and_gets_all_before_the_end() {
         let (near, mut far) = duplex(1000);
-        let gathering = Mutex::new(Gathering::new(TokioIo::new(near)));
+        let gathering = Mutex::new(GatheringSocket::new(TokioIo::new(near)));
         let mut socket = TokioIo::new(Http2Socket(&gathering));
         let frames = random_bytes(2, 30 * FRAME_BYTES);
         let mut got = Vec::new();

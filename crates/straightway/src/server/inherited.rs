@@ -11,7 +11,7 @@ const MAX_SOCKETS: usize = 64;
 
 /// The sockets, by their names (`FileDescriptorName=` of a systemd socket unit).
 #[derive(Debug, Default)]
-pub(crate) struct Inherited {
+pub(crate) struct InheritedSockets {
     /// All that have another name than the ones below.
     pub(crate) data: Vec<TcpListener>,
     /// `plain`: data listeners without TLS.
@@ -20,7 +20,7 @@ pub(crate) struct Inherited {
     pub(crate) admin: Option<TcpListener>,
 }
 
-impl Inherited {
+impl InheritedSockets {
     /// Takes the sockets that the environment names. To be called before there are threads, because it changes the environment.
     pub(crate) fn take() -> io::Result<Self> {
         let names = std::env::var("LISTEN_FDNAMES").unwrap_or_default();

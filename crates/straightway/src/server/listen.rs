@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};
 
-use super::worker::{Accepted, Stop};
+use super::worker::{AcceptedConnection, StopCommand};
 use crate::state::NodeState;
 
 /// Connections that the kernel keeps until they are accepted.
@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// A data listener.
 #[derive(Debug)]
-pub(crate) struct Listener {
+pub(crate) struct DataListener {
     pub(crate) socket: TcpListener,
     /// Whether its connections begin with a TLS handshake.
     pub(crate) is_encrypted: bool,
@@ -46,10 +46,10 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Accepts connections and hands them out in turn, until the node stops. The listener closes when this returns.
 pub(super) async fn accept(
-    listener: Listener,
-    workers: Arc<[mpsc::Sender<Accepted>]>,
+    listener: DataListener,
+    workers: Arc<[mpsc::Sender<AcceptedConnection>]>,
     node: Arc<NodeState>,
-    mut stop: watch::Receiver<Stop>,
+    mut stop: watch::Receiver<StopCommand>,
 ) {
     let mut turn = 0;
     loop {
@@ -73,10 +73,10 @@ pub(super) async fn accept(
 
 /// The next connection, once the limit allows another one. At the limit it waits here: a listener that no client comes to must not hold
 /// the place of a connection that another listener could accept.
-async fn next(listener: &Listener, node: &NodeState) -> io::Result<Accepted> {
+async fn next(listener: &DataListener, node: &NodeState) -> io::Result<AcceptedConnection> {
     let (stream, _) = listener.socket.accept().await?;
     let permit = node.slots.free().await.ok_or(io::ErrorKind::Interrupted)?;
-    Ok(Accepted {
+    Ok(AcceptedConnection {
         stream: stream.into_std()?,
         permit,
         is_encrypted: listener.is_encrypted,
@@ -86,9 +86,9 @@ async fn next(listener: &Listener, node: &NodeState) -> io::Result<Accepted> {
 
 /// Gives the connection to the thread whose turn it is, or the next one with room; waits when all are behind.
 async fn hand_out(
-    workers: &[mpsc::Sender<Accepted>],
+    workers: &[mpsc::Sender<AcceptedConnection>],
     turn: usize,
-    mut accepted: Accepted,
+    mut accepted: AcceptedConnection,
 ) -> usize {
     let count = workers.len().max(1);
     for offset in 0..count {

@@ -29,33 +29,33 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-use self::listen::Listener;
-use self::worker::{Accepted, Stop, Worker};
+use self::listen::DataListener;
+use self::worker::{AcceptedConnection, NetworkThread, StopCommand};
 use crate::state::NodeState;
 
 /// The running data side of a node.
 #[derive(Debug)]
 pub(crate) struct DataServer {
     node: Arc<NodeState>,
-    stop: watch::Sender<Stop>,
+    stop: watch::Sender<StopCommand>,
     /// The acceptors and the sweep of deliveries, which end when the node begins to drain.
     tasks: JoinSet<()>,
-    workers: Vec<Worker>,
+    workers: Vec<NetworkThread>,
 }
 
 impl DataServer {
     /// Starts the network threads and begins to accept.
     pub(crate) fn start(
         node: &Arc<NodeState>,
-        listeners: Vec<Listener>,
+        listeners: Vec<DataListener>,
         tls: Option<&TlsAcceptor>,
         threads: usize,
     ) -> io::Result<Self> {
-        let (stop, stopped) = watch::channel(Stop::No);
+        let (stop, stopped) = watch::channel(StopCommand::No);
         let workers = (0..threads.max(1))
-            .map(|index| Worker::start(index, node.clone(), tls.cloned(), stopped.clone()))
+            .map(|index| NetworkThread::start(index, node.clone(), tls.cloned(), stopped.clone()))
             .collect::<io::Result<Vec<_>>>()?;
-        let queues: Arc<[mpsc::Sender<Accepted>]> =
+        let queues: Arc<[mpsc::Sender<AcceptedConnection>]> =
             workers.iter().map(|worker| worker.queue.clone()).collect();
         let mut tasks = JoinSet::new();
         for listener in listeners {
@@ -67,13 +67,13 @@ impl DataServer {
 
     /// The clock of each network thread. A thread whose clock stands still does not answer.
     pub(crate) fn pulse(&self) -> Vec<u64> {
-        self.workers.iter().map(Worker::clock_ms).collect()
+        self.workers.iter().map(NetworkThread::clock_ms).collect()
     }
 
     /// Stops accepting, lets running requests finish within the drain limit, then ends what is left.
     pub(crate) async fn stop(mut self, reuse_grace: Duration) {
         self.node.start_draining(reuse_grace);
-        let _ = self.stop.send(Stop::Drain);
+        let _ = self.stop.send(StopCommand::Drain);
         while self.tasks.join_next().await.is_some() {}
         let workers = std::mem::take(&mut self.workers);
         let finished = async {
@@ -87,13 +87,13 @@ impl DataServer {
                 open = self.node.http_stats().connections_open(),
                 "requests were cut off at the drain limit"
             );
-            let _ = self.stop.send(Stop::Now);
+            let _ = self.stop.send(StopCommand::Now);
             finished.await;
         }
     }
 }
 
-async fn sweep_deliveries(node: Arc<NodeState>, mut stop: watch::Receiver<Stop>) {
+async fn sweep_deliveries(node: Arc<NodeState>, mut stop: watch::Receiver<StopCommand>) {
     let send_timeout = || node.limits().send_timeout;
     tokio::select! {
         () = node.deliveries.sweep(send_timeout) => {}

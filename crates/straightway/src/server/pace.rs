@@ -18,13 +18,13 @@ const MIN_BYTES: u64 = 16 * 1024;
 const MAX_BYTES: u64 = 256 * 1024;
 
 /// The pacing state of one connection.
-pub(super) struct Pace {
+pub(super) struct BandwidthPacer {
     /// Bytes that may be sent at a time.
     at_once: usize,
     waiting: Option<Pin<Box<Sleep>>>,
 }
 
-impl Pace {
+impl BandwidthPacer {
     /// `None`: the bandwidth is not limited.
     pub(super) fn of(exchange: &Exchange) -> Option<Self> {
         let bandwidth = exchange.node().rates.as_ref()?.bandwidth()?;

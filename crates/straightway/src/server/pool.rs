@@ -13,7 +13,7 @@ use crate::http::exchange::Exchange;
 use crate::state::NodeState;
 
 /// The connections of one network thread.
-pub(super) struct Pool {
+pub(super) struct WorkerConnections {
     pub(super) index: usize,
     pub(super) node: Arc<NodeState>,
     pub(super) tls: Option<TlsAcceptor>,
@@ -26,7 +26,7 @@ pub(super) struct Pool {
     emptied: tokio::sync::Notify,
 }
 
-impl Pool {
+impl WorkerConnections {
     pub(super) fn new(
         index: usize,
         node: Arc<NodeState>,
@@ -73,16 +73,16 @@ impl Pool {
 }
 
 /// The place of a connection or HTTP/2 stream in its worker's table; leaves it, and gives the permit back, when it is dropped.
-pub(super) struct Registration {
-    pub(super) pool: Arc<Pool>,
+pub(super) struct ConnectionRegistration {
+    pub(super) pool: Arc<WorkerConnections>,
     id: u64,
     /// A stream has none.
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Registration {
+impl ConnectionRegistration {
     pub(super) fn of_connection(
-        pool: Arc<Pool>,
+        pool: Arc<WorkerConnections>,
         exchange: Arc<Exchange>,
         permit: OwnedSemaphorePermit,
     ) -> Self {
@@ -92,14 +92,14 @@ impl Registration {
         registration
     }
 
-    pub(super) fn of_stream(pool: Arc<Pool>, exchange: Arc<Exchange>) -> Self {
+    pub(super) fn of_stream(pool: Arc<WorkerConnections>, exchange: Arc<Exchange>) -> Self {
         let id = pool.next_id.fetch_add(1, Ordering::Relaxed);
         pool.open.lock().insert(id, exchange);
         Self { pool, id, permit: None }
     }
 }
 
-impl Drop for Registration {
+impl Drop for ConnectionRegistration {
     fn drop(&mut self) {
         let (exchange, empty) = {
             let mut open = self.pool.open.lock();

@@ -32,14 +32,14 @@ use straightway_cache::{ReadPath, SendOutcome, unacknowledged_bytes};
 use tokio::io::{Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::ack::Ack;
-use super::backlog::Backlog;
+use super::ack::AckState;
+use super::backlog::SendBacklog;
 use super::cork::Cork;
-use super::pace::{self, Pace};
+use super::pace::{self, BandwidthPacer};
 use super::transport::{Transport, in_steps};
-use crate::counters::{Cut, bump};
+use crate::counters::{CutReason, bump};
 use crate::deliveries::set_reset_on_close;
-use crate::http::exchange::{Exchange, Phase, Reading};
+use crate::http::exchange::{DiskRead, Exchange, Phase};
 
 /// The longest slice that is a head or a part's framing. A longer one outside the mapping, in a body that was handed over
 /// mapped, has been copied.
@@ -59,18 +59,18 @@ struct LongSlices {
 }
 
 /// One connection's socket, as hyper sees it.
-pub(crate) struct Socket<T: Transport> {
+pub(crate) struct ClientSocket<T: Transport> {
     io: TokioIo<T>,
     exchange: Arc<Exchange>,
     /// The next part, which was not in memory: another thread reads and sends it.
-    reading: Option<Reading>,
+    reading: Option<DiskRead>,
     /// Limits what is sent, if anything does.
-    pace: Option<Pace>,
+    pace: Option<BandwidthPacer>,
     /// Bytes that were taken from hyper and not sent yet, if there are any.
-    backlog: Option<Box<Backlog>>,
+    backlog: Option<Box<SendBacklog>>,
     /// Bytes that were received and given back. They are read before any others.
     early: Bytes,
-    ack: Ack,
+    ack: AckState,
     cork: Cork,
     /// Bytes that were sent since the send queue was last seen empty.
     unconfirmed_bytes: u64,
@@ -80,9 +80,9 @@ pub(crate) struct Socket<T: Transport> {
     pub(super) is_http2: bool,
 }
 
-impl<T: Transport> Socket<T> {
+impl<T: Transport> ClientSocket<T> {
     pub(crate) fn new(transport: T, exchange: Arc<Exchange>) -> Self {
-        let pace = Pace::of(&exchange);
+        let pace = BandwidthPacer::of(&exchange);
         Self {
             io: TokioIo::new(transport),
             exchange,
@@ -90,7 +90,7 @@ impl<T: Transport> Socket<T> {
             pace,
             backlog: None,
             early: Bytes::new(),
-            ack: Ack::Sent,
+            ack: AckState::Sent,
             cork: Cork::default(),
             unconfirmed_bytes: 0,
             resets_on_close: false,
@@ -109,7 +109,7 @@ impl<T: Transport> Socket<T> {
 
     /// Acknowledges the received bytes now, because the client may wait for that before it sends more.
     pub(super) fn acknowledge(&mut self) {
-        if self.ack == Ack::Delayed {
+        if self.ack == AckState::Delayed {
             self.ack.hurry(self.io.inner().tcp());
         }
     }
@@ -298,7 +298,7 @@ fn is_passing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
-impl<T: Transport> Write for Socket<T> {
+impl<T: Transport> Write for ClientSocket<T> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -317,7 +317,7 @@ impl<T: Transport> Write for Socket<T> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        this.ack = Ack::Sent;
+        this.ack = AckState::Sent;
         this.exchange.parking.set_starved(false);
         if (this.backlog.is_some() || this.exchange.is_asked_to_unpin())
             && let Some(taken) = ready!(this.poll_take(cx, slices))?
@@ -439,7 +439,7 @@ impl<T: Transport> Write for Socket<T> {
     }
 }
 
-impl<T: Transport> Read for Socket<T> {
+impl<T: Transport> Read for ClientSocket<T> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -463,12 +463,12 @@ impl<T: Transport> Read for Socket<T> {
     }
 }
 
-impl<T: Transport> Drop for Socket<T> {
+impl<T: Transport> Drop for ClientSocket<T> {
     fn drop(&mut self) {
         let node = self.exchange.node();
         let socket = self.io.inner().tcp().as_fd();
         // A client that does not read leaves megabytes in the kernel; a reset gives them back at once.
-        if matches!(self.exchange.cut(), Some(Cut::Stalled | Cut::Revoked)) {
+        if matches!(self.exchange.cut(), Some(CutReason::Stalled | CutReason::Revoked)) {
             set_reset_on_close(socket, true);
             return;
         }

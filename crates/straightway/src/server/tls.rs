@@ -65,7 +65,7 @@ impl Error for TlsError {
 
 /// The certificate that new connections get. It can be replaced while the node runs.
 #[derive(Debug)]
-pub(crate) struct Certificate {
+pub(crate) struct RenewableCertificate {
     current: ServedCertificate,
     files: Mutex<Files>,
 }
@@ -90,9 +90,9 @@ impl Files {
 }
 
 /// A certificate that has been read and is not in use yet.
-pub(crate) struct Renewed(Arc<CertifiedKey>, Files);
+pub(crate) struct LoadedCertificate(Arc<CertifiedKey>, Files);
 
-impl Renewed {
+impl LoadedCertificate {
     /// Reads certificate and key, and checks that they belong together.
     pub(crate) fn read(paths: &TlsPaths) -> Result<Self, TlsError> {
         // Looked at first: a change after this moment is noticed later.
@@ -101,8 +101,8 @@ impl Renewed {
     }
 }
 
-impl Certificate {
-    pub(crate) fn new(Renewed(key, files): Renewed) -> Arc<Self> {
+impl RenewableCertificate {
+    pub(crate) fn new(LoadedCertificate(key, files): LoadedCertificate) -> Arc<Self> {
         Arc::new(Self { current: ServedCertificate::new(key), files: Mutex::new(files) })
     }
 
@@ -112,7 +112,7 @@ impl Certificate {
     }
 
     /// Uses another certificate for new connections.
-    pub(crate) fn replace(&self, Renewed(key, files): Renewed) {
+    pub(crate) fn replace(&self, LoadedCertificate(key, files): LoadedCertificate) {
         self.current.store(key);
         *self.files.lock() = files;
     }
@@ -120,7 +120,7 @@ impl Certificate {
     /// Reads the files again, whether they have changed or not.
     pub(crate) fn renew(&self) -> Result<(), TlsError> {
         let paths = self.files.lock().paths.clone();
-        Renewed::read(&paths).map(|renewed| self.replace(renewed))
+        LoadedCertificate::read(&paths).map(|renewed| self.replace(renewed))
     }
 
     /// Reads the files again if they have changed. `None`: they have not.
@@ -149,7 +149,7 @@ impl Certificate {
     }
 }
 
-impl ResolvesServerCert for Certificate {
+impl ResolvesServerCert for RenewableCertificate {
     fn resolve(&self, _client: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.current.load())
     }
@@ -211,7 +211,9 @@ mod tests {
             symlink(format!("..data/{name}"), volume.join(name)).expect("a link");
             volume.join(name)
         });
-        let certificate = Certificate::new(Renewed::read(&TlsPaths { cert, key }).expect("a pair"));
+        let certificate = RenewableCertificate::new(
+            LoadedCertificate::read(&TlsPaths { cert, key }).expect("a pair"),
+        );
         let served = certificate.served();
         // As `openssl x509 -enddate` prints them.
         let first = 4_948_817_390;

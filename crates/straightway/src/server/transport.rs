@@ -15,7 +15,7 @@ const MAX_STEPS: usize = 80;
 /// Most bytes that are encrypted at a time, and so most bytes that wait in the TLS layer for a slow client.
 pub(super) const MAX_ENCRYPTED_BYTES: usize = MAX_STEPS * COPY_STEP_BYTES;
 
-/// The underlying stream of a [`Socket`](super::socket::Socket).
+/// The underlying stream of a [`ClientSocket`](super::socket::ClientSocket).
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin {
     /// The bare socket, where bytes reach the wire as they are; `None` where they are encrypted on the way.
     fn bare(&self) -> Option<&TcpStream>;

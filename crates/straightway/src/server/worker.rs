@@ -12,8 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::pool::{Pool, Registration};
-use super::socket::Socket;
+use super::pool::{ConnectionRegistration, WorkerConnections};
+use super::socket::ClientSocket;
 use super::transport::MAX_ENCRYPTED_BYTES;
 use super::{connection, http2, proxy_protocol, tls};
 use crate::counters::bump;
@@ -24,7 +24,7 @@ use crate::state::NodeState;
 const QUEUED_CONNECTIONS: usize = 64;
 
 /// A connection handed from the acceptor to a network thread. The permit counts it against the limit while it lives.
-pub(super) struct Accepted {
+pub(super) struct AcceptedConnection {
     pub(super) stream: StdTcpStream,
     pub(super) permit: OwnedSemaphorePermit,
     /// Whether it begins with a TLS handshake.
@@ -34,21 +34,21 @@ pub(super) struct Accepted {
 
 /// A running network thread.
 #[derive(Debug)]
-pub(crate) struct Worker {
-    pub(super) queue: mpsc::Sender<Accepted>,
+pub(crate) struct NetworkThread {
+    pub(super) queue: mpsc::Sender<AcceptedConnection>,
     clock_ms: Arc<AtomicU64>,
     done: Option<oneshot::Receiver<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Worker {
+impl NetworkThread {
     /// Starts network thread number `index`. It ends once `stop` changes and its connections are finished, or once
     /// `stop`'s sender is gone.
     pub(super) fn start(
         index: usize,
         node: Arc<NodeState>,
         tls: Option<TlsAcceptor>,
-        stop: watch::Receiver<Stop>,
+        stop: watch::Receiver<StopCommand>,
     ) -> io::Result<Self> {
         let runtime = runtime::Builder::new_current_thread()
             .on_thread_start(straightway_cache::run_in_long_slices)
@@ -64,7 +64,8 @@ impl Worker {
             if let Err(error) = straightway_cache::run_promptly() {
                 tracing::debug!(%error, "a network thread has no shorter time slice");
             }
-            let pool = Arc::new(Pool::new(index, node, tls, connection::builder(), clock));
+            let pool =
+                Arc::new(WorkerConnections::new(index, node, tls, connection::builder(), clock));
             runtime.block_on(run(pool, incoming, stop));
             // Remaining tasks hold sockets and pins. They must end with the runtime before the end of the thread is reported.
             drop(runtime);
@@ -91,7 +92,7 @@ impl Worker {
 
 /// The command to the network threads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum StopCommand {
     /// Go on.
     No,
     /// Finish what is running, then end.
@@ -101,9 +102,9 @@ pub(crate) enum Stop {
 }
 
 async fn run(
-    pool: Arc<Pool>,
-    mut incoming: mpsc::Receiver<Accepted>,
-    mut stop: watch::Receiver<Stop>,
+    pool: Arc<WorkerConnections>,
+    mut incoming: mpsc::Receiver<AcceptedConnection>,
+    mut stop: watch::Receiver<StopCommand>,
 ) {
     let sweep = tokio::spawn(sweep(pool.clone()));
     loop {
@@ -113,7 +114,7 @@ async fn run(
                 None => break,
             },
             changed = stop.changed() => {
-                if changed.is_err() || *stop.borrow() != Stop::No {
+                if changed.is_err() || *stop.borrow() != StopCommand::No {
                     break;
                 }
             }
@@ -136,7 +137,7 @@ async fn run(
         tokio::select! {
             () = &mut finished => break,
             changed = stop.changed() => {
-                if changed.is_err() || *stop.borrow() == Stop::Now {
+                if changed.is_err() || *stop.borrow() == StopCommand::Now {
                     break;
                 }
             }
@@ -146,7 +147,7 @@ async fn run(
 }
 
 /// Advances the worker's clock and checks every connection, several times within the shortest time limit.
-async fn sweep(pool: Arc<Pool>) {
+async fn sweep(pool: Arc<WorkerConnections>) {
     let started = Instant::now();
     loop {
         pool.node.storage.watch().tick();
@@ -166,8 +167,8 @@ async fn sweep(pool: Arc<Pool>) {
     }
 }
 
-fn adopt(pool: &Arc<Pool>, accepted: Accepted) {
-    let Accepted { stream, permit, is_encrypted, is_s3 } = accepted;
+fn adopt(pool: &Arc<WorkerConnections>, accepted: AcceptedConnection) {
+    let AcceptedConnection { stream, permit, is_encrypted, is_s3 } = accepted;
     let stream = match TcpStream::from_std(stream) {
         Ok(stream) => stream,
         Err(error) => {
@@ -184,14 +185,15 @@ fn adopt(pool: &Arc<Pool>, accepted: Accepted) {
     let exchange =
         Exchange::new(pool.node.clone(), pool.index, pool.clock_ms.clone(), is_encrypted, peer);
     let exchange = Arc::new(exchange.with_s3(is_s3));
-    let registration = Registration::of_connection(pool.clone(), exchange.clone(), permit);
+    let registration =
+        ConnectionRegistration::of_connection(pool.clone(), exchange.clone(), permit);
     tokio::spawn(async move {
         drive(&registration.pool, stream, exchange).await;
         drop(registration);
     });
 }
 
-async fn drive(pool: &Arc<Pool>, stream: TcpStream, exchange: Arc<Exchange>) {
+async fn drive(pool: &Arc<WorkerConnections>, stream: TcpStream, exchange: Arc<Exchange>) {
     let Some(stream) = proxy_protocol::admit(stream, &exchange).await else { return };
     let Some(acceptor) = pool.tls.as_ref().filter(|_| exchange.is_encrypted()) else {
         return connection::serve(pool, stream, &exchange).await;
@@ -199,7 +201,7 @@ async fn drive(pool: &Arc<Pool>, stream: TcpStream, exchange: Arc<Exchange>) {
     // Boxed, so that the task does not keep the handshake's state.
     let Some(stream) = Box::pin(handshake(acceptor, stream, &exchange)).await else { return };
     if stream.get_ref().1.alpn_protocol() == Some(tls::HTTP2) {
-        Box::pin(http2::serve(pool, Socket::new(stream, exchange.clone()), exchange)).await;
+        Box::pin(http2::serve(pool, ClientSocket::new(stream, exchange.clone()), exchange)).await;
     } else {
         connection::serve(pool, stream, &exchange).await;
     }

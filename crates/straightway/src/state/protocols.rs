@@ -7,26 +7,26 @@ use crate::config::settings::Protocol;
 
 /// How requests for a node's own objects are answered, by the beginning of their keys.
 #[derive(Debug)]
-pub(crate) struct Protocols {
+pub(crate) struct ProtocolTable {
     /// The first prefix that fits counts. The last one fits all keys.
-    manners: Vec<(String, Option<PathPattern>, Manner)>,
+    manners: Vec<(String, Option<PathPattern>, EnabledProtocols)>,
 }
 
 /// The protocols that are switched on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Manner {
+pub(crate) struct EnabledProtocols {
     pub(crate) web: bool,
     pub(crate) protocol: Option<Protocol>,
 }
 
-impl Protocols {
+impl ProtocolTable {
     /// `None`: nothing is switched on.
     pub(crate) fn new(settings: &Routing) -> Option<Self> {
         let Routing { routes, web, protocol, allow_clients: _ } = settings;
-        let all = Manner { web: *web, protocol: *protocol };
+        let all = EnabledProtocols { web: *web, protocol: *protocol };
         let by_route = routes.iter().filter(|route| route.origins.is_empty()).map(|route| {
             let path = route.path.strip_prefix('/').unwrap_or(&route.path);
-            let manner = Manner {
+            let manner = EnabledProtocols {
                 web: route.web.unwrap_or(all.web),
                 protocol: route.protocol.or(all.protocol),
             };
@@ -37,11 +37,14 @@ impl Protocols {
             )
         });
         let manners: Vec<_> = by_route.chain([(String::new(), None, all)]).collect();
-        manners.iter().any(|(.., manner)| *manner != Manner::default()).then_some(Self { manners })
+        manners
+            .iter()
+            .any(|(.., manner)| *manner != EnabledProtocols::default())
+            .then_some(Self { manners })
     }
 
     /// The protocols that are enabled for a key.
-    pub(crate) fn of(&self, key: &str) -> Manner {
+    pub(crate) fn of(&self, key: &str) -> EnabledProtocols {
         let fits = self.manners.iter().find(|(prefix, pattern, _)| {
             key.strip_prefix(prefix).is_some_and(|rest| {
                 pattern.as_ref().is_none_or(|pattern| pattern.fits(rest.as_bytes()))
@@ -59,18 +62,22 @@ mod tests {
     #[test]
     fn the_first_matching_prefix_selects_the_protocols() {
         let mut settings = Routing::default();
-        assert!(Protocols::new(&settings).is_none());
+        assert!(ProtocolTable::new(&settings).is_none());
         let mut route = RouteSettings::new(Vec::new());
         route.path = "/n%20x/".into();
         route.protocol = Some(Protocol::Nx);
         settings.routes.push(route);
-        let of = |settings: &Routing, key| Protocols::new(settings).expect("some").of(key);
-        let nx = Manner { web: false, protocol: Some(Protocol::Nx) };
+        let of = |settings: &Routing, key| ProtocolTable::new(settings).expect("some").of(key);
+        let nx = EnabledProtocols { web: false, protocol: Some(Protocol::Nx) };
         assert_eq!(of(&settings, "n x/1"), nx);
-        assert_eq!(of(&settings, "n"), Manner::default());
+        assert_eq!(of(&settings, "n"), EnabledProtocols::default());
         settings.web = true;
-        assert_eq!(of(&settings, "n x/1"), Manner { web: true, ..nx }, "the rest is inherited");
-        assert_eq!(of(&settings, ""), Manner { web: true, protocol: None });
+        assert_eq!(
+            of(&settings, "n x/1"),
+            EnabledProtocols { web: true, ..nx },
+            "the rest is inherited"
+        );
+        assert_eq!(of(&settings, ""), EnabledProtocols { web: true, protocol: None });
         let route = &mut settings.routes[0];
         (route.path, route.pattern) = PathPattern::split("/a/*.tar").expect("a pattern");
         assert_eq!(of(&settings, "a/1.tar").protocol, Some(Protocol::Nx));

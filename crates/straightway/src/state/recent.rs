@@ -9,7 +9,7 @@ const RECENT: Duration = Duration::from_mins(15);
 
 /// How often each trouble has happened since it was last absent for [`RECENT`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Troubles {
+pub(crate) struct TroubleCounts {
     pub(crate) io_errors: u64,
     pub(crate) damaged: u64,
     pub(crate) index_evictions: u64,
@@ -30,9 +30,9 @@ struct Followed {
 
 impl RecentTroubles {
     /// Notes the counters at this uptime.
-    pub(crate) fn note(&self, cache: &CacheStats, uptime: Duration) -> Troubles {
+    pub(crate) fn note(&self, cache: &CacheStats, uptime: Duration) -> TroubleCounts {
         let [io_errors, damaged, index_evictions] = &mut *self.0.lock();
-        Troubles {
+        TroubleCounts {
             io_errors: io_errors.note(cache.io_errors, uptime),
             damaged: damaged.note(cache.checksum_failures, uptime),
             index_evictions: index_evictions.note(cache.index_evictions, uptime),

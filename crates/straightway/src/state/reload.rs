@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use crate::auth::{Act, TokenChange, Tokens};
+use crate::auth::{GuardedAction, TokenChange, Tokens};
 use crate::config::groups::Access;
 use crate::config::sources::Sources;
 
@@ -17,7 +17,7 @@ const WAITING: usize = 8;
 
 /// The result of a successful reload. The names are those of the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reloaded {
+pub(crate) struct ReloadReport {
     /// Settings that have changed since they were last read, and are in force now.
     pub(crate) changed: Vec<String>,
     /// Settings that differ from those of the start and need a restart.
@@ -45,21 +45,21 @@ pub(crate) enum ReloadError {
 }
 
 /// The outcome of a reload.
-pub(crate) type Outcome = Result<Reloaded, ReloadError>;
+pub(crate) type ReloadOutcome = Result<ReloadReport, ReloadError>;
 
 /// The handle for requesting reloads.
 #[derive(Debug)]
-pub(crate) struct Reloads {
-    sender: mpsc::Sender<oneshot::Sender<Outcome>>,
+pub(crate) struct ReloadHandle {
+    sender: mpsc::Sender<oneshot::Sender<ReloadOutcome>>,
     /// Locked while they are read, so that clients without a valid token occupy at most one thread.
     sources: Option<Arc<Mutex<Sources>>>,
 }
 
-impl Reloads {
+impl ReloadHandle {
     /// Creates the handle and the receiver of its requests.
     pub(crate) fn new(
         sources: Option<Sources>,
-    ) -> (Self, mpsc::Receiver<oneshot::Sender<Outcome>>) {
+    ) -> (Self, mpsc::Receiver<oneshot::Sender<ReloadOutcome>>) {
         let (sender, requests) = mpsc::channel(WAITING);
         (Self { sender, sources: sources.map(Mutex::new).map(Arc::new) }, requests)
     }
@@ -73,11 +73,11 @@ impl Reloads {
         let sources = sources.lock_owned().await;
         let read = tokio::task::spawn_blocking(move || sources.admin_tokens()).await;
         let tokens = Tokens::new(&Access { tokens: read.unwrap_or_default(), ..Access::default() });
-        tokens.exist() && tokens.judge(headers, Act::Manage).is_ok()
+        tokens.exist() && tokens.judge(headers, GuardedAction::Manage).is_ok()
     }
 
     /// Has the settings read again, and waits until they are in force.
-    pub(crate) async fn ask(&self) -> Outcome {
+    pub(crate) async fn ask(&self) -> ReloadOutcome {
         let (answer, answered) = oneshot::channel();
         self.sender.try_send(answer).map_err(|_| ReloadError::Busy)?;
         answered.await.unwrap_or(Err(ReloadError::Busy))

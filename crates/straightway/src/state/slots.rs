@@ -6,12 +6,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// One permit for each connection that may be open.
 #[derive(Debug)]
-pub(crate) struct Slots {
+pub(crate) struct ConnectionSlots {
     permits: Arc<Semaphore>,
     limit: Mutex<usize>,
 }
 
-impl Slots {
+impl ConnectionSlots {
     pub(crate) fn new(limit: usize) -> Self {
         let limit = clamp(limit);
         Self { permits: Arc::new(Semaphore::new(limit)), limit: Mutex::new(limit) }
@@ -58,7 +58,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_lower_limit_waits_for_connections_to_end() {
-        let slots = Slots::new(3);
+        let slots = ConnectionSlots::new(3);
         let mut open = Vec::new();
         for _ in 0..3 {
             open.push(slots.free().await.expect("free"));

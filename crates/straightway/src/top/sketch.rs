@@ -15,7 +15,7 @@ const CAPACITY: usize = 450;
 
 /// What an item has caused.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct UrlCounts {
     pub(crate) requests: u64,
     pub(crate) bytes: u64,
     pub(crate) misses: u64,
@@ -32,11 +32,11 @@ pub(super) struct Sketch<T> {
 #[derive(Debug)]
 struct Entry<T> {
     item: T,
-    steps: [Counts; STEPS],
-    score: Counts,
+    steps: [UrlCounts; STEPS],
+    score: UrlCounts,
 }
 
-impl Counts {
+impl UrlCounts {
     fn combine(self, other: Self, operation: fn(u64, u64) -> u64) -> Self {
         Self {
             requests: operation(self.requests, other.requests),
@@ -46,7 +46,7 @@ impl Counts {
     }
 }
 
-impl AddAssign for Counts {
+impl AddAssign for UrlCounts {
     fn add_assign(&mut self, more: Self) {
         self.requests += more.requests;
         self.bytes += more.bytes;
@@ -62,7 +62,7 @@ impl<T> Default for Sketch<T> {
 
 impl<T> Sketch<T> {
     /// Adds to the counts of an item, which is made only if the table lacks it.
-    pub(super) fn add(&mut self, hash: u64, counts: Counts, item: impl FnOnce() -> T) {
+    pub(super) fn add(&mut self, hash: u64, counts: UrlCounts, item: impl FnOnce() -> T) {
         if let Some(entry) = self.entries.get_mut(&hash) {
             entry.steps[self.step] += counts;
             entry.score += counts;
@@ -71,7 +71,7 @@ impl<T> Sketch<T> {
         if self.entries.len() >= CAPACITY {
             self.prune();
         }
-        let mut steps = [Counts::default(); STEPS];
+        let mut steps = [UrlCounts::default(); STEPS];
         steps[self.step] = counts;
         self.entries.insert(hash, Box::new(Entry { item: item(), steps, score: counts }));
     }
@@ -85,41 +85,43 @@ impl<T> Sketch<T> {
     pub(super) fn advance(&mut self) {
         self.step = (self.step + 1) % STEPS;
         self.entries.retain(|_, entry| {
-            entry.steps[self.step] = Counts::default();
+            entry.steps[self.step] = UrlCounts::default();
             // Otherwise an item that was heavy long ago would keep its place.
             let total = entry.total();
             entry.score = entry.score.combine(total, u64::min);
-            total != Counts::default()
+            total != UrlCounts::default()
         });
     }
 
     /// All items, with their counts in the window.
-    pub(super) fn totals(&self) -> impl Iterator<Item = (&T, Counts)> {
+    pub(super) fn totals(&self) -> impl Iterator<Item = (&T, UrlCounts)> {
         self.entries.values().map(|entry| (&entry.item, entry.total()))
     }
 
     #[cold]
     fn prune(&mut self) {
-        let first_dropped = |measure: fn(&Counts) -> u64| {
+        let first_dropped = |measure: fn(&UrlCounts) -> u64| {
             let mut scores: Vec<u64> =
                 self.entries.values().map(|entry| measure(&entry.score)).collect();
             *scores.select_nth_unstable_by(KEPT, |score, other| other.cmp(score)).1
         };
-        let floor = Counts {
+        let floor = UrlCounts {
             requests: first_dropped(|score| score.requests),
             bytes: first_dropped(|score| score.bytes),
             misses: first_dropped(|score| score.misses),
         };
         self.entries.retain(|_, entry| {
             entry.score = entry.score.combine(floor, u64::saturating_sub);
-            entry.score != Counts::default()
+            entry.score != UrlCounts::default()
         });
     }
 }
 
 impl<T> Entry<T> {
-    fn total(&self) -> Counts {
-        self.steps.iter().fold(Counts::default(), |sum, step| sum.combine(*step, u64::wrapping_add))
+    fn total(&self) -> UrlCounts {
+        self.steps
+            .iter()
+            .fold(UrlCounts::default(), |sum, step| sum.combine(*step, u64::wrapping_add))
     }
 }
 
@@ -131,8 +133,8 @@ mod tests {
 
     use super::*;
 
-    const MEASURES: [fn(&Counts) -> u64; 3] = [|c| c.requests, |c| c.bytes, |c| c.misses];
-    const REQUEST: Counts = Counts { requests: 1, bytes: 10, misses: 0 };
+    const MEASURES: [fn(&UrlCounts) -> u64; 3] = [|c| c.requests, |c| c.bytes, |c| c.misses];
+    const REQUEST: UrlCounts = UrlCounts { requests: 1, bytes: 10, misses: 0 };
 
     /// One of 65,535 ranks, with a probability that halves when the rank doubles.
     fn zipf(random: &mut Random) -> u64 {
@@ -145,7 +147,7 @@ mod tests {
         for seed in 0..4 {
             let mut random = Random::new(seed);
             let mut sketch = Sketch::default();
-            let mut truth = BTreeMap::<u64, Counts>::new();
+            let mut truth = BTreeMap::<u64, UrlCounts>::new();
             for request in 0..30_000 {
                 // Each measure has heavy hitters of its own, and those of bytes are asked for once.
                 let (item, bytes, misses) = match random.below(3000) {
@@ -153,7 +155,7 @@ mod tests {
                     1..300 => (1 << 21 | zipf(&mut random), 100, 1),
                     _ => (zipf(&mut random), 1000, 0),
                 };
-                let counts = Counts { requests: 1, bytes, misses };
+                let counts = UrlCounts { requests: 1, bytes, misses };
                 sketch.add(item, counts, || item);
                 *truth.entry(item).or_default() += counts;
                 assert!(sketch.entries.len() <= CAPACITY);
@@ -162,7 +164,7 @@ mod tests {
                 }
             }
             assert!(truth.len() > 10 * CAPACITY);
-            let found: BTreeMap<u64, Counts> =
+            let found: BTreeMap<u64, UrlCounts> =
                 sketch.totals().map(|(item, counts)| (*item, counts)).collect();
             for measure in MEASURES {
                 let slack = truth.values().map(measure).sum::<u64>() / KEPT as u64;
@@ -195,7 +197,7 @@ mod tests {
     #[test]
     fn a_newcomer_enters_a_table_that_is_full_of_heavy_items() {
         let mut sketch = Sketch::default();
-        let heavy = Counts { requests: 20, bytes: 200, misses: 0 };
+        let heavy = UrlCounts { requests: 20, bytes: 200, misses: 0 };
         (0..CAPACITY as u64).for_each(|item| sketch.add(item, heavy, || item));
         for other in 1000..3000 {
             sketch.add(other, REQUEST, || other);

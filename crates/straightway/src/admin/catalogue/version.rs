@@ -14,7 +14,7 @@ use crate::admin::keeps::member_token;
 use crate::admin::mirrors::url_for;
 use crate::admin::query::{parameters, unknown};
 use crate::artifacts::lookup::nothing_matches;
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::http::problem::Problem;
 use crate::mirror_list::ListedMirror;
 use crate::state::NodeState;
@@ -63,7 +63,7 @@ pub(super) async fn answer(
     };
     let Some(proxy) = node.proxied().filter(|_| name.kind.is_hub()) else { return Ok(details) };
     // An admin could also export the model.
-    let is_admin = node.tokens.judge(headers, Act::Manage).is_ok();
+    let is_admin = node.tokens.judge(headers, GuardedAction::Manage).is_ok();
     if !is_admin && !may_read(node, headers, &artifact) {
         return Ok(VersionDetails { card_needs_token: true, ..details });
     }
@@ -99,7 +99,10 @@ fn may_read(node: &NodeState, headers: &HeaderMap, model: &Artifact) -> bool {
     let respelled = node.tokens.private_in_other_case(&paths);
     paths.extend(respelled);
     if paths.iter().any(|path| node.tokens.make_private(path)) {
-        return node.tokens.judge_any(headers, paths.iter().map(|path| Act::Read(path))).is_ok();
+        return node
+            .tokens
+            .judge_any(headers, paths.iter().map(|path| GuardedAction::Read(path)))
+            .is_ok();
     }
     !paths.is_empty() && settings.allow_clients.is_none()
 }

@@ -14,9 +14,9 @@ use straightway_buffer::Reason;
 
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
-use crate::objects::Found;
+use crate::objects::ObjectLocation;
 
-use result::{Digest, Outputs};
+use result::{ActionOutputs, OutputDigest};
 
 /// Longest result, and longest list of a directory's files. Longer ones are served as they are.
 const MAX_BYTES: u64 = 16 << 20;
@@ -37,11 +37,11 @@ const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b785
 pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<bool, Problem> {
     let Some(outputs_prefix) = outputs_of(key) else { return Ok(true) };
     let Some(result) = read(exchange, key).await? else { return Ok(true) };
-    let Some(Outputs { mut files, directories }) = result::outputs(&result) else {
+    let Some(ActionOutputs { mut files, directories }) = result::outputs(&result) else {
         return Ok(true);
     };
     let prefix = &outputs_prefix;
-    let directories: HashSet<Digest> = directories.into_iter().collect();
+    let directories: HashSet<OutputDigest> = directories.into_iter().collect();
     if directories.len() > MAX_DIRECTORIES {
         return Ok(true);
     }
@@ -54,7 +54,7 @@ pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<b
             _ => return Ok(true),
         }
     }
-    let files: HashSet<Digest> = files.into_iter().filter(|file| !file.is_empty()).collect();
+    let files: HashSet<OutputDigest> = files.into_iter().filter(|file| !file.is_empty()).collect();
     for (at, file) in files.into_iter().enumerate() {
         if at % TOGETHER == TOGETHER - 1 {
             // While descriptions are in memory, no lookup waits.
@@ -86,26 +86,28 @@ async fn read(exchange: &Arc<Exchange>, key: &str) -> Result<Option<Bytes>, Prob
     let objects = &exchange.node().objects;
     for _ in 0..TRIES {
         match objects.find(key, &HeaderMap::new()).await? {
-            Found::Here(object, _) if object.len() > MAX_BYTES => return Ok(None),
-            Found::Here(object, description) => {
+            ObjectLocation::Here(object, _) if object.len() > MAX_BYTES => return Ok(None),
+            ObjectLocation::Here(object, description) => {
                 match object.read(0..object.len(), Reason::SmallRead).await {
                     Ok(bytes) => return Ok(Some(bytes)),
                     Err(error) => objects.unreadable(description.as_ref(), error)?,
                 }
             }
-            Found::Elsewhere(remote) if remote.description().len() > MAX_BYTES => return Ok(None),
-            Found::Elsewhere(remote) => {
+            ObjectLocation::Elsewhere(remote) if remote.description().len() > MAX_BYTES => {
+                return Ok(None);
+            }
+            ObjectLocation::Elsewhere(remote) => {
                 if !remote.bring().await? {
                     return Ok(None);
                 }
             }
-            Found::Nothing => return Ok(None),
+            ObjectLocation::Nothing => return Ok(None),
         }
     }
     Ok(None)
 }
 
-impl Digest {
+impl OutputDigest {
     fn is_empty(&self) -> bool {
         self.size == 0
     }

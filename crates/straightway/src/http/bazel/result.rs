@@ -6,23 +6,23 @@ use crate::http::text::sha256;
 
 /// The name of an output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Digest {
+pub(super) struct OutputDigest {
     pub(super) sha256: [u8; 32],
     pub(super) size: u64,
 }
 
 /// The outputs that an action result refers to.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Outputs {
+pub(super) struct ActionOutputs {
     /// Output files, and the action's stdout and stderr.
-    pub(super) files: Vec<Digest>,
+    pub(super) files: Vec<OutputDigest>,
     /// Lists of the files of directories ([`files_of_tree`]).
-    pub(super) directories: Vec<Digest>,
+    pub(super) directories: Vec<OutputDigest>,
 }
 
 /// Reads an `ActionResult`.
-pub(super) fn outputs(message: &[u8]) -> Option<Outputs> {
-    let mut outputs = Outputs::default();
+pub(super) fn outputs(message: &[u8]) -> Option<ActionOutputs> {
+    let mut outputs = ActionOutputs::default();
     for field in Fields(message) {
         match field? {
             // output_files: digest, contents
@@ -49,7 +49,7 @@ pub(super) fn outputs(message: &[u8]) -> Option<Outputs> {
 }
 
 /// Reads the files that a `Tree` names.
-pub(super) fn files_of_tree(message: &[u8]) -> Option<Vec<Digest>> {
+pub(super) fn files_of_tree(message: &[u8]) -> Option<Vec<OutputDigest>> {
     let mut files = Vec::new();
     for field in Fields(message) {
         // root, children
@@ -67,7 +67,7 @@ pub(super) fn files_of_tree(message: &[u8]) -> Option<Vec<Digest>> {
 
 /// The digest in a field of a message; `Some(None)`: the message has none.
 #[expect(clippy::option_option, reason = "a message may lack the field, or be malformed")]
-fn digest_in(message: &[u8], number: u64) -> Option<Option<Digest>> {
+fn digest_in(message: &[u8], number: u64) -> Option<Option<OutputDigest>> {
     let mut found = None;
     for field in Fields(message) {
         match field? {
@@ -78,7 +78,7 @@ fn digest_in(message: &[u8], number: u64) -> Option<Option<Digest>> {
     Some(found)
 }
 
-fn read_digest(message: &[u8]) -> Option<Digest> {
+fn read_digest(message: &[u8]) -> Option<OutputDigest> {
     let mut hash = None;
     let mut size = 0;
     for field in Fields(message) {
@@ -88,7 +88,7 @@ fn read_digest(message: &[u8]) -> Option<Digest> {
             _ => {}
         }
     }
-    Some(Digest { sha256: hash?, size })
+    Some(OutputDigest { sha256: hash?, size })
 }
 
 /// The fields of a message, with their numbers. `None` is the last one after a malformed field.
@@ -196,7 +196,7 @@ mod tests {
         ]
         .concat();
         let expected =
-            |at: usize| Digest { sha256: sha256(&hashes[at]).expect("a digest"), size: 7 };
+            |at: usize| OutputDigest { sha256: sha256(&hashes[at]).expect("a digest"), size: 7 };
         let found = outputs(&result).expect("a result");
         assert_eq!(found.files, [expected(0), expected(2)]);
         assert_eq!(found.directories, [expected(1)]);

@@ -2,11 +2,11 @@
 use http::Uri;
 use straightway_proxy::Reason;
 
-use crate::access_log::Record;
+use crate::access_log::RequestRecord;
 use crate::feed::RequestEvent;
 use crate::served::Served;
 
-pub(super) fn event_of(record: &Record) -> RequestEvent {
+pub(super) fn event_of(record: &RequestRecord) -> RequestEvent {
     RequestEvent {
         method: record.method.as_str().to_owned(),
         host: record.host.clone(),

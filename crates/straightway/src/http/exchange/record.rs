@@ -8,29 +8,29 @@ use straightway_proxy::{Reason, RouteId};
 
 use super::Exchange;
 use super::event::event_of;
-use crate::access_log::Record;
-use crate::served::{Outcome, Served};
+use crate::access_log::RequestRecord;
+use crate::served::{RouteOutcome, Served};
 
 impl Exchange {
     /// Notes how a request behind a route was answered. To be called once for each of them, when the head of the answer is known.
     pub(crate) fn served(&self, route: RouteId, how: Served, reason: Option<Reason>) {
         let waited = how.waits_for_origin().then(|| self.elapsed());
-        let outcome = Outcome { route, how, reason };
+        let outcome = RouteOutcome { route, how, reason };
         self.route.set(outcome, waited);
         self.counters().count_served(outcome);
     }
 
     /// Begins the record of a request. `None`: records have no reader.
-    pub(crate) fn begin_record(&self, request: &Parts) -> Option<Box<Record>> {
+    pub(crate) fn begin_record(&self, request: &Parts) -> Option<Box<RequestRecord>> {
         if !self.node.access.is_on() && !self.node.feed.has_watchers() {
             return None;
         }
         let token = self.node.tokens.name_in(&request.headers);
-        Some(Box::new(Record { token, ..Record::new(request, self.is_stream) }))
+        Some(Box::new(RequestRecord { token, ..RequestRecord::new(request, self.is_stream) }))
     }
 
     /// Keeps the record of a request until its answer was sent.
-    pub(crate) fn keep_record(&self, mut record: Box<Record>, status: StatusCode) {
+    pub(crate) fn keep_record(&self, mut record: Box<RequestRecord>, status: StatusCode) {
         record.status = status;
         if let Some(note) = &self.s3 {
             record.token = note.lock().token_name.take();
@@ -51,7 +51,7 @@ impl Exchange {
         record.bytes = self.sent.load(Ordering::Relaxed);
         record.took = self.elapsed();
         record.complete = complete;
-        if let Some(Outcome { route, how, reason }) = self.route.outcome() {
+        if let Some(RouteOutcome { route, how, reason }) = self.route.outcome() {
             record.route = self.node.proxied().map(|proxy| proxy.routes.load().name_of(route));
             record.served = Some(how);
             record.reason = reason;
@@ -61,7 +61,7 @@ impl Exchange {
     }
 
     /// The one place where the record of a finished request reaches its readers.
-    fn hand_on(&self, record: Record) {
+    fn hand_on(&self, record: RequestRecord) {
         if self.node.feed.has_watchers() {
             self.node.feed.publish_request(event_of(&record));
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::Exchange;
-use crate::served::{Outcome, Served};
+use crate::served::{RouteOutcome, Served};
 
 /// Facts about the current request.
 #[derive(Debug, Default)]
@@ -12,7 +12,7 @@ pub(super) struct S3Note {
     /// The token whose signature it has.
     pub(super) token_name: Option<Arc<str>>,
     /// How the mirror has answered the requests for documents and heads.
-    outcome: Option<Outcome>,
+    outcome: Option<RouteOutcome>,
     /// Dropped when its response ends.
     sending: Option<oneshot::Sender<()>>,
 }
@@ -36,7 +36,7 @@ impl Exchange {
     }
 
     /// Notes one of the mirror's answers that the request needs. A hit does not hide an earlier miss, but makes up for a failure.
-    pub(crate) fn note_s3_step(&self, step: Outcome) {
+    pub(crate) fn note_s3_step(&self, step: RouteOutcome) {
         let Some(note) = &self.s3 else { return };
         let outcome = &mut note.lock().outcome;
         if step.how != Served::Hit || outcome.is_none_or(|earlier| earlier.how == Served::Failed) {
@@ -47,7 +47,7 @@ impl Exchange {
     /// Counts the request under its route, unless the mirror has done that for the bytes of a file.
     pub(crate) fn count_s3_steps(&self) {
         let outcome = self.s3.as_ref().and_then(|note| note.lock().outcome.take());
-        if let (Some(Outcome { route, how, reason }), None) = (outcome, self.route.outcome()) {
+        if let (Some(RouteOutcome { route, how, reason }), None) = (outcome, self.route.outcome()) {
             self.served(route, how, reason);
         }
     }

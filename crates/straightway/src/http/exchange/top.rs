@@ -4,12 +4,12 @@ use std::sync::atomic::Ordering;
 use straightway_proxy::RouteId;
 
 use super::Exchange;
-use crate::top::{Sample, Url};
+use crate::top::{RequestedUrl, SampledRequest};
 
 impl Exchange {
     /// Decides whether the current request is counted. `len` is that of its answer's body, if it is known.
     #[inline]
-    pub(crate) fn sample(&self, len: Option<u64>, is_miss: bool) -> Option<Sample> {
+    pub(crate) fn sample(&self, len: Option<u64>, is_miss: bool) -> Option<SampledRequest> {
         self.counters().top.sample(len, is_miss)
     }
 
@@ -18,7 +18,7 @@ impl Exchange {
     #[inline(never)]
     pub(crate) fn count_url<'a>(
         &self,
-        sample: Sample,
+        sample: SampledRequest,
         route: Option<RouteId>,
         hash: u64,
         url: impl FnOnce() -> (&'a str, &'a str),
@@ -27,7 +27,7 @@ impl Exchange {
         let hash = if let Some(route) = route { !hash ^ u64::from(route.0) } else { hash };
         let url = || {
             let (host, target) = url();
-            Url::new(route, self.is_https(), host, target)
+            RequestedUrl::new(route, self.is_https(), host, target)
         };
         if let Some(transfer) = self.counters().top.count(sample, hash, url) {
             *self.transfer.lock() = Some(transfer);

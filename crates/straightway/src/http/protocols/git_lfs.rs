@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::messages::{document, read};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::config::settings::has_host_characters;
 use crate::http::authorize::authorize;
 use crate::http::body::Body;
@@ -73,20 +73,20 @@ pub(super) async fn batch(
         return Err(Problem::new(StatusCode::CONFLICT, detail));
     }
     let place = Place::of(exchange, parts)?;
-    let permit = |act: Act<'_>| {
+    let permit = |act: GuardedAction<'_>| {
         authorize(exchange.node(), &parts.headers, act).map_err(|problem| {
             let scheme = HeaderValue::from_static("Basic realm=\"straightway\"");
             problem.with(HeaderName::from_static("lfs-authenticate"), scheme)
         })
     };
     if batch.operation == Operation::Upload {
-        permit(Act::Write(&place.path))?;
+        permit(GuardedAction::Write(&place.path))?;
     }
     let mut objects = Vec::with_capacity(batch.objects.len());
     for wanted in &batch.objects {
         // The objects do not lie below the path of the request, so their rights may differ.
         if sha256(&wanted.oid).is_some() {
-            permit(Act::Read(&format!("{}{}", place.path, wanted.oid)))?;
+            permit(GuardedAction::Read(&format!("{}{}", place.path, wanted.oid)))?;
         }
         objects.push(place.find(exchange, batch.operation, wanted).await?);
     }

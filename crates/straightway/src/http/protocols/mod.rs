@@ -1,7 +1,7 @@
 //! Protocols of clients beyond plain `GET`, `PUT` and `DELETE`: one file each.
 //!
 //! Requests that only one protocol sends are always answered. Behaviour that changes an answer of the plain cache is switched on for the
-//! whole node or for a prefix of keys ([`crate::state::Protocols`]). A `GET` that finds its object meets none of this unless something is
+//! whole node or for a prefix of keys ([`crate::state::ProtocolTable`]). A `GET` that finds its object meets none of this unless something is
 //! switched on.
 mod git_lfs;
 mod messages;

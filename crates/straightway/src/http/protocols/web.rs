@@ -19,7 +19,7 @@ use crate::http::exchange::Exchange;
 use crate::http::object;
 use crate::http::problem::Problem;
 use crate::http::text::{escaped, segment};
-use crate::objects::{Child, Folder};
+use crate::objects::{FolderEntry, FolderPage};
 
 /// Most objects and folders on a page.
 const PAGE: usize = 10_000;
@@ -99,7 +99,7 @@ fn place(query: &str) -> Option<String> {
     Some(percent_decode_str(after).decode_utf8_lossy().into_owned())
 }
 
-fn list(key: &str, folder: &Folder, as_json: bool) -> Response<Body> {
+fn list(key: &str, folder: &FolderPage, as_json: bool) -> Response<Body> {
     let next = folder.next.as_ref().map(|next| format!("?after={}", segment(next)));
     let mut response = if as_json {
         let list: Vec<Value> = folder.children.iter().map(entry).collect();
@@ -113,7 +113,7 @@ fn list(key: &str, folder: &Folder, as_json: bool) -> Response<Body> {
     response
 }
 
-fn entry(child: &Child) -> Value {
+fn entry(child: &FolderEntry) -> Value {
     match &child.object {
         None => json!({ "name": child.name, "type": "directory" }),
         Some(object) => json!({
@@ -125,7 +125,7 @@ fn entry(child: &Child) -> Value {
     }
 }
 
-fn page(key: &str, folder: &Folder, next: Option<&str>) -> String {
+fn page(key: &str, folder: &FolderPage, next: Option<&str>) -> String {
     let title = escaped(key);
     let mut page = format!(
         "<!DOCTYPE html>\n<html><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
@@ -175,9 +175,11 @@ mod tests {
     #[test]
     fn names_in_a_page_are_links_and_text() {
         let name = "<b>&\"1\".txt".to_owned();
-        let children =
-            vec![Child { name, object: None }, Child { name: "..".into(), object: None }];
-        let folder = Folder { children, next: Some("a&b/".into()) };
+        let children = vec![
+            FolderEntry { name, object: None },
+            FolderEntry { name: "..".into(), object: None },
+        ];
+        let folder = FolderPage { children, next: Some("a&b/".into()) };
         let page = page("d<x>/", &folder, Some("?after=a%26b%2F"));
         assert!(page.contains("<title>Index of /d&#60;x&#62;/</title>"), "{page}");
         let link = "<a href=\"%3Cb%3E%26%221%22.txt/\">&#60;b&#62;&#38;&#34;1&#34;.txt/</a>";

@@ -11,7 +11,7 @@ use straightway_cache::ObjectMeta;
 use straightway_proxy::PublicUrl;
 
 use super::messages::{document, keys_of, read};
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::clock::now_ms;
 use crate::http::authorize::{authorize, authorize_list, may_show};
 use crate::http::body::Body;
@@ -122,7 +122,7 @@ pub(super) async fn make_collection(
     parts: &Parts,
     body: RequestBody,
 ) -> Result<Response<Body>, Problem> {
-    authorize(exchange.node(), &parts.headers, Act::Write(parts.uri.path()))?;
+    authorize(exchange.node(), &parts.headers, GuardedAction::Write(parts.uri.path()))?;
     if !read(exchange, body, MAX_BODY_BYTES).await?.is_empty() {
         let detail = "MKCOL makes an empty folder; send it without a body";
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));

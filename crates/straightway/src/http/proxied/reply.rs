@@ -19,7 +19,7 @@ use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::http::object::single;
 use crate::http::problem::Problem;
-use crate::objects::{Finding, Next, ObjectError, Source};
+use crate::objects::{BodySource, ObjectError, RestSearch, SourceStep};
 use crate::served::Served;
 
 /// The response to send. `None`: its stored body cannot be read.
@@ -88,7 +88,8 @@ pub(super) fn with_fallback(
     stored: impl FnOnce() -> Option<StoredBody> + Send + 'static,
 ) -> Body {
     let Body::Object(body) = body else { return body };
-    let fallback = Box::new(move |sent| Some(Box::new(stored()?.rest(sent)?) as Box<dyn Source>));
+    let fallback =
+        Box::new(move |sent| Some(Box::new(stored()?.rest(sent)?) as Box<dyn BodySource>));
     Body::Arriving(Box::new(ArrivingBody::stored(exchange.clone(), body, fallback)))
 }
 
@@ -142,11 +143,11 @@ pub(crate) fn problem(error: &ProxyError) -> Problem {
     }
 }
 
-impl Source for Delivery {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Next, ObjectError>> {
+impl BodySource for Delivery {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<SourceStep, ObjectError>> {
         Poll::Ready(match ready!(self.poll_next_unpin(cx)) {
-            Some(Ok(bytes)) => Ok(Next::Bytes(bytes)),
-            None => Ok(Next::End),
+            Some(Ok(bytes)) => Ok(SourceStep::Bytes(bytes)),
+            None => Ok(SourceStep::End),
             Some(Err(error)) => {
                 tracing::debug!(%error, "a response broke off");
                 Err(ObjectError::BrokeOff)
@@ -155,7 +156,7 @@ impl Source for Delivery {
     }
 
     /// Never called, because a delivery changes its source by itself.
-    fn rest(self: Box<Self>, _range: Range<u64>) -> Finding {
+    fn rest(self: Box<Self>, _range: Range<u64>) -> RestSearch {
         Box::pin(std::future::ready(Err(ObjectError::BrokeOff)))
     }
 }

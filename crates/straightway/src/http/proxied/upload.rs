@@ -12,7 +12,7 @@ use crate::http::exchange::{Exchange, Phase};
 use crate::http::request_body::RequestBody;
 
 /// The body of a request on its way to the origin. The limit on a client that sends nothing holds for it too.
-pub(super) struct Upload {
+pub(super) struct ForwardedBody {
     pub(super) exchange: Arc<Exchange>,
     pub(super) body: RequestBody,
     /// Closed without a message if the client leaves before the origin has answered: the body then ends with an error. hyper does not
@@ -20,7 +20,7 @@ pub(super) struct Upload {
     pub(super) has_left: Option<oneshot::Receiver<()>>,
 }
 
-impl http_body::Body for Upload {
+impl http_body::Body for ForwardedBody {
     type Data = Bytes;
     type Error = Box<dyn Error + Send + Sync>;
 

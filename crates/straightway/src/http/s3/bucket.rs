@@ -1,4 +1,4 @@
-//! [`Bucket`]: a mirror as one S3 client sees it. It makes the client's requests to the mirror, and checks its rights.
+//! [`MirrorBucket`]: a mirror as one S3 client sees it. It makes the client's requests to the mirror, and checks its rights.
 use std::iter::once;
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use straightway_mirrors::{HubQuestion, HubRepository, HubRequest, Place, Preset}
 use straightway_proxy::{Proxy, ProxyRequest, Reason, Route};
 use straightway_s3::{ErrorCode, ModelFolder, S3Error};
 
-use super::login::Login;
+use super::login::SignedLogin;
 use super::refusal;
-use crate::auth::Act;
+use crate::auth::GuardedAction;
 use crate::http::exchange::Exchange;
 use crate::http::{admission, proxied, text};
-use crate::served::{Outcome, Served};
+use crate::served::{RouteOutcome, Served};
 
 /// Without its hub, a mirror redirects the former names of a model.
 const MAX_REDIRECTS: usize = 3;
@@ -23,22 +23,22 @@ const NO_BUCKET: &str = "no mirror of Hugging Face has this name; use s3://huggi
                          (RUNAI_STREAMER_S3_USE_VIRTUAL_ADDRESSING=0)";
 
 /// All its targets are encoded, and lie below the mirror's path.
-pub(super) struct Bucket<'a> {
+pub(super) struct MirrorBucket<'a> {
     pub(super) name: String,
     pub(super) exchange: &'a Arc<Exchange>,
     pub(super) proxy: &'a Arc<Proxy>,
-    pub(super) login: &'a Login,
+    pub(super) login: &'a SignedLogin,
     pub(super) route: Arc<Route>,
     pub(super) preset: &'static dyn Preset,
     host: &'a str,
 }
 
-impl<'a> Bucket<'a> {
+impl<'a> MirrorBucket<'a> {
     /// The buckets at the host that a request names.
     pub(super) fn all(
         exchange: &'a Arc<Exchange>,
         parts: &'a Parts,
-        login: &'a Login,
+        login: &'a SignedLogin,
     ) -> Vec<Self> {
         let Some(proxy) = exchange.node().proxied() else { return Vec::new() };
         let host = proxied::host_of(&parts.uri, &parts.headers);
@@ -96,7 +96,7 @@ impl<'a> Bucket<'a> {
         };
         let Parts { uri, headers, .. } = self.parts(Method::GET, &files)?;
         let tokens = &self.exchange.node().tokens;
-        tokens.judge_any(&headers, once(Act::Read(uri.path()))).map_err(|_| refusal)
+        tokens.judge_any(&headers, once(GuardedAction::Read(uri.path()))).map_err(|_| refusal)
     }
 
     /// Applies the node's private paths and lists of clients.
@@ -174,7 +174,7 @@ impl<'a> Bucket<'a> {
     }
 
     pub(super) fn note_step(&self, how: Served, reason: Option<Reason>) {
-        self.exchange.note_s3_step(Outcome { route: self.route.id(), how, reason });
+        self.exchange.note_s3_step(RouteOutcome { route: self.route.id(), how, reason });
     }
 
     /// Each range needs the head of its file, which the thread usually remembers.

@@ -3,7 +3,7 @@ use http::Method;
 use straightway_mirrors::{HubRepository, ListedFile, SortedFiles};
 use straightway_s3::{ErrorCode, S3Error};
 
-use super::bucket::Bucket;
+use super::bucket::MirrorBucket;
 use super::refusal::unavailable;
 
 /// Most pages of the hub's list of one commit.
@@ -11,7 +11,7 @@ const MAX_PAGES: usize = 1000;
 
 /// The files of a commit, stored or not.
 pub(super) struct FileList<'a> {
-    bucket: &'a Bucket<'a>,
+    bucket: &'a MirrorBucket<'a>,
     repository: &'a HubRepository,
     commit: &'a str,
     /// The target of the next page.
@@ -23,7 +23,7 @@ pub(super) struct FileList<'a> {
 
 impl<'a> FileList<'a> {
     pub(super) fn new(
-        bucket: &'a Bucket<'a>,
+        bucket: &'a MirrorBucket<'a>,
         repository: &'a HubRepository,
         commit: &'a str,
     ) -> Self {

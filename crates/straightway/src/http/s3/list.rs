@@ -13,7 +13,7 @@ use straightway_s3::{
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::bucket::Bucket;
+use super::bucket::MirrorBucket;
 use super::model::PinnedModel;
 use super::refusal;
 use crate::served::Served;
@@ -33,7 +33,10 @@ struct StoredVersion {
     proofs: Vec<String>,
 }
 
-pub(super) async fn page(bucket: &Bucket<'_>, request: &ListRequest) -> Result<Page, S3Error> {
+pub(super) async fn page(
+    bucket: &MirrorBucket<'_>,
+    request: &ListRequest,
+) -> Result<Page, S3Error> {
     bucket.check_visible()?;
     let mut page = match PrefixScope::of(request.prefix()) {
         PrefixScope::Inside(folder) => {
@@ -49,7 +52,7 @@ pub(super) async fn page(bucket: &Bucket<'_>, request: &ListRequest) -> Result<P
 
 /// Reading the inventory takes time for each stored file. A page that lies within one model does without it.
 async fn page_above(
-    bucket: &Bucket<'_>,
+    bucket: &MirrorBucket<'_>,
     request: &ListRequest,
     named: Option<&ModelFolder>,
 ) -> Result<Page, S3Error> {
@@ -70,7 +73,7 @@ async fn page_above(
 
 /// Leaves out the models that are closed or removed, except for the one that the prefix names.
 async fn page_of(
-    bucket: &Bucket<'_>,
+    bucket: &MirrorBucket<'_>,
     request: &ListRequest,
     folders: BTreeSet<ModelFolder>,
     named: Option<&ModelFolder>,
@@ -88,7 +91,7 @@ async fn page_of(
 
 /// A model that does not exist has no files. It is an error if the reader's pinned commit has gone.
 async fn add_files(
-    bucket: &Bucket<'_>,
+    bucket: &MirrorBucket<'_>,
     folder: &ModelFolder,
     pager: &mut Pager<'_>,
 ) -> Result<(), S3Error> {
@@ -121,7 +124,7 @@ async fn add_files(
 }
 
 /// The public list of a gated model hides its digests. They stay empty if the client may not read the files.
-async fn add_hidden_tags(bucket: &Bucket<'_>, page: &mut Page) {
+async fn add_hidden_tags(bucket: &MirrorBucket<'_>, page: &mut Page) {
     for (key, entry) in &mut page.entries {
         if let ListEntry::File(info) = entry
             && info.etag.is_empty()
@@ -136,7 +139,7 @@ async fn add_hidden_tags(bucket: &Bucket<'_>, page: &mut Page) {
 
 /// The stored models that the client may read, and the one that the prefix names without its last slash.
 async fn folders_below(
-    bucket: &Bucket<'_>,
+    bucket: &MirrorBucket<'_>,
     request: &ListRequest,
     named: Option<ModelFolder>,
 ) -> Result<BTreeSet<ModelFolder>, S3Error> {
@@ -165,7 +168,7 @@ async fn folders_below(
 }
 
 /// The inventory also has the private models that other clients have pulled with their logins at the hub.
-async fn is_readable(bucket: &Bucket<'_>, version: &StoredVersion) -> bool {
+async fn is_readable(bucket: &MirrorBucket<'_>, version: &StoredVersion) -> bool {
     if bucket.check_folder(&version.folder).is_err() {
         return false;
     }
@@ -180,7 +183,10 @@ async fn is_readable(bucket: &Bucket<'_>, version: &StoredVersion) -> bool {
     false
 }
 
-async fn stored_versions(bucket: &Bucket<'_>, prefix: &str) -> Result<Vec<StoredVersion>, S3Error> {
+async fn stored_versions(
+    bucket: &MirrorBucket<'_>,
+    prefix: &str,
+) -> Result<Vec<StoredVersion>, S3Error> {
     let Ok(turn) = timeout(TURN_TIMEOUT, INVENTORY_TURN.acquire()).await else {
         return Err(S3Error::new(
             ErrorCode::SlowDown,

@@ -1,4 +1,4 @@
-//! [`Login`]: the token that the signature of a request proves.
+//! [`SignedLogin`]: the token that the signature of a request proves.
 use http::HeaderValue;
 use http::request::Parts;
 use straightway_proxy::clock::now_ms;
@@ -11,14 +11,14 @@ const UNSIGNED: &str =
 const UNKNOWN_KEY: &str = "no token has this name; use admin for that of --token-file, and team for one in the file team.token";
 
 /// Who has sent a request.
-pub(super) struct Login {
+pub(super) struct SignedLogin {
     /// As the client claims it. Empty without a signature.
     pub(super) key_id: String,
     /// The token as a value of `Authorization`. Without one the client is anonymous, and gets the error only for a private path.
     pub(super) bearer: Result<HeaderValue, S3Error>,
 }
 
-impl Login {
+impl SignedLogin {
     pub(super) fn of(parts: &Parts, tokens: &Tokens) -> Self {
         let unsigned = || S3Error::new(ErrorCode::AccessDenied, UNSIGNED);
         match Signature::of(parts).and_then(|signature| signature.ok_or_else(unsigned)) {

@@ -20,8 +20,8 @@ use http::{HeaderValue, Method, Response};
 use straightway_cache::ReadPath;
 use straightway_s3::{Operation, S3Error, bucket_list, object_list};
 
-use self::bucket::Bucket;
-use self::login::Login;
+use self::bucket::MirrorBucket;
+use self::login::SignedLogin;
 use super::admission;
 use super::body::Body;
 use super::exchange::Exchange;
@@ -50,30 +50,31 @@ async fn answer(exchange: &Arc<Exchange>, parts: &Parts) -> Result<Response<Body
         return Err(refusal::of_problem(problem));
     }
     let operation = Operation::of(parts)?;
-    let login = Login::of(parts, &exchange.node().tokens);
+    let login = SignedLogin::of(parts, &exchange.node().tokens);
     if login.bearer.is_ok() {
         exchange.note_signer(&login.key_id);
     }
-    let buckets = Bucket::all(exchange, parts, &login);
+    let buckets = MirrorBucket::all(exchange, parts, &login);
     let xml = match operation {
         Operation::ListBuckets => list_buckets(&buckets)?,
         Operation::Probe(name, probe) => {
-            Bucket::named(&buckets, &name)?.check_visible()?;
+            MirrorBucket::named(&buckets, &name)?.check_visible()?;
             probe.answer()
         }
         Operation::List(name, request) => {
-            let page = Box::pin(list::page(Bucket::named(&buckets, &name)?, &request)).await?;
+            let page =
+                Box::pin(list::page(MirrorBucket::named(&buckets, &name)?, &request)).await?;
             object_list(&name, &request, &page)
         }
         Operation::Read(name, request) => {
-            return read::answer(Bucket::named(&buckets, &name)?, parts, request).await;
+            return read::answer(MirrorBucket::named(&buckets, &name)?, parts, request).await;
         }
     };
     Ok(document(exchange, parts, xml))
 }
 
-fn list_buckets(buckets: &[Bucket<'_>]) -> Result<Response<String>, S3Error> {
-    buckets.iter().map(Bucket::check_visible).reduce(Result::or).transpose()?;
+fn list_buckets(buckets: &[MirrorBucket<'_>]) -> Result<Response<String>, S3Error> {
+    buckets.iter().map(MirrorBucket::check_visible).reduce(Result::or).transpose()?;
     let visible = buckets.iter().filter(|bucket| bucket.check_visible().is_ok());
     let mut names: Vec<_> = visible.map(|bucket| bucket.name.as_str()).collect();
     names.sort_unstable();

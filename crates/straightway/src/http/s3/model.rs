@@ -6,13 +6,13 @@ use straightway_proxy::{Commit, CommitPins, PinName};
 use straightway_s3::{ErrorCode, ModelFolder, ObjectKey, S3Error, object_tag};
 use tokio::time::timeout;
 
-use super::bucket::Bucket;
+use super::bucket::MirrorBucket;
 use super::file_list::FileList;
 use super::refusal::{self, unavailable};
 
 /// A model that the client may read, as far as the node's rights go.
 pub(super) struct PinnedModel<'a> {
-    bucket: &'a Bucket<'a>,
+    bucket: &'a MirrorBucket<'a>,
     repository: HubRepository,
     pub(super) commit: Commit,
     /// `None`: the client names the commit itself.
@@ -31,7 +31,7 @@ pub(super) struct FileHead {
 impl<'a> PinnedModel<'a> {
     /// Checks the right to a file, or else to the folder, and finds the reader's commit.
     pub(super) async fn open(
-        bucket: &'a Bucket<'a>,
+        bucket: &'a MirrorBucket<'a>,
         folder: &ModelFolder,
         file: Option<&str>,
     ) -> Result<Self, S3Error> {
@@ -140,7 +140,7 @@ pub(super) fn etag_in(fields: &HeaderMap) -> Option<String> {
 
 /// The commit that a client of the hub would get now.
 async fn newest_commit(
-    bucket: &Bucket<'_>,
+    bucket: &MirrorBucket<'_>,
     folder: &ModelFolder,
     file: Option<&str>,
 ) -> Result<Commit, S3Error> {

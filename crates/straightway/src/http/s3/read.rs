@@ -17,7 +17,7 @@ use straightway_proxy::ranges::{content_range, range_field};
 use straightway_proxy::read_plan::ReadPlan;
 use straightway_s3::{ErrorCode, ObjectRequest, S3Error};
 
-use super::bucket::Bucket;
+use super::bucket::MirrorBucket;
 use super::model::{FileHead, PinnedModel, etag_in};
 use super::refusal;
 use crate::http::body::Body;
@@ -25,7 +25,7 @@ use crate::http::proxied;
 use crate::http::request_body::RequestBody;
 
 pub(super) async fn answer(
-    bucket: &Bucket<'_>,
+    bucket: &MirrorBucket<'_>,
     parts: &Parts,
     request: ObjectRequest,
 ) -> Result<Response<Body>, S3Error> {
@@ -98,7 +98,7 @@ fn plan(sent: &HeaderMap, model: &PinnedModel<'_>, file: &FileHead) -> ReadPlan 
 
 /// The mirror's body for exactly this range, with its `Cache-Status`.
 async fn bytes_of(
-    bucket: &Bucket<'_>,
+    bucket: &MirrorBucket<'_>,
     file: &FileHead,
     range: &Range<u64>,
 ) -> Result<Response<Body>, S3Error> {

@@ -9,29 +9,29 @@ use straightway_proxy::Proxy;
 use straightway_proxy::usage::{MAX_ROWS, UsageSurvey};
 
 use super::held;
-use super::questions::Question;
+use super::questions::MemberQuestion;
 use crate::objects::ObjectError;
-use crate::objects::usage::{Counted, survey};
+use crate::objects::usage::{SurveyScope, survey};
 use crate::storage::Storage;
 
 /// The answer in JSON, or the reason why there is none. `origins` is `None` on a node without routes.
 pub(super) async fn answer(
-    question: Question,
+    question: MemberQuestion,
     storage: Storage,
     origins: Option<Arc<Proxy>>,
 ) -> Result<Bytes, String> {
     let failed = |error: ObjectError| error.to_string();
     match question {
-        Question::List { prefix, after, until, limit } => {
+        MemberQuestion::List { prefix, after, until, limit } => {
             let page = held::page(&storage, &prefix, after.as_deref(), until.as_deref(), limit);
             encode(&page.await.map_err(failed)?)
         }
-        Question::Count { covered, cursor } => {
+        MemberQuestion::Count { covered, cursor } => {
             encode(&covered.next(&storage, cursor).await.map_err(failed)?)
         }
-        Question::Usage { prefix, host } => {
+        MemberQuestion::Usage { prefix, host } => {
             let routes = origins.map(|proxy| proxy.routes.load_full()).unwrap_or_default();
-            fitted(survey(storage, routes, (prefix, host), Counted::Responses).await?)
+            fitted(survey(storage, routes, (prefix, host), SurveyScope::Responses).await?)
         }
     }
 }

@@ -9,7 +9,7 @@ use straightway_cluster::Cluster;
 use straightway_cluster::catalogue::Entry;
 
 use crate::clock::now_ms;
-use crate::objects::fields::Fields;
+use crate::objects::fields::StoredFields;
 use crate::storage::Storage;
 
 /// The attributes of an object, of which `here` is this node's copy if it has one.
@@ -33,7 +33,7 @@ pub(super) async fn of(
             tracing::debug!(key = %entry.key, %error, "an object is served without its headers");
             // The missing headers may forbid caching the object.
             let no_cache = (CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-            let fields = Fields { list: vec![no_cache], ..Fields::default() };
+            let fields = StoredFields { list: vec![no_cache], ..StoredFields::default() };
             return fields.encode().unwrap_or_default();
         }
     };

@@ -3,20 +3,20 @@ use futures_util::future::join_all;
 use straightway_cluster::catalogue;
 use tokio::time::Instant;
 
-use super::member::Member;
-use super::questions::{Question, ask};
-use crate::objects::count::{Batch, Count, Covered, PATIENCE};
+use super::member::ClusterObjects;
+use super::questions::{MemberQuestion, ask};
+use crate::objects::count::{CountBatch, CountScope, ObjectCount, PATIENCE};
 
 /// Most hashes that are collected from all members together. Each takes 24 bytes.
 const MAX_HASHES: usize = 250_000;
 
-impl Member {
+impl ClusterObjects {
     /// Counts them, for at most [`PATIENCE`].
-    pub(in crate::objects) async fn count(&self, covered: &Covered) -> Count {
+    pub(in crate::objects) async fn count(&self, covered: &CountScope) -> ObjectCount {
         let members = self.cluster.catalogue().members();
         let max_hashes = MAX_HASHES / members.len().max(1);
         let asked = members.iter().map(|member| self.hashes_of(member, covered, max_hashes));
-        let mut count = Count::default();
+        let mut count = ObjectCount::default();
         let mut all = Vec::new();
         for (mut hashes, of_member) in join_all(asked).await {
             count.is_partial |= of_member.is_partial;
@@ -27,16 +27,16 @@ impl Member {
         }
         all.sort_unstable();
         all.dedup();
-        Count { found: all.len() as u64, ..count }
+        ObjectCount { found: all.len() as u64, ..count }
     }
 
     /// The hashes of one member's responses, and what is missing of them.
     async fn hashes_of(
         &self,
         member: &catalogue::Member,
-        covered: &Covered,
+        covered: &CountScope,
         max_hashes: usize,
-    ) -> (Vec<u64>, Count) {
+    ) -> (Vec<u64>, ObjectCount) {
         let deadline = Instant::now() + PATIENCE;
         let mut hashes = Vec::new();
         let mut missing = Vec::new();
@@ -44,9 +44,9 @@ impl Member {
         while let Some(from) =
             cursor.filter(|_| hashes.len() < max_hashes && Instant::now() < deadline)
         {
-            let question = Question::Count { covered: covered.clone(), cursor: from };
+            let question = MemberQuestion::Count { covered: covered.clone(), cursor: from };
             let left = deadline.saturating_duration_since(Instant::now());
-            match ask::<Batch>(&self.cluster, member, &question, left).await {
+            match ask::<CountBatch>(&self.cluster, member, &question, left).await {
                 Ok(batch) => {
                     hashes.extend(batch.hashes);
                     cursor = batch.cursor;
@@ -58,6 +58,6 @@ impl Member {
                 }
             }
         }
-        (hashes, Count { found: 0, is_partial: cursor.is_some(), missing })
+        (hashes, ObjectCount { found: 0, is_partial: cursor.is_some(), missing })
     }
 }

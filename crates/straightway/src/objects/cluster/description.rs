@@ -8,16 +8,16 @@ use straightway_cache::ObjectMeta;
 use straightway_cluster::catalogue::Entry;
 
 use super::store::meta_of;
-use crate::objects::fields::Fields;
+use crate::objects::fields::StoredFields;
 
 /// An object's entry in the catalogue, and the encoded fields that its holders keep.
 #[derive(Debug)]
-pub(crate) struct Description {
+pub(crate) struct ObjectDescription {
     pub(super) entry: Arc<Entry>,
     pub(super) attributes: Bytes,
 }
 
-impl Description {
+impl ObjectDescription {
     /// The length of the object in bytes.
     pub(crate) fn len(&self) -> u64 {
         self.entry.len
@@ -34,8 +34,8 @@ impl Description {
     }
 
     /// The fields. Without attributes, the content coding is known all the same: the catalogue has it.
-    pub(crate) fn fields(&self) -> Fields {
-        let mut fields = Fields::decode(&self.attributes);
+    pub(crate) fn fields(&self) -> StoredFields {
+        let mut fields = StoredFields::decode(&self.attributes);
         // Two members may store versions of a key in the same second, and neither knows of the other then.
         fields.shared_second = true;
         if !fields.list.iter().any(|(name, _)| *name == CONTENT_ENCODING)

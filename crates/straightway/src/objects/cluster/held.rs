@@ -13,7 +13,7 @@ use crate::objects::names::{common_key, family_of_key, is_url, name_of_key, url_
 use crate::objects::{ObjectError, sorted};
 use crate::storage::Storage;
 
-/// Bytes for the responses of a page. The rest is for [`Held::through`].
+/// Bytes for the responses of a page. The rest is for [`ResponsePage::through`].
 const PAGE_BYTES: usize = MAX_CALL_BYTES - 8 * 1024;
 /// A page ends after this time.
 const PAGE_TIME: Duration = Duration::from_millis(500);
@@ -24,16 +24,16 @@ const KEYS_AHEAD: usize = 512;
 
 /// A page of one member's responses.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Held {
+pub(super) struct ResponsePage {
     /// In the order of their places.
-    pub(super) responses: Vec<Response>,
+    pub(super) responses: Vec<ListedResponse>,
     /// The place up to which the page is complete. `None`: the member has no further responses that were asked for.
     pub(super) through: Option<String>,
 }
 
 /// A response, as lists show it.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Response {
+pub(super) struct ListedResponse {
     place: String,
     key: String,
     len: u64,
@@ -45,7 +45,7 @@ pub(super) struct Response {
     digest: Option<[u8; 32]>,
 }
 
-impl Response {
+impl ListedResponse {
     fn new(place: String, meta: ObjectMeta) -> Self {
         let ObjectMeta { len, content_type, tags, stored_ms, expires_ms, digest, .. } = meta;
         let key = url_of_key(&meta.key).to_owned();
@@ -78,11 +78,11 @@ pub(super) async fn page(
     after: Option<&str>,
     until: Option<&str>,
     limit: usize,
-) -> Result<Held, ObjectError> {
+) -> Result<ResponsePage, ObjectError> {
     let from = after.map(|after| family_of_key(after).unwrap_or(after).to_owned());
     let mut keys = Keys { storage, prefix, from, ahead: VecDeque::new(), has_ended: false };
     let began = Instant::now();
-    let mut page = Held::default();
+    let mut page = ResponsePage::default();
     let mut bytes = 0;
     while let Some((start, family)) = keys.next_family().await? {
         if until.is_some_and(|until| start.as_str() > until) {
@@ -110,12 +110,15 @@ pub(super) async fn page(
 }
 
 /// The responses with these keys, in the order of their places.
-async fn describe(storage: &Storage, family: &[String]) -> Result<Vec<Response>, ObjectError> {
+async fn describe(
+    storage: &Storage,
+    family: &[String],
+) -> Result<Vec<ListedResponse>, ObjectError> {
     let mut found = Vec::new();
     for key in family {
         let Some(mut meta) = storage.listed(key).await? else { continue };
         storage.responses().add_sliced_len(&mut meta).await;
-        found.push(Response::new(common_key(key), meta));
+        found.push(ListedResponse::new(common_key(key), meta));
     }
     found.sort_by(|left, right| (&left.place, left.len).cmp(&(&right.place, right.len)));
     if family.first().is_some_and(|key| family_of_key(key).is_some()) {

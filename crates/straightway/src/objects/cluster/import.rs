@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::store::options;
 use crate::clock::now_ms;
-use crate::objects::fields::Fields;
+use crate::objects::fields::StoredFields;
 use crate::objects::names::{is_object_key, is_url, object_key};
 use crate::storage::Storage;
 use straightway_proxy::{BackgroundHasher, MissedPurges, is_response};
@@ -239,7 +239,7 @@ async fn import(
         len: Some(meta.len),
         digest: None,
         content_type: meta.content_type.clone().unwrap_or_default(),
-        content_encoding: Fields::decode(object.attributes()).coding(),
+        content_encoding: StoredFields::decode(object.attributes()).coding(),
         tags: meta.tags.clone(),
         expires_ms: meta.expires_ms.unwrap_or(0),
         last_modified_ms: meta.last_modified_ms,

@@ -2,26 +2,35 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::held::{Held, Response};
-use super::member::Member;
-use super::questions::{Question, ask_all};
+use super::held::{ListedResponse, ResponsePage};
+use super::member::ClusterObjects;
+use super::questions::{MemberQuestion, ask_all};
 use super::store::meta_of;
 use crate::clock::now_ms;
 use crate::objects::names::AFTER_OBJECTS;
-use crate::objects::page::{Cursor, Page};
+use crate::objects::page::{ObjectPage, PageCursor};
 
 /// How long a page waits for the members.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-impl Member {
+impl ClusterObjects {
     /// Reads a page of at most `limit` objects, from the one after the key `after` on.
-    pub(in crate::objects) fn list(&self, prefix: &str, limit: usize, after: Option<&str>) -> Page {
+    pub(in crate::objects) fn list(
+        &self,
+        prefix: &str,
+        limit: usize,
+        after: Option<&str>,
+    ) -> ObjectPage {
         let now = now_ms();
         let page = self.cluster.catalogue().list(prefix, of_clients(after), limit);
         let full = page.last().filter(|_| page.len() == limit);
-        let cursor = full.map(|last| Cursor::Key(last.key.to_string()));
+        let cursor = full.map(|last| PageCursor::Key(last.key.to_string()));
         let live = page.iter().filter(|entry| entry.live(now));
-        Page { objects: live.map(|entry| meta_of(entry)).collect(), cursor, missing: Vec::new() }
+        ObjectPage {
+            objects: live.map(|entry| meta_of(entry)).collect(),
+            cursor,
+            missing: Vec::new(),
+        }
     }
 
     /// As [`Self::list`], with the responses of all members. The page ends where the shortest answer ends.
@@ -30,20 +39,20 @@ impl Member {
         prefix: &str,
         limit: usize,
         after: Option<&str>,
-    ) -> Page {
+    ) -> ObjectPage {
         let uploaded = self.list(prefix, limit, after);
         let mut end = match uploaded.cursor {
-            Some(Cursor::Key(key)) => Some(key),
+            Some(PageCursor::Key(key)) => Some(key),
             _ => None,
         };
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
-        let question = Question::List { prefix, after, until: end.clone(), limit };
-        let (answers, missing) = ask_all::<Held>(&self.cluster, &question, PATIENCE).await;
+        let question = MemberQuestion::List { prefix, after, until: end.clone(), limit };
+        let (answers, missing) = ask_all::<ResponsePage>(&self.cluster, &question, PATIENCE).await;
         let mut all = BTreeMap::new();
-        for Held { responses, through } in answers {
+        for ResponsePage { responses, through } in answers {
             end = end.into_iter().chain(through).min();
-            all.extend(responses.into_iter().map(Response::into_parts));
+            all.extend(responses.into_iter().map(ListedResponse::into_parts));
         }
         all.extend(uploaded.objects.into_iter().map(|meta| (meta.key.clone(), meta)));
         all.retain(|place, _| end.as_ref().is_none_or(|end| place <= end));
@@ -51,7 +60,7 @@ impl Member {
             end = all.keys().take(limit).next_back().cloned();
         }
         let objects = all.into_values().take(limit).collect();
-        Page { objects, cursor: end.map(Cursor::Key), missing }
+        ObjectPage { objects, cursor: end.map(PageCursor::Key), missing }
     }
 
     /// At most `at_most` keys that begin with `prefix` and come after `after`, in order.

@@ -7,14 +7,14 @@ use crate::storage::Storage;
 
 /// This node as a member of its cluster.
 #[derive(Debug)]
-pub(crate) struct Member {
+pub(crate) struct ClusterObjects {
     pub(super) cluster: Cluster,
     pub(super) storage: Storage,
     /// The lifetime of objects that are stored without one; `None`: they do not expire.
     pub(super) default_ttl: Option<Duration>,
 }
 
-impl Member {
+impl ClusterObjects {
     pub(in crate::objects) fn new(
         cluster: Cluster,
         storage: Storage,

@@ -26,14 +26,14 @@ mod sweep;
 pub(crate) mod usage;
 mod write;
 
-pub(crate) use description::Description;
+pub(crate) use description::ObjectDescription;
 pub(crate) use former::{check_keeps, check_new, warn_of_member};
 pub(crate) use import::{founder_priority, is_due as is_import_due, run as import};
 pub(crate) use link::RaftLink;
 pub(crate) use lost_disks::run as report_lost_disks;
-pub(crate) use member::Member;
+pub(crate) use member::ClusterObjects;
 pub(crate) use observe::ClusterObserver;
-pub(crate) use remote::Remote;
+pub(crate) use remote::RemoteObject;
 pub(crate) use store::CacheStore;
 pub(crate) use sweep::run as sweep;
-pub(super) use write::Put;
+pub(super) use write::ClusterPut;

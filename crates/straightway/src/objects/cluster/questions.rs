@@ -10,26 +10,26 @@ use straightway_cluster::Cluster;
 use straightway_cluster::catalogue::Member;
 
 use super::link::reason;
-use crate::objects::count::Covered;
+use crate::objects::count::CountScope;
 
 pub(crate) use crate::objects::page::MissingMember;
 
 /// A question for a member. Its answer must fit into [`straightway_cluster::net::MAX_CALL_BYTES`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Question {
+pub(crate) enum MemberQuestion {
     /// The space that its responses below a prefix take. The answer is a [`straightway_proxy::usage::UsageSurvey`].
     Usage { prefix: String, host: String },
     /// A page of its responses.
     List { prefix: String, after: Option<String>, until: Option<String>, limit: usize },
     /// The next of its responses that a purge covers.
-    Count { covered: Covered, cursor: u64 },
+    Count { covered: CountScope, cursor: u64 },
 }
 
 /// Asks all members at the same time, this one included. Returns within `patience`.
 pub(crate) async fn ask_all<A: DeserializeOwned>(
     cluster: &Cluster,
-    question: &Question,
+    question: &MemberQuestion,
     patience: Duration,
 ) -> (Vec<A>, Vec<MissingMember>) {
     let members = cluster.catalogue().members();
@@ -49,7 +49,7 @@ pub(crate) async fn ask_all<A: DeserializeOwned>(
 pub(crate) async fn ask<A: DeserializeOwned>(
     cluster: &Cluster,
     member: &Member,
-    question: &Question,
+    question: &MemberQuestion,
     patience: Duration,
 ) -> Result<A, MissingMember> {
     let missing = |reason| MissingMember { id: member.id, name: member.name.clone(), reason };

@@ -7,30 +7,30 @@ use straightway_cluster::Consistency;
 use straightway_cluster::catalogue::Entry;
 
 use super::attributes;
-use super::description::Description;
+use super::description::ObjectDescription;
 use super::local_copy::open;
-use super::member::Member;
-use super::remote::Remote;
+use super::member::ClusterObjects;
+use super::remote::RemoteObject;
 use super::store::meta_of;
 use crate::clock::now_ms;
-use crate::objects::Found;
 use crate::objects::ObjectError;
+use crate::objects::ObjectLocation;
 use crate::objects::names::object_key;
 
 /// The request header that selects a linearizable read.
 const CONSISTENCY: &str = "consistency";
 
-impl Member {
+impl ClusterObjects {
     /// Looks a key up.
     pub(in crate::objects) async fn find(
         &self,
         key: &str,
         headers: &HeaderMap,
-    ) -> Result<Found, ObjectError> {
+    ) -> Result<ObjectLocation, ObjectError> {
         let consistency = consistency(headers)?;
         let entry = self.cluster.read(key, consistency).await?;
         let Some(entry) = entry.filter(|entry| entry.live(now_ms())) else {
-            return Ok(Found::Nothing);
+            return Ok(ObjectLocation::Nothing);
         };
         let here = open(&self.storage, &entry).await?;
         if here.is_none() && entry.holders.contains(&self.cluster.id()) {
@@ -38,10 +38,10 @@ impl Member {
             self.cluster.lost(entry.object);
         }
         let attributes = attributes::of(&self.cluster, &self.storage, &entry, here.as_ref()).await;
-        let description = Description { entry, attributes };
+        let description = ObjectDescription { entry, attributes };
         Ok(match here {
-            Some(object) => Found::Here(object, Some(description)),
-            None => Found::Elsewhere(Remote::new(
+            Some(object) => ObjectLocation::Here(object, Some(description)),
+            None => ObjectLocation::Elsewhere(RemoteObject::new(
                 self.cluster.clone(),
                 self.storage.clone(),
                 description,
@@ -73,12 +73,12 @@ impl Member {
     /// This node's copy of an object could not be read. `Ok`: other members may have the object, so look it up again.
     pub(in crate::objects) fn unreadable(
         &self,
-        description: Option<&Description>,
+        description: Option<&ObjectDescription>,
         error: CacheError,
     ) -> Result<(), ObjectError> {
         match (description, error) {
             (
-                Some(Description { entry, .. }),
+                Some(ObjectDescription { entry, .. }),
                 CacheError::Corrupt { .. } | CacheError::Io { .. },
             ) => {
                 self.cluster.lost(entry.object);

@@ -9,31 +9,33 @@ use straightway_cluster::catalogue::Entry;
 use straightway_cluster::{Arriving as Chunks, Cluster, Fetched};
 use tokio::time::timeout;
 
-use super::description::Description;
+use super::description::ObjectDescription;
 use super::local_copy::open;
-use crate::objects::{Arriving, Finding, Next, ObjectError, Rest, Source};
+use crate::objects::{
+    ArrivingObject, BodySource, ObjectError, RestLocation, RestSearch, SourceStep,
+};
 use crate::storage::Storage;
 
 /// An object that only other members hold.
 #[derive(Debug)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteObject {
     cluster: Cluster,
     storage: Storage,
-    description: Description,
+    description: ObjectDescription,
 }
 
-impl Remote {
-    pub(super) fn new(cluster: Cluster, storage: Storage, description: Description) -> Self {
+impl RemoteObject {
+    pub(super) fn new(cluster: Cluster, storage: Storage, description: ObjectDescription) -> Self {
         Self { cluster, storage, description }
     }
 
     /// The description of the object.
-    pub(crate) fn description(&self) -> &Description {
+    pub(crate) fn description(&self) -> &ObjectDescription {
         &self.description
     }
 
     /// Starts to copy the object to this node. `None`: it is here now.
-    pub(crate) async fn whole(&self) -> Result<Option<Arriving>, ObjectError> {
+    pub(crate) async fn whole(&self) -> Result<Option<ArrivingObject>, ObjectError> {
         let entry = &self.description.entry;
         let Fetched::Arriving(mut chunks) = self.cluster.fetch(entry).await? else {
             return Ok(None);
@@ -47,7 +49,7 @@ impl Remote {
     }
 
     /// Starts to fetch a part of the object, without storing it here.
-    pub(crate) async fn part(&self, range: Range<u64>) -> Result<Arriving, ObjectError> {
+    pub(crate) async fn part(&self, range: Range<u64>) -> Result<ArrivingObject, ObjectError> {
         let mut chunks = self.cluster.fetch_range(&self.description.entry, range)?;
         match chunks.next().await {
             Some(Ok(first)) => Ok(self.arriving(first, chunks)),
@@ -61,11 +63,11 @@ impl Remote {
         Ok(self.cluster.bring(&self.description.entry).await?)
     }
 
-    fn arriving(&self, first: Bytes, chunks: Chunks) -> Arriving {
+    fn arriving(&self, first: Bytes, chunks: Chunks) -> ArrivingObject {
         let cluster = self.cluster.clone();
         let storage = self.storage.clone();
         let entry = self.description.entry.clone();
-        Arriving { first, source: Box::new(Members { cluster, storage, entry, chunks }) }
+        ArrivingObject { first, source: Box::new(Members { cluster, storage, entry, chunks }) }
     }
 }
 
@@ -81,22 +83,22 @@ struct Members {
     chunks: Chunks,
 }
 
-impl Source for Members {
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Next, ObjectError>> {
+impl BodySource for Members {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<SourceStep, ObjectError>> {
         let next = ready!(self.chunks.poll_next(cx)).transpose().map_err(ObjectError::Cluster);
-        Poll::Ready(next.map(|chunk| chunk.map_or(Next::Elsewhere, Next::Bytes)))
+        Poll::Ready(next.map(|chunk| chunk.map_or(SourceStep::Elsewhere, SourceStep::Bytes)))
     }
 
-    fn rest(mut self: Box<Self>, range: Range<u64>) -> Finding {
+    fn rest(mut self: Box<Self>, range: Range<u64>) -> RestSearch {
         Box::pin(async move {
             let _ = timeout(SILENCE, self.chunks.stored()).await;
             // Another reader may have brought it.
             if let Ok(Some(object)) = open(&self.storage, &self.entry).await {
-                return Ok(Rest::Here(object));
+                return Ok(RestLocation::Here(object));
             }
             let chunks = self.cluster.fetch_range(&self.entry, range);
             self.chunks = chunks.map_err(ObjectError::Cluster)?;
-            Ok(Rest::Arriving(self))
+            Ok(RestLocation::Arriving(self))
         })
     }
 }

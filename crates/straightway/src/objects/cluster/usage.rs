@@ -6,7 +6,7 @@ use straightway_proxy::Routes;
 use straightway_proxy::usage::{UsageCounter, UsageSurvey};
 
 use super::list::of_clients;
-use super::questions::{MissingMember, Question, ask_all};
+use super::questions::{MemberQuestion, MissingMember, ask_all};
 use crate::objects::usage::in_turn;
 
 /// How long a member may take for its survey.
@@ -22,7 +22,7 @@ pub(crate) async fn surveys(
     cluster: &Cluster,
     (prefix, host): (String, String),
 ) -> Result<(Vec<UsageSurvey>, Vec<MissingMember>), String> {
-    let question = Question::Usage { prefix: prefix.clone(), host };
+    let question = MemberQuestion::Usage { prefix: prefix.clone(), host };
     let (mut surveys, missing) = ask_all(cluster, &question, PATIENCE).await;
     let cluster = cluster.clone();
     surveys.push(in_turn(move || Some(of_catalogue(&cluster, &prefix))).await?);

@@ -7,31 +7,31 @@ use straightway_cluster::{
 };
 use straightway_proxy::TimedWriter;
 
-use super::member::Member;
+use super::member::ClusterObjects;
 use super::store::{meta_of, options as cache_options};
 use crate::clock::now_ms;
-use crate::objects::fields::Fields;
+use crate::objects::fields::StoredFields;
 use crate::objects::names::object_key;
 use crate::objects::options::ObjectOptions;
-use crate::objects::{Condition, ObjectError};
+use crate::objects::{ObjectError, WriteCondition};
 
 /// The last step of a PUT, once this node has the body: a majority of members stores it and commits the entry.
-pub(in crate::objects) struct Put<'a> {
-    member: &'a Member,
+pub(in crate::objects) struct ClusterPut<'a> {
+    member: &'a ClusterObjects,
     object: NewObject,
     info: ObjectInfo,
     condition: Agreed,
 }
 
-impl Member {
+impl ClusterObjects {
     /// Begins to store an object, in this node's cache under the object's own name. A condition that does not hold already is
     /// refused before the body is read.
     pub(in crate::objects) async fn store(
         &self,
         key: &str,
         options: ObjectOptions,
-        condition: Condition<'_>,
-    ) -> Result<(TimedWriter, Put<'_>), ObjectError> {
+        condition: WriteCondition<'_>,
+    ) -> Result<(TimedWriter, ClusterPut<'_>), ObjectError> {
         let condition = self.agreed(key, condition).await?;
         let now_ms = now_ms();
         let ttl = options.ttl.or(self.default_ttl);
@@ -50,7 +50,7 @@ impl Member {
         let invalid = |error: ClusterError| ObjectError::Invalid(error.to_string());
         self.cluster.check(&info).map_err(invalid)?;
         // In a cluster, each object is treated as if another version had the same `Last-Modified`.
-        let fields = Fields { shared_second: false, ..options.fields }.encode()?;
+        let fields = StoredFields { shared_second: false, ..options.fields }.encode()?;
         let object = if fields.is_empty() {
             self.cluster.new_object()
         } else {
@@ -59,7 +59,7 @@ impl Member {
         let name = object_key(object.id());
         let mut writer = self.storage.writer(&name, info.len, cache_options(&info, now_ms)).await?;
         writer.set_attributes(fields)?;
-        let put = Put { member: self, object, info, condition };
+        let put = ClusterPut { member: self, object, info, condition };
         Ok((writer, put))
     }
 
@@ -67,7 +67,7 @@ impl Member {
     pub(in crate::objects) async fn remove(
         &self,
         key: &str,
-        condition: Condition<'_>,
+        condition: WriteCondition<'_>,
     ) -> Result<(), ObjectError> {
         let mut expected = Agreed::Any;
         if !condition.is_any() {
@@ -84,7 +84,11 @@ impl Member {
     }
 
     /// A condition, as the cluster checks it when the change takes effect. It is judged here by what the members agree on now.
-    async fn agreed(&self, key: &str, condition: Condition<'_>) -> Result<Agreed, ObjectError> {
+    async fn agreed(
+        &self,
+        key: &str,
+        condition: WriteCondition<'_>,
+    ) -> Result<Agreed, ObjectError> {
         if condition.is_any() {
             return Ok(Agreed::Any);
         }
@@ -100,7 +104,7 @@ impl Member {
     }
 }
 
-impl Put<'_> {
+impl ClusterPut<'_> {
     /// Announces the object; `true`: it replaced another one.
     pub(in crate::objects) async fn finish(
         self,

@@ -3,10 +3,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::read::Local;
-use crate::objects::count::{Count, Covered};
+use super::read::LocalObjects;
+use crate::objects::count::{CountScope, ObjectCount};
 use crate::objects::names::{is_object_key, url_of_key};
-use crate::objects::page::{Cursor, Page};
+use crate::objects::page::{ObjectPage, PageCursor};
 use crate::objects::{ObjectError, sorted};
 
 /// Most objects that are looked at for one page: each may cost a read from the device.
@@ -14,14 +14,14 @@ const MAX_LOOKED_AT: usize = 10_000;
 /// Longest that a page may take.
 const MAX_TIME: Duration = Duration::from_secs(5);
 
-impl Local {
+impl LocalObjects {
     /// Reads a page of at most `limit` objects. It ends earlier after [`MAX_LOOKED_AT`] objects or [`MAX_TIME`].
     pub(in crate::objects) async fn list(
         &self,
         prefix: &str,
         limit: usize,
         cursor: Option<&str>,
-    ) -> Result<Page, ObjectError> {
+    ) -> Result<ObjectPage, ObjectError> {
         let place = cursor.map_or(Ok(0), str::parse);
         let place = place.map_err(|_| ObjectError::Invalid("cursor is not a number".to_owned()))?;
         let mut walk = self.storage.walk_prefix(prefix, place).await;
@@ -34,7 +34,7 @@ impl Local {
             // The iterator skips expired objects, which may take long. The time limit also ends the page then.
             let Ok(next) = timeout_at(deadline, walk.next()).await else { break };
             match next {
-                None => return Ok(Page { objects, cursor: None, missing: Vec::new() }),
+                None => return Ok(ObjectPage { objects, cursor: None, missing: Vec::new() }),
                 // From the time when this node was a member of a cluster. No client can request it.
                 Some(Ok(meta)) if is_object_key(&meta.key) => {}
                 Some(Ok(mut meta)) if meta.key.starts_with(prefix) => {
@@ -46,11 +46,15 @@ impl Local {
                 Some(Err(error)) => return Err(error.into()),
             }
         }
-        Ok(Page { objects, cursor: Some(Cursor::Place(walk.cursor())), missing: Vec::new() })
+        Ok(ObjectPage {
+            objects,
+            cursor: Some(PageCursor::Place(walk.cursor())),
+            missing: Vec::new(),
+        })
     }
 
     /// Counts responses of origins.
-    pub(in crate::objects) async fn count(&self, covered: &Covered) -> Count {
+    pub(in crate::objects) async fn count(&self, covered: &CountScope) -> ObjectCount {
         covered.count(&self.storage).await
     }
 

@@ -3,5 +3,5 @@ mod list;
 mod read;
 mod write;
 
-pub(super) use read::{Local, unreadable};
-pub(super) use write::Put;
+pub(super) use read::{LocalObjects, unreadable};
+pub(super) use write::LocalPut;

@@ -1,31 +1,31 @@
 //! Finding objects in this node's cache.
 use straightway_cache::{CacheError, ObjectMeta};
 
-use crate::objects::Found;
 use crate::objects::ObjectError;
+use crate::objects::ObjectLocation;
 use crate::objects::recent::RecentKeys;
 use crate::storage::Storage;
 use straightway_proxy::is_response;
 
 /// The cache of a node outside a cluster.
 #[derive(Debug)]
-pub(crate) struct Local {
+pub(crate) struct LocalObjects {
     pub(super) storage: Storage,
     pub(super) recent: RecentKeys,
 }
 
-impl Local {
+impl LocalObjects {
     pub(in crate::objects) fn new(storage: Storage) -> Self {
         let recent = RecentKeys::new(storage.info().recovered_objects == 0);
         Self { storage, recent }
     }
 
     /// Looks a key up.
-    pub(in crate::objects) async fn find(&self, key: &str) -> Result<Found, ObjectError> {
+    pub(in crate::objects) async fn find(&self, key: &str) -> Result<ObjectLocation, ObjectError> {
         // Responses of origins are only served behind routes.
         let found =
             self.storage.open(key).await?.filter(|object| !is_response(object.attributes()));
-        Ok(found.map_or(Found::Nothing, |object| Found::Here(object, None)))
+        Ok(found.map_or(ObjectLocation::Nothing, |object| ObjectLocation::Here(object, None)))
     }
 
     /// The description of the object that a key has.

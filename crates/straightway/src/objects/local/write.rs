@@ -2,17 +2,17 @@
 use straightway_cache::{CacheError, Expect, Object, StoreOptions};
 use straightway_proxy::TimedWriter;
 
-use super::read::Local;
-use crate::objects::fields::Fields;
+use super::read::LocalObjects;
+use crate::objects::fields::StoredFields;
 use crate::objects::options::ObjectOptions;
-use crate::objects::{Condition, ObjectError};
+use crate::objects::{ObjectError, WriteCondition};
 
 /// The last step of a PUT, once the body is complete.
-pub(in crate::objects) struct Put<'a> {
-    local: &'a Local,
+pub(in crate::objects) struct LocalPut<'a> {
+    local: &'a LocalObjects,
     key: &'a str,
-    fields: Fields,
-    condition: Condition<'a>,
+    fields: StoredFields,
+    condition: WriteCondition<'a>,
     /// The time of storing of the object that the condition was evaluated against.
     stored_ms: Option<u64>,
 }
@@ -25,19 +25,19 @@ struct Judged {
     stored_ms: Option<u64>,
 }
 
-impl Local {
+impl LocalObjects {
     /// Begins to store an object. A condition that does not hold already is refused before the body is read.
     pub(in crate::objects) async fn store<'a>(
         &'a self,
         key: &'a str,
         options: ObjectOptions,
-        condition: Condition<'a>,
-    ) -> Result<(TimedWriter, Put<'a>), ObjectError> {
+        condition: WriteCondition<'a>,
+    ) -> Result<(TimedWriter, LocalPut<'a>), ObjectError> {
         let Judged { expect, stored_ms } = self.judge(key, condition).await?;
         let ObjectOptions { len, content_type, ttl, tags, fields } = options;
         let options = StoreOptions { content_type, ttl, tags, expect, last_modified_ms: None };
         let writer = self.storage.writer(key, len, options).await?;
-        let put = Put { local: self, key, fields, condition, stored_ms };
+        let put = LocalPut { local: self, key, fields, condition, stored_ms };
         Ok((writer, put))
     }
 
@@ -45,7 +45,7 @@ impl Local {
     pub(in crate::objects) async fn remove(
         &self,
         key: &str,
-        condition: Condition<'_>,
+        condition: WriteCondition<'_>,
     ) -> Result<(), ObjectError> {
         let mut expect = Expect::Any;
         if !condition.is_any() {
@@ -57,7 +57,7 @@ impl Local {
         if self.storage.remove_if(key, expect).await? { Ok(()) } else { Err(ObjectError::NotFound) }
     }
 
-    async fn judge(&self, key: &str, condition: Condition<'_>) -> Result<Judged, ObjectError> {
+    async fn judge(&self, key: &str, condition: WriteCondition<'_>) -> Result<Judged, ObjectError> {
         if condition.is_any() {
             return Ok(Judged { expect: Expect::Any, stored_ms: None });
         }
@@ -72,7 +72,7 @@ impl Local {
     }
 }
 
-impl Put<'_> {
+impl LocalPut<'_> {
     /// Makes the object visible; `true`: it replaced another one.
     pub(in crate::objects) async fn finish(
         mut self,
