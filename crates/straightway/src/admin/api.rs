@@ -11,9 +11,9 @@ use hyper::body::Incoming;
 use straightway_codec::event::Stats;
 use straightway_codec::{Encoding, Stamp};
 
-use super::history::History;
-use super::messages::{Answer, full, json, live, text};
-use super::table::Snapshot;
+use super::history::StatsHistory;
+use super::messages::{AnswerBody, full, json, live, text};
+use super::table::StatsSnapshot;
 use super::{
     artifacts, bundles, cache_watch, cluster, dashboard, du, events, explain, metrics, objects,
     origin, prune, purge, regions, resolve, settings, ticker, top, verify, warm,
@@ -69,7 +69,7 @@ const MONITORED: [&str; 3] = ["/health/live", "/health/ready", "/metrics"];
 
 /// The paths that a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(super) enum ListenerScope {
     /// All paths.
     Admin,
     /// Only the paths in [`MONITORED`].
@@ -79,12 +79,12 @@ pub(super) enum Scope {
 /// Answers one request.
 pub(super) async fn answer(
     node: &Arc<NodeState>,
-    history: &History,
-    scope: Scope,
+    history: &StatsHistory,
+    scope: ListenerScope,
     request: Request<Incoming>,
     peer: Option<IpAddr>,
-) -> Response<Answer> {
-    let answer = if scope == Scope::Admin || MONITORED.contains(&request.uri().path()) {
+) -> Response<AnswerBody> {
+    let answer = if scope == ListenerScope::Admin || MONITORED.contains(&request.uri().path()) {
         route(node, history, request, peer).await
     } else {
         Err(Problem::new(
@@ -99,10 +99,10 @@ pub(super) async fn answer(
 
 async fn route(
     node: &Arc<NodeState>,
-    history: &History,
+    history: &StatsHistory,
     request: Request<Incoming>,
     peer: Option<IpAddr>,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     let path = request.uri().path();
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
     if !reads {
@@ -192,7 +192,7 @@ async fn route(
 }
 
 /// Answers `/health/ready`: success if the node takes requests, or else the reason why not.
-fn ready(node: &NodeState) -> Result<Response<Answer>, Problem> {
+fn ready(node: &NodeState) -> Result<Response<AnswerBody>, Problem> {
     if node.is_draining() {
         return Err(Problem::busy("the node is draining"));
     }
@@ -216,8 +216,8 @@ fn ready(node: &NodeState) -> Result<Response<Answer>, Problem> {
     }
 }
 
-fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<Answer>, Problem> {
-    let rendered = metrics::render(Snapshot::take(node), headers);
+fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<AnswerBody>, Problem> {
+    let rendered = metrics::render(StatsSnapshot::take(node), headers);
     let (content_type, body) = rendered.map_err(|_| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be written")
     })?;
@@ -225,9 +225,9 @@ fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<Answ
 }
 
 /// Answers `/api/stats` in JSON. A client that accepts `application/rkyv` gets the feed's statistics message instead.
-fn statistics(node: &NodeState, headers: &HeaderMap) -> Result<Response<Answer>, Problem> {
+fn statistics(node: &NodeState, headers: &HeaderMap) -> Result<Response<AnswerBody>, Problem> {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
-    let snapshot = Snapshot::take(node);
+    let snapshot = StatsSnapshot::take(node);
     if node.feed.fallback().negotiate_accept(accept) == Encoding::Json {
         return json(&snapshot.to_json());
     }

@@ -14,7 +14,7 @@ use straightway_proxy::usage::{
     RouteUsage, UsageAmount, UsageKind, UsageLabel, UsageReport, UsageRow,
 };
 
-use super::messages::{Answer, json};
+use super::messages::{AnswerBody, json};
 use super::query::{bad, number, parameters, unknown};
 use crate::artifacts::lookup::with_inventory;
 use crate::artifacts::row::{ArtifactList, ArtifactRow};
@@ -34,7 +34,7 @@ pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     let (parts, _) = request.into_parts();
     let query = parts.uri.query().unwrap_or_default();
     match parts.method {
@@ -119,7 +119,7 @@ async fn delete(
     headers: &HeaderMap,
     query: &str,
     requester: &Requester,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, headers, GuardedAction::Purge)?;
     let mut typed = String::new();
     let mut is_beginning = false;

@@ -24,7 +24,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::timeout;
 
 use super::keeps::member_token;
-use super::messages::{Answer, json, read_json_up_to, text};
+use super::messages::{AnswerBody, json, read_json_up_to, text};
 use super::pulse::{Pulse, with_pulse};
 use super::query::{bad, parameters, unknown};
 use crate::artifacts::export_fields::{
@@ -67,7 +67,7 @@ struct ImportAnswer {
 pub(super) async fn export(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     let (head, body) = request.into_parts();
     let (proxy, mut operator, permit) = admit(node, &head)?;
     let wanted: ExportRequest = read_json_up_to(Request::new(body), MAX_REQUEST_BYTES).await?;
@@ -118,7 +118,7 @@ pub(super) async fn import(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     let (head, mut body) = request.into_parts();
     let answer =
         with_pulse(&head.extensions, Box::pin(store(node, &head, &mut body, requester))).await;
@@ -131,7 +131,7 @@ async fn store(
     head: &Parts,
     body: &mut Incoming,
     requester: &Requester,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     let (proxy, mut operator, _permit) = admit(node, head)?;
     let mut mode = ImportMode::Artifacts;
     let mut keep = None;

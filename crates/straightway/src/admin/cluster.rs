@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 use straightway_cluster::{Cluster, JoinRole};
 
-use super::messages::{Answer, json as answer_json, read_json};
+use super::messages::{AnswerBody, json as answer_json, read_json};
 use super::pulse::with_pulse;
 use crate::http::authorize::require_token;
 use crate::http::problem::Problem;
@@ -47,7 +47,7 @@ struct Member {
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     let action = request.uri().path().trim_start_matches("/api/cluster").to_owned();
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
     match (action.as_str(), reads) {
@@ -90,7 +90,7 @@ fn permitted<'a>(node: &'a NodeState, request: &Request<Incoming>) -> Result<&'a
     node.cluster().ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, detail))
 }
 
-async fn ticket(cluster: &Cluster, wanted: Wanted) -> Result<Response<Answer>, Problem> {
+async fn ticket(cluster: &Cluster, wanted: Wanted) -> Result<Response<AnswerBody>, Problem> {
     let lifetime = wanted.lifetime_s.map_or(LIFETIME, Duration::from_secs);
     if lifetime > MAX_LIFETIME {
         let detail = format!("the lifetime of a ticket is at most {} s", MAX_LIFETIME.as_secs());

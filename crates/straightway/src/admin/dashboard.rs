@@ -5,7 +5,7 @@ use http::header::{
 };
 use http::{HeaderValue, Response};
 
-use super::messages::{Answer, full};
+use super::messages::{AnswerBody, full};
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -39,7 +39,7 @@ const FILES: &[(&str, &str, &str)] = files! {
 };
 
 /// The file of the dashboard with this path.
-pub(super) fn file(path: &str) -> Option<Response<Answer>> {
+pub(super) fn file(path: &str) -> Option<Response<AnswerBody>> {
     let path = if path == "/" { "/index.html" } else { path };
     let &(_, content_type, text) = FILES.iter().find(|(known, ..)| *known == path)?;
     let mut response = Response::new(full(Bytes::from_static(text.as_bytes())));

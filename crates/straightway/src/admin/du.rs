@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_mins(1);
 
 /// The answer to `/api/du`.
 #[derive(Debug, Serialize)]
-pub(super) struct Answer {
+pub(super) struct UsageAnswer {
     #[serde(flatten)]
     usage: UsageReport,
     /// The members whose responses are not counted.
@@ -29,11 +29,11 @@ pub(super) struct Answer {
 }
 
 /// Answers a request with this query.
-pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Answer, Problem> {
+pub(super) async fn answer(node: &NodeState, query: &str) -> Result<UsageAnswer, Problem> {
     let (wanted, limit) = parse(query)?;
     if let Some(name) = name_unless_key(node, &wanted.0, true).await? {
         let (usage, missing_members) = artifacts::usage(node, name, limit).await?;
-        return Ok(Answer { usage, missing_members });
+        return Ok(UsageAnswer { usage, missing_members });
     }
     let surveying = async {
         if let Some(cluster) = node.cluster() {
@@ -47,7 +47,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Answer, Prob
         Problem::busy("counting the objects takes too long; try a longer prefix, or check the disk")
     })?;
     let (surveys, missing_members) = surveyed.map_err(Problem::busy)?;
-    Ok(Answer { usage: UsageReport::of(&surveys, limit), missing_members })
+    Ok(UsageAnswer { usage: UsageReport::of(&surveys, limit), missing_members })
 }
 
 /// Parses the query into `((prefix, host), limit)`.

@@ -28,7 +28,7 @@ use straightway_codec::{Agreed, Encoding, JSON_SUBPROTOCOL};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::messages::{Answer, full};
+use super::messages::{AnswerBody, full};
 use super::origin;
 use super::pulse::Pulse;
 use crate::auth::GuardedAction;
@@ -51,7 +51,7 @@ pub(super) fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     peer: Option<IpAddr>,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     if request.method() != Method::GET {
         return Err(Problem::method("GET"));
     }
@@ -162,7 +162,7 @@ fn upgrade(
     wanted: Subscribe,
     peer: Option<IpAddr>,
     permit: Option<FeedPermit>,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     let headers = request.headers();
     let connection_upgrades =
         list(headers, &CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
@@ -251,7 +251,7 @@ fn stream(
     wanted: &Subscribe,
     pulse: Arc<Pulse>,
     permit: Option<FeedPermit>,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     let filter = source.filter(wanted)?;
     let last_seen = headers
         .get(LAST_EVENT_ID)

@@ -20,7 +20,7 @@ const MAX_SHORT_KEEPS: usize = 10;
 
 /// How well a node is. The numbers are those of the metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Status {
+pub(crate) enum HealthStatus {
     Ok = 0,
     /// Clients are served, but something needs attention.
     Degraded = 1,
@@ -30,7 +30,7 @@ pub(crate) enum Status {
 
 /// The part of the node that a health reason is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ReasonKind {
     Draining,
     Disk,
     Leader,
@@ -44,9 +44,9 @@ pub(crate) enum Kind {
 
 /// Why a node is not well.
 #[derive(Debug)]
-pub(crate) struct Reason {
-    status: Status,
-    pub(crate) kind: Kind,
+pub(crate) struct HealthReason {
+    status: HealthStatus,
+    pub(crate) kind: ReasonKind,
     /// The origin's address, the member's number, the cache file's path or the keep's name. Empty if it is the node itself.
     subject: String,
     /// What has happened to what, and what to do.
@@ -57,12 +57,12 @@ pub(crate) struct Reason {
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     /// The reasons why the node is not well, the worst first.
-    pub(crate) reasons: Vec<Reason>,
+    pub(crate) reasons: Vec<HealthReason>,
 }
 
 /// The inputs from which a node's health is judged.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Signs<'a> {
+pub(super) struct HealthSigns<'a> {
     pub(super) is_draining: bool,
     pub(super) disks: &'a [DiskReport],
     pub(super) troubles: TroubleCounts,
@@ -91,7 +91,7 @@ impl From<&Metrics> for ClusterSigns {
     }
 }
 
-impl Status {
+impl HealthStatus {
     fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -101,7 +101,7 @@ impl Status {
     }
 }
 
-impl Kind {
+impl ReasonKind {
     /// All kinds, with their names.
     pub(crate) const ALL: [(Self, &str); 9] = [
         (Self::Draining, "draining"),
@@ -118,11 +118,11 @@ impl Kind {
 
 impl Health {
     /// Judges a node.
-    pub(super) fn of(signs: Signs<'_>) -> Self {
+    pub(super) fn of(signs: HealthSigns<'_>) -> Self {
         let mut health = Self::default();
         if signs.is_draining {
             let text = "the node is shutting down, and takes no new connections; send clients to another one";
-            health.add(Status::Failing, Kind::Draining, "", text);
+            health.add(HealthStatus::Failing, ReasonKind::Draining, "", text);
         }
         health.judge_cache(signs);
         health.judge_keeps(signs.losses);
@@ -131,14 +131,20 @@ impl Health {
             if signs.is_in_doubt {
                 let text = "this member may have missed purges, and serves no stored response until it has read the cluster's ledger; \
                             if that lasts, start the other members";
-                health.add(Status::Degraded, Kind::Lease, "", text);
+                health.add(HealthStatus::Degraded, ReasonKind::Lease, "", text);
             }
         }
         health.judge_replicas(signs.shortages);
         for stats in signs.origins {
             if let Some(outage) = stats.outage {
-                let status = if outage.stops_route { Status::Failing } else { Status::Degraded };
-                health.add(status, Kind::Origin, &stats.origin, &of_outage(&stats.origin, outage));
+                let status =
+                    if outage.stops_route { HealthStatus::Failing } else { HealthStatus::Degraded };
+                health.add(
+                    status,
+                    ReasonKind::Origin,
+                    &stats.origin,
+                    &of_outage(&stats.origin, outage),
+                );
             }
         }
         health.reasons.sort_by_key(|reason| std::cmp::Reverse(reason.status));
@@ -146,40 +152,47 @@ impl Health {
     }
 
     /// The status of the worst reason.
-    pub(crate) fn status(&self) -> Status {
-        self.reasons.first().map_or(Status::Ok, |reason| reason.status)
+    pub(crate) fn status(&self) -> HealthStatus {
+        self.reasons.first().map_or(HealthStatus::Ok, |reason| reason.status)
     }
 
     /// The part `health` of `/api/stats`.
     pub(super) fn to_json(&self) -> Value {
-        let reasons = self.reasons.iter().map(|Reason { status, kind, subject, text }| {
-            let kind = Kind::ALL.iter().find(|(listed, _)| listed == kind).map(|(_, name)| name);
+        let reasons = self.reasons.iter().map(|HealthReason { status, kind, subject, text }| {
+            let kind =
+                ReasonKind::ALL.iter().find(|(listed, _)| listed == kind).map(|(_, name)| name);
             json!({ "status": status.name(), "kind": kind, "subject": subject, "text": text })
         });
         json!({ "status": self.status().name(), "reasons": reasons.collect::<Value>() })
     }
 
-    fn add(&mut self, status: Status, kind: Kind, subject: &str, text: &str) {
-        self.reasons.push(Reason { status, kind, subject: subject.into(), text: text.into() });
+    fn add(&mut self, status: HealthStatus, kind: ReasonKind, subject: &str, text: &str) {
+        self.reasons.push(HealthReason {
+            status,
+            kind,
+            subject: subject.into(),
+            text: text.into(),
+        });
     }
 
-    fn judge_cache(&mut self, signs: Signs<'_>) {
+    fn judge_cache(&mut self, signs: HealthSigns<'_>) {
         // One of several disks costs only its share.
-        let of_loss = if signs.disks.len() > 1 { Status::Degraded } else { Status::Failing };
+        let of_loss =
+            if signs.disks.len() > 1 { HealthStatus::Degraded } else { HealthStatus::Failing };
         for disk in signs.disks {
             let path = &disk.path.to_string_lossy();
             if disk.is_stalled {
-                self.add(Status::Failing, Kind::Disk, path, STALLED);
+                self.add(HealthStatus::Failing, ReasonKind::Disk, path, STALLED);
             }
             if let Some(text) = loss(disk.presence) {
-                self.add(of_loss, Kind::Disk, path, text);
+                self.add(of_loss, ReasonKind::Disk, path, text);
             }
             if let Some(why) = &disk.fault {
                 let text = format!(
                     "the node goes on without the disk {path} and its objects ({why}); repair or replace it and restart \
                      the node, or leave it out of --cache"
                 );
-                self.add(of_loss, Kind::Disk, path, &text);
+                self.add(of_loss, ReasonKind::Disk, path, &text);
             }
         }
         // The counters are those of all disks, so the reasons name the one that has had the most.
@@ -197,14 +210,19 @@ impl Health {
                 format!("{io_errors} reads or writes")
             };
             let text = format!("{failed} of the cache file failed recently; {check}");
-            self.add(Status::Degraded, Kind::Disk, &worst(|troubles| troubles.io_errors), &text);
+            self.add(
+                HealthStatus::Degraded,
+                ReasonKind::Disk,
+                &worst(|troubles| troubles.io_errors),
+                &text,
+            );
         }
         if damaged > 0 {
             let objects = counted(damaged, "damaged object");
             let text = format!("the node recently dropped {objects} from the cache file; {check}");
             self.add(
-                Status::Degraded,
-                Kind::Disk,
+                HealthStatus::Degraded,
+                ReasonKind::Disk,
                 &worst(|troubles| troubles.checksum_failures),
                 &text,
             );
@@ -216,8 +234,8 @@ impl Health {
                 counted(index_evictions, "object")
             );
             self.add(
-                Status::Degraded,
-                Kind::Index,
+                HealthStatus::Degraded,
+                ReasonKind::Index,
                 &worst(|troubles| troubles.index_evictions),
                 &text,
             );
@@ -241,14 +259,14 @@ impl Health {
                     "{name} has lost {files}; bring back a disk or member that is away, or import or warm it again"
                 )
             };
-            self.add(Status::Degraded, Kind::Keep, name, &text);
+            self.add(HealthStatus::Degraded, ReasonKind::Keep, name, &text);
         }
         if let Some(more @ 1..) = losses.len().checked_sub(MAX_NAMED_KEEPS) {
             let text = format!(
                 "files of {} are lost too; straightway ls KIND: shows them",
                 counted(more, "further keep")
             );
-            self.add(Status::Degraded, Kind::Keep, "", &text);
+            self.add(HealthStatus::Degraded, ReasonKind::Keep, "", &text);
         }
     }
 
@@ -269,7 +287,7 @@ impl Health {
                     .push(format!("and replicas of {} are missing", counted(more, "further keep")));
             }
             let text = format!("the keep {}, because {}", parts.join(", "), worst.advice());
-            self.add(Status::Degraded, Kind::Replicas, subject, &text);
+            self.add(HealthStatus::Degraded, ReasonKind::Replicas, subject, &text);
         }
     }
 
@@ -277,18 +295,18 @@ impl Health {
         if !cluster.has_leader {
             let text = "this member knows of no leader, so stores and purges fail; start a majority of the voters, and check the \
                         network between them";
-            self.add(Status::Failing, Kind::Leader, "", text);
+            self.add(HealthStatus::Failing, ReasonKind::Leader, "", text);
         }
         if !cluster.has_lease {
             let text = "this member holds no serve lease, so it must ask a majority for each request; check its connection to the \
                         leader with straightway cluster status";
-            self.add(Status::Failing, Kind::Lease, "", text);
+            self.add(HealthStatus::Failing, ReasonKind::Lease, "", text);
         }
         for id in &cluster.silent {
             let text = format!(
                 "member {id} does not answer; start it or check the network, or give it up with straightway cluster remove {id}"
             );
-            self.add(Status::Degraded, Kind::Member, &id.to_string(), &text);
+            self.add(HealthStatus::Degraded, ReasonKind::Member, &id.to_string(), &text);
         }
     }
 }
@@ -355,7 +373,7 @@ mod tests {
         let missing = [disk("file", |report| report.presence = Presence::Missing)];
         let several =
             [missing[0].clone(), disk("other", |report| report.fault = Some("gone".into()))];
-        let well = Signs {
+        let well = HealthSigns {
             is_draining: false,
             disks: &sound,
             troubles: none,
@@ -381,28 +399,28 @@ mod tests {
             });
         for (signs, expected) in [
             (well, "ok"),
-            (Signs { shortages: &shortages, ..well }, "degraded replicas=c replicas=b"),
-            (Signs { cluster: Some(&whole), ..well }, "ok"),
-            (Signs { is_draining: true, ..well }, "failing draining="),
-            (Signs { disks: &stalled, ..well }, "failing disk=file"),
-            (Signs { disks: &missing, ..well }, "failing disk=file"),
-            (Signs { disks: &several, ..well }, "degraded disk=file disk=other"),
+            (HealthSigns { shortages: &shortages, ..well }, "degraded replicas=c replicas=b"),
+            (HealthSigns { cluster: Some(&whole), ..well }, "ok"),
+            (HealthSigns { is_draining: true, ..well }, "failing draining="),
+            (HealthSigns { disks: &stalled, ..well }, "failing disk=file"),
+            (HealthSigns { disks: &missing, ..well }, "failing disk=file"),
+            (HealthSigns { disks: &several, ..well }, "degraded disk=file disk=other"),
             (
-                Signs { troubles: TroubleCounts { io_errors: 1, ..none }, ..well },
+                HealthSigns { troubles: TroubleCounts { io_errors: 1, ..none }, ..well },
                 "degraded disk=file",
             ),
             (
-                Signs { troubles: TroubleCounts { damaged: 1, ..none }, ..well },
+                HealthSigns { troubles: TroubleCounts { damaged: 1, ..none }, ..well },
                 "degraded disk=file",
             ),
-            (Signs { origins: &spared, ..well }, "degraded origin=http://a:80"),
+            (HealthSigns { origins: &spared, ..well }, "degraded origin=http://a:80"),
             (
-                Signs { origins: &needed, troubles: index, ..well },
+                HealthSigns { origins: &needed, troubles: index, ..well },
                 "failing origin=http://a:80 index=file",
             ),
-            (Signs { cluster: Some(&short), ..well }, "degraded member=3"),
-            (Signs { cluster: Some(&behind), ..well }, "failing lease="),
-            (Signs { cluster: Some(&alone), ..well }, "failing leader= lease= member=2"),
+            (HealthSigns { cluster: Some(&short), ..well }, "degraded member=3"),
+            (HealthSigns { cluster: Some(&behind), ..well }, "failing lease="),
+            (HealthSigns { cluster: Some(&alone), ..well }, "failing leader= lease= member=2"),
         ] {
             let health = Health::of(signs).to_json();
             let text = |value: &Value| value.as_str().expect("a text").to_owned();

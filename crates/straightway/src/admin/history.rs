@@ -16,9 +16,9 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use self::record::Record;
-use self::sample::Figures;
-use super::table::Snapshot;
+use self::record::CounterRecord;
+use self::sample::CounterValues;
+use super::table::StatsSnapshot;
 use crate::clock::now_ms;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -50,7 +50,7 @@ const NOW: Duration = Duration::from_secs(5);
 
 /// The node's figures over the last day.
 #[derive(Debug, Default)]
-pub(super) struct History(Mutex<Kept>);
+pub(super) struct StatsHistory(Mutex<Kept>);
 
 #[derive(Debug)]
 struct Kept {
@@ -58,10 +58,10 @@ struct Kept {
     /// Combined samples for the time before `samples`.
     long_samples: VecDeque<Sample>,
     /// The counters when the newest sample was taken.
-    last: Option<(Instant, Figures)>,
+    last: Option<(Instant, CounterValues)>,
     /// The recent counters of origins and routes, each with its time in milliseconds since 1970.
-    records: VecDeque<(u64, Record)>,
-    old_records: VecDeque<(u64, Record)>,
+    records: VecDeque<(u64, CounterRecord)>,
+    old_records: VecDeque<(u64, CounterRecord)>,
 }
 
 /// The growth of the counters in one period.
@@ -70,20 +70,20 @@ struct Sample {
     /// When the period ended, in milliseconds since 1970.
     end_ms: u64,
     lasted: Duration,
-    grown: Figures,
+    grown: CounterValues,
 }
 
 /// The figures at one moment.
 struct Moment {
     at: Instant,
     unix_ms: u64,
-    figures: Figures,
-    record: Record,
+    figures: CounterValues,
+    record: CounterRecord,
 }
 
 /// The answer to `/api/history`. All figures are increases of counters, except for the quantiles of latencies.
 #[derive(Debug, Serialize)]
-pub(super) struct Answer {
+pub(super) struct HistoryAnswer {
     now_ms: u64,
     range_s: u64,
     step_s: u64,
@@ -103,7 +103,7 @@ pub(super) struct Answer {
 /// Takes samples until `stop` changes.
 pub(super) async fn run(
     node: Arc<NodeState>,
-    history: Arc<History>,
+    history: Arc<StatsHistory>,
     mut stop: watch::Receiver<bool>,
 ) {
     let mut ticks = tokio::time::interval(PERIOD);
@@ -118,9 +118,9 @@ pub(super) async fn run(
     }
 }
 
-impl History {
+impl StatsHistory {
     /// Answers a request with this query.
-    pub(super) fn answer(&self, node: &NodeState, query: &str) -> Result<Answer, Problem> {
+    pub(super) fn answer(&self, node: &NodeState, query: &str) -> Result<HistoryAnswer, Problem> {
         let range_s = range_s(query)?;
         let moment = Moment::take(node);
         Ok(self.0.lock().answer(range_s, &moment))
@@ -145,8 +145,8 @@ fn range_s(query: &str) -> Result<u64, Problem> {
 
 impl Moment {
     fn take(node: &NodeState) -> Self {
-        let snapshot = Snapshot::take(node);
-        let figures = Figures::of(&snapshot);
+        let snapshot = StatsSnapshot::take(node);
+        let figures = CounterValues::of(&snapshot);
         Self { at: Instant::now(), unix_ms: now_ms(), figures, record: snapshot.routes.into() }
     }
 }
@@ -214,7 +214,7 @@ impl Kept {
         }
     }
 
-    fn answer(&self, range_s: u64, now: &Moment) -> Answer {
+    fn answer(&self, range_s: u64, now: &Moment) -> HistoryAnswer {
         let since_ms = now.unix_ms.saturating_sub(range_s * 1000);
         // A node that has just started has few samples, and shows each.
         let is_long = range_s > SAMPLES as u64 * PERIOD.as_secs() && !self.long_samples.is_empty();
@@ -223,7 +223,7 @@ impl Kept {
         let covered_s = (now.unix_ms.saturating_sub(first_ms) / 1000).clamp(1, range_s);
         let period = if is_long { LONG_PERIOD } else { PERIOD };
         let step_s = covered_s.div_ceil(POINTS).next_multiple_of(period.as_secs());
-        let mut steps: Vec<(u64, Duration, Figures)> = Vec::new();
+        let mut steps: Vec<(u64, Duration, CounterValues)> = Vec::new();
         for sample in samples.filter(|sample| sample.end_ms > since_ms) {
             let begins_s = sample.end_ms / 1000 / step_s * step_s;
             match steps.last_mut() {
@@ -246,11 +246,11 @@ impl Kept {
         }
         let (lasted, sum) = self.latest(now);
         let now_is = named(lasted, &sum).collect();
-        let at_start = Record::default();
+        let at_start = CounterRecord::default();
         let before =
             self.old_records.iter().chain(&self.records).rfind(|(then_ms, _)| *then_ms <= since_ms);
         let before = before.map_or(&at_start, |(_, record)| record);
-        Answer {
+        HistoryAnswer {
             now_ms: now.unix_ms,
             range_s,
             step_s,
@@ -263,13 +263,13 @@ impl Kept {
     }
 
     /// The increase of the counters since the newest sample.
-    fn unsampled(&self, now: &Moment) -> (Duration, Figures) {
+    fn unsampled(&self, now: &Moment) -> (Duration, CounterValues) {
         let Some((at, figures)) = &self.last else { return Default::default() };
         (now.at.saturating_duration_since(*at), now.figures.since(figures))
     }
 
     /// The increase of the counters since the newest sample, and in as many samples before as make up [`NOW`].
-    fn latest(&self, now: &Moment) -> (Duration, Figures) {
+    fn latest(&self, now: &Moment) -> (Duration, CounterValues) {
         let (mut lasted, mut sum) = self.unsampled(now);
         for sample in self.samples.iter().rev() {
             if lasted >= NOW {
@@ -282,7 +282,7 @@ impl Kept {
     }
 }
 
-fn named(lasted: Duration, sum: &Figures) -> impl Iterator<Item = (&'static str, Value)> {
+fn named(lasted: Duration, sum: &CounterValues) -> impl Iterator<Item = (&'static str, Value)> {
     let seconds = ("seconds", Value::from(lasted.as_secs_f64()));
     std::iter::once(seconds).chain(sum.named().map(|(name, value)| (name, value.into())))
 }
@@ -304,8 +304,8 @@ mod tests {
         Moment {
             at: started + Duration::from_secs(second),
             unix_ms: 1_800_000_000_000 + second * 1000,
-            figures: Figures::counted(requests),
-            record: Record { origins: vec![origin], routes: vec![("r".into(), route)] },
+            figures: CounterValues::counted(requests),
+            record: CounterRecord { origins: vec![origin], routes: vec![("r".into(), route)] },
         }
     }
 

@@ -12,7 +12,7 @@ use straightway_mirrors::ArtifactName;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::messages::{Answer, json, read_json, read_json_up_to};
+use super::messages::{AnswerBody, json, read_json, read_json_up_to};
 use super::pulse::with_pulse;
 use super::query::{bad, parameters, unknown};
 use crate::auth::GuardedAction;
@@ -35,7 +35,7 @@ pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     match *request.method() {
         Method::GET | Method::HEAD => json(&node.artifacts.keeps.list()),
         Method::POST => {
@@ -70,7 +70,7 @@ pub(super) async fn lease(
     node: &NodeState,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     match *request.method() {
         Method::POST => {
@@ -111,7 +111,7 @@ pub(super) async fn choose(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     let ChoiceRequest { host, names } = read_json(request).await?;
     let model = |name: &String| {
@@ -152,7 +152,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::admin::{LIFETIME, Scope, serve};
+    use crate::admin::{LIFETIME, ListenerScope, serve};
     use crate::config::settings::NodeSettings;
     use crate::node::Node;
 
@@ -185,7 +185,7 @@ mod tests {
             stream.readable().await.expect("a request");
             let (_stop, stopped) = tokio::sync::watch::channel(false);
             let serving =
-                serve(node.state().clone(), Arc::default(), stream, Scope::Admin, stopped);
+                serve(node.state().clone(), Arc::default(), stream, ListenerScope::Admin, stopped);
             let is_open = timeout(3 * LIFETIME, Box::pin(serving)).await.is_err();
             assert!(is_open, "it was closed after {:?}", std::io::read_to_string(client));
         });

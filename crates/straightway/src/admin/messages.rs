@@ -16,20 +16,20 @@ use crate::http::problem::Problem;
 const MAX_BODY_BYTES: usize = 64 * 1024;
 
 /// The body of an admin answer.
-pub(super) type Answer = UnsyncBoxBody<Bytes, Infallible>;
+pub(super) type AnswerBody = UnsyncBoxBody<Bytes, Infallible>;
 
 /// A body in one piece.
-pub(super) fn full(body: Bytes) -> Answer {
+pub(super) fn full(body: Bytes) -> AnswerBody {
     Full::new(body).boxed_unsync()
 }
 
 /// Answers `/health/live`.
-pub(super) fn live() -> Response<Answer> {
+pub(super) fn live() -> Response<AnswerBody> {
     text(StatusCode::OK, "text/plain; charset=utf-8", "live\n".into())
 }
 
 /// An answer in JSON.
-pub(super) fn json(document: &impl Serialize) -> Result<Response<Answer>, Problem> {
+pub(super) fn json(document: &impl Serialize) -> Result<Response<AnswerBody>, Problem> {
     let body = serde_json::to_vec(document).map_err(|_| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the answer could not be written as JSON")
     })?;
@@ -40,7 +40,7 @@ pub(super) fn text(
     status: StatusCode,
     content_type: &'static str,
     body: Bytes,
-) -> Response<Answer> {
+) -> Response<AnswerBody> {
     let mut response = Response::new(full(body));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

@@ -18,12 +18,14 @@ use prometheus_client::registry::{Registry, Unit};
 use straightway_cluster::Metrics;
 use straightway_wire::{LATENCY_BOUNDS_US, SIZE_BOUNDS, WireSnapshot};
 
-use super::table::by_route::{self, FAMILIES, Family, NamedRoute};
+use super::table::by_route::{self, FAMILIES, NamedRoute, RouteMetric};
 use super::table::health::{HEALTH, REASONS, reasons};
-use super::table::routes::{BY_REASON, ORIGIN, ORIGIN_ERRORS, RESULT, ROUTES, Routed, errors};
+use super::table::routes::{
+    BY_REASON, ORIGIN, ORIGIN_ERRORS, RESULT, ROUTES, RoutingStats, errors,
+};
 use super::table::{
     CACHE, CACHE_FILE, CLUSTER, CLUSTER_PEER, CLUSTER_REFUSED, CLUSTER_REJECTED, COPIES, ENCODING,
-    EVICTED, FEED, HTTP, KEEPS, Kind, MEMORY, POOL, Snapshot, Stat, TLS, ZERO_COPY, evicted,
+    EVICTED, FEED, HTTP, KEEPS, Kind, MEMORY, POOL, Stat, StatsSnapshot, TLS, ZERO_COPY, evicted,
 };
 use crate::counters::{
     HttpStats, LATENCY_BOUNDS, METHODS, ORIGIN_BOUNDS_US, ORIGIN_STATUSES, STATUSES, ServedStats,
@@ -37,7 +39,7 @@ const PLAIN: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Renders a snapshot in the format that a request asks for, and names its content type.
 pub(crate) fn render(
-    snapshot: Snapshot,
+    snapshot: StatsSnapshot,
     headers: &HeaderMap,
 ) -> Result<(&'static str, String), fmt::Error> {
     let text = open_metrics(snapshot)?;
@@ -48,7 +50,7 @@ pub(crate) fn render(
     Ok((OPEN_METRICS, text))
 }
 
-fn open_metrics(snapshot: Snapshot) -> Result<String, fmt::Error> {
+fn open_metrics(snapshot: StatsSnapshot) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("straightway");
     registry.register_collector(Box::new(Once(Arc::new(snapshot))));
     let mut text = String::with_capacity(16 * 1024);
@@ -106,7 +108,7 @@ fn in_seconds(name: &str) -> (&str, &str, f64) {
 }
 
 #[derive(Debug)]
-struct Once(Arc<Snapshot>);
+struct Once(Arc<StatsSnapshot>);
 
 impl Collector for Once {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
@@ -295,7 +297,7 @@ fn latency_histogram(
 }
 
 /// Encodes the metrics of the routes and their origins.
-fn routes(encoder: &mut DescriptorEncoder, routed: &Routed) -> fmt::Result {
+fn routes(encoder: &mut DescriptorEncoder, routed: &RoutingStats) -> fmt::Result {
     group(encoder, "route", ROUTES, routed)?;
     for stat in RESULT {
         labelled(encoder, ("route", "result"), stat, &routed.results())?;
@@ -334,7 +336,7 @@ fn routes(encoder: &mut DescriptorEncoder, routed: &Routed) -> fmt::Result {
 }
 
 fn each_route(encoder: &mut DescriptorEncoder, routes: &[NamedRoute]) -> fmt::Result {
-    for Family { stats, label, read } in FAMILIES {
+    for RouteMetric { stats, label, read } in FAMILIES {
         for stat in stats {
             let name = format!("by_route_{}", stat.name);
             let mut family =
@@ -363,7 +365,7 @@ mod tests {
     use straightway_proxy::{OriginCounters, OriginFault, Reason, RouteId, Routes};
 
     #[derive(Debug)]
-    struct Only(Routed);
+    struct Only(RoutingStats);
 
     impl Collector for Only {
         fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
@@ -409,7 +411,7 @@ mod tests {
         let by_route = by_route::named(&Routes::new(settings.collect()), &served);
         assert_eq!(by_route.len(), 129);
         let mut registry = Registry::with_prefix("straightway");
-        registry.register_collector(Box::new(Only(Routed {
+        registry.register_collector(Box::new(Only(RoutingStats {
             configured: 1,
             wrong_digests: 3,
             hashed_bytes: 0,

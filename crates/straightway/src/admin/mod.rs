@@ -48,8 +48,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
-use self::api::Scope;
-use self::history::History;
+use self::api::ListenerScope;
+use self::history::StatsHistory;
 use self::limits::{BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS, PAUSE};
 use self::pulse::{Pulse, outlived};
 pub(crate) use self::starting::Starting;
@@ -80,13 +80,13 @@ impl AdminServer {
         tokio::spawn(ticker::run(node.clone(), stopped.clone()));
         tokio::spawn(cache_watch::watch(node.clone(), stopped.clone()));
         tokio::spawn(cache_watch::watch_disk(node.clone(), stopped.clone()));
-        let history = Arc::new(History::default());
+        let history = Arc::new(StatsHistory::default());
         tokio::spawn(history::run(node.clone(), history.clone(), stopped.clone()));
         let spawn = |listener, scope| {
             tokio::spawn(accept(node.clone(), history.clone(), listener, scope, stopped.clone()))
         };
-        let mut tasks = vec![spawn(admin, Scope::Admin)];
-        tasks.extend(monitor.map(|listener| spawn(listener, Scope::Monitor)));
+        let mut tasks = vec![spawn(admin, ListenerScope::Admin)];
+        tasks.extend(monitor.map(|listener| spawn(listener, ListenerScope::Monitor)));
         Self { stop, tasks }
     }
 
@@ -101,9 +101,9 @@ impl AdminServer {
 
 async fn accept(
     node: Arc<NodeState>,
-    history: Arc<History>,
+    history: Arc<StatsHistory>,
     listener: TcpListener,
-    scope: Scope,
+    scope: ListenerScope,
     mut stop: watch::Receiver<bool>,
 ) {
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
@@ -136,9 +136,9 @@ async fn accept(
 
 async fn serve(
     node: Arc<NodeState>,
-    history: Arc<History>,
+    history: Arc<StatsHistory>,
     stream: TcpStream,
-    scope: Scope,
+    scope: ListenerScope,
     mut stop: watch::Receiver<bool>,
 ) {
     let peer = stream.peer_addr().ok().map(|peer| peer.ip());

@@ -22,7 +22,7 @@ const MAX_LIMIT: usize = 1000;
 
 /// One page of the answer to `/api/objects`.
 #[derive(Debug, Serialize)]
-pub(super) struct Page {
+pub(super) struct ObjectListAnswer {
     objects: Vec<ListedObject>,
     cursor: Option<PageCursor>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -61,7 +61,7 @@ impl From<ObjectMeta> for ListedObject {
 }
 
 /// Reads one page.
-pub(super) async fn list(node: &NodeState, query: &str) -> Result<Page, Problem> {
+pub(super) async fn list(node: &NodeState, query: &str) -> Result<ObjectListAnswer, Problem> {
     let Query { prefix, limit, cursor } = Query::parse(query)?;
     let objects::ObjectPage { objects, cursor, missing } = match node.proxied() {
         Some(_) => node.objects.list_with_responses(&prefix, limit, cursor.as_deref()).await?,
@@ -88,7 +88,7 @@ pub(super) async fn list(node: &NodeState, query: &str) -> Result<Page, Problem>
             name.stored_bytes = Some(file.stored_bytes);
         }
     }
-    Ok(Page { objects, cursor, missing_members: missing })
+    Ok(ObjectListAnswer { objects, cursor, missing_members: missing })
 }
 
 #[derive(Debug, PartialEq, Eq)]

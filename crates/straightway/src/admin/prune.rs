@@ -4,7 +4,7 @@ use hyper::body::Incoming;
 use straightway_artifacts::Requester;
 
 use super::bundles::operator_of;
-use super::messages::{Answer, json, read_json};
+use super::messages::{AnswerBody, json, read_json};
 use super::pulse::with_pulse;
 use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
@@ -15,7 +15,7 @@ pub(super) async fn answer(
     node: &NodeState,
     request: Request<Incoming>,
     requester: &Requester,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     let extensions = request.extensions().clone();
     let operator = operator_of(node, request.headers());

@@ -13,7 +13,7 @@ use straightway_artifacts::commands::KeptNames;
 use straightway_cache::Purge;
 use straightway_proxy::redacted;
 
-use super::messages::{Answer, json as answer_json, read_json};
+use super::messages::{AnswerBody, json as answer_json, read_json};
 use crate::auth::GuardedAction;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
@@ -39,7 +39,7 @@ pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: Requester,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     let wanted: Wanted = read_json(request).await?;
     let soft = wanted.soft;

@@ -6,7 +6,7 @@ use crate::state::NodeState;
 
 /// All regions, one disk after the other; those that no segment names are free.
 #[derive(Debug, Serialize)]
-pub(super) struct Regions {
+pub(super) struct RegionMap {
     #[serde(rename = "regions")]
     count: u32,
     #[serde(rename = "region_size")]
@@ -27,9 +27,9 @@ struct Segment {
 }
 
 /// The map of the cache's regions at this moment.
-pub(super) fn current(node: &NodeState) -> Regions {
+pub(super) fn current(node: &NodeState) -> RegionMap {
     let size = node.storage.info().region_size;
-    let mut all = Regions { count: 0, size, segments: Vec::new() };
+    let mut all = RegionMap { count: 0, size, segments: Vec::new() };
     for (info, segments) in node.storage.segments() {
         all.segments.extend(segments.into_iter().map(|segment| Segment {
             first: all.count + segment.first_region,

@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use serde::{Deserialize, Serialize};
 use straightway_cache::ZeroCopyConfig;
 
-use super::messages::{Answer, json, read_json};
+use super::messages::{AnswerBody, json, read_json};
 use crate::http::authorize::require_token;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -17,7 +17,7 @@ use crate::state::reload::ReloadError;
 
 /// The settings in force.
 #[derive(Debug, Serialize)]
-pub(super) struct Settings {
+pub(super) struct SettingsAnswer {
     mmap_threshold: usize,
     enable_sendfile: bool,
     adaptive: bool,
@@ -32,17 +32,17 @@ struct Change {
 }
 
 /// Answers `GET /api/config`.
-pub(super) fn current(node: &NodeState) -> Settings {
+pub(super) fn current(node: &NodeState) -> SettingsAnswer {
     let ZeroCopyConfig { mmap_threshold, enable_sendfile, adaptive } =
         node.storage.zero_copy(None).config();
-    Settings { mmap_threshold, enable_sendfile, adaptive }
+    SettingsAnswer { mmap_threshold, enable_sendfile, adaptive }
 }
 
 /// Answers `PATCH /api/config`.
 pub(super) async fn change(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     require_token(node, request.headers())?;
     let change: Change = read_json(request).await?;
     let manager = node.storage.zero_copy(None);
@@ -61,7 +61,7 @@ pub(super) async fn change(
 pub(super) async fn reload(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     let (head, _) = request.into_parts();
     if let Err(refusal) = require_token(node, &head.headers)
         && !node.reloads.would_admit(&head.headers).await

@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::limits::{BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS, PAUSE};
-use super::messages::{self, Answer};
+use super::messages::{self, AnswerBody};
 use crate::http::problem::Problem;
 
 /// The admin server of a node that is still starting. It answers until it is dropped or [`Self::end`] is called.
@@ -85,7 +85,7 @@ async fn serve(stream: TcpStream) {
     }
 }
 
-fn answer(path: &str) -> Response<Answer> {
+fn answer(path: &str) -> Response<AnswerBody> {
     if path == "/health/live" {
         return messages::live();
     }

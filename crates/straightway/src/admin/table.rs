@@ -10,7 +10,7 @@ use straightway_codec::{SerializationOptimizer, TypeStats};
 
 use self::cache::KeepStats;
 use super::cache_watch::presence;
-use super::health::{ClusterSigns, Health, Signs};
+use super::health::{ClusterSigns, Health, HealthSigns};
 use crate::certificate::ServedCertificate;
 use crate::counters::HttpStats;
 use crate::feed::FeedStats;
@@ -30,7 +30,7 @@ mod stat;
 
 pub use cache::{CACHE, CACHE_FILE, EVICTED, ZERO_COPY};
 pub(super) use cache::{KEEPS, MEMORY, evicted};
-use routes::Routed;
+use routes::RoutingStats;
 pub use stat::{Kind, Stat};
 use stat::{counts, group, rows, rows_by};
 
@@ -200,7 +200,7 @@ pub const CLUSTER_REJECTED: &[Stat<u64>] = stats! {
 
 /// All statistics of a node at one moment.
 #[derive(Debug)]
-pub(crate) struct Snapshot {
+pub(crate) struct StatsSnapshot {
     pub(crate) cache: CacheStats,
     pub(crate) cache_file: Presence,
     disks: Vec<DiskReport>,
@@ -214,7 +214,7 @@ pub(crate) struct Snapshot {
     pub(crate) url: String,
     pub(crate) http: HttpStats,
     pub(super) certificate_expires_s: Option<u64>,
-    pub(super) routes: Routed,
+    pub(super) routes: RoutingStats,
     pub(crate) feed: FeedStats,
     pub(crate) encoding: Vec<(String, Encoded)>,
     /// The statistics of the cluster member. `None`: the node is in no cluster.
@@ -223,7 +223,7 @@ pub(crate) struct Snapshot {
     pub(super) health: Health,
 }
 
-impl Snapshot {
+impl StatsSnapshot {
     pub(crate) fn take(node: &NodeState) -> Self {
         let disks = node.storage.reports();
         let mut pools = node.storage.pools();
@@ -247,14 +247,14 @@ impl Snapshot {
             url: node.url.clone(),
             http: node.http_stats(),
             certificate_expires_s: node.certificate.as_ref().and_then(ServedCertificate::expires_s),
-            routes: Routed::take(node),
+            routes: RoutingStats::take(node),
             feed: node.feed.stats(),
             encoding: encoding(node.feed.forms().encoder.optimizer()),
             cluster: node.cluster().map(Cluster::metrics),
             uptime_s: node.uptime().as_secs_f64(),
             health: Health::default(),
         };
-        snapshot.health = Health::of(Signs {
+        snapshot.health = Health::of(HealthSigns {
             is_draining: node.is_draining(),
             disks: &snapshot.disks,
             is_in_doubt: node.storage.responses().doubt().is_some()

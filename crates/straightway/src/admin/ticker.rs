@@ -7,7 +7,7 @@ use straightway_cluster::timer::next_check;
 use straightway_codec::event::Stats;
 use tokio::sync::watch;
 
-use super::table::Snapshot;
+use super::table::StatsSnapshot;
 use crate::counters::latency_quantile_us;
 use crate::state::NodeState;
 
@@ -23,14 +23,14 @@ pub(super) async fn run(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
             _ = stop.changed() => return,
         }
         if node.feed.has_listeners() {
-            node.feed.publish_stats(&stats(&node, &Snapshot::take(&node)));
+            node.feed.publish_stats(&stats(&node, &StatsSnapshot::take(&node)));
         }
     }
 }
 
 /// The node's statistics in the form that the feed publishes.
-pub(super) fn stats(node: &NodeState, snapshot: &Snapshot) -> Stats {
-    let Snapshot { cache, zero_copy, pools, http, feed, .. } = snapshot;
+pub(super) fn stats(node: &NodeState, snapshot: &StatsSnapshot) -> Stats {
+    let StatsSnapshot { cache, zero_copy, pools, http, feed, .. } = snapshot;
     let sum = |read: fn(&PoolStats) -> u64| pools.iter().map(|(_, pool)| read(pool)).sum();
     Stats {
         node: node.feed.node().to_owned(),

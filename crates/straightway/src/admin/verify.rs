@@ -12,7 +12,7 @@ use straightway_artifacts::commands::{Verification, VerifyProgress};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::sleep;
 
-use super::messages::{Answer, read_json, text};
+use super::messages::{AnswerBody, read_json, text};
 use super::pulse::{Pulse, with_pulse};
 use crate::artifacts::verify_messages::{VerifyLine, VerifyRequest};
 use crate::auth::GuardedAction;
@@ -28,7 +28,7 @@ static RUNS: Semaphore = Semaphore::const_new(4);
 pub(super) async fn answer(
     node: &NodeState,
     request: Request<Incoming>,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Manage)?;
     let extensions = request.extensions().clone();
     let VerifyRequest { names } = read_json(request).await?;

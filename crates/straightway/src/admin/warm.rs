@@ -14,7 +14,7 @@ use straightway_artifacts::warm::{
 };
 
 use super::keeps::member_token;
-use super::messages::{Answer, json, read_json};
+use super::messages::{AnswerBody, json, read_json};
 use super::query::bad;
 use crate::auth::GuardedAction;
 use crate::config::settings::HostPattern;
@@ -45,7 +45,7 @@ pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: Requester,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     match *request.method() {
         Method::GET | Method::HEAD => json(&serde_json::json!({ "jobs": node.warm_jobs.list() })),
         Method::POST => start(node, request, requester).await,
@@ -57,7 +57,7 @@ async fn start(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
     requester: Requester,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     authorize(node, request.headers(), GuardedAction::Purge)?;
     let token = member_token(node, request.headers());
     let usual = usual_host(node, request.headers());

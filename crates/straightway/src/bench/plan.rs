@@ -85,9 +85,9 @@ impl FromStr for Mix {
 
 /// A pseudo-random generator (xorshift64*). The order of the keys need not be unpredictable.
 #[derive(Debug)]
-pub(super) struct Random(u64);
+pub(super) struct Xorshift(u64);
 
-impl Random {
+impl Xorshift {
     pub(super) fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
@@ -118,7 +118,7 @@ mod tests {
     fn a_mix_is_kept_to() {
         let reads = |mix: &str| {
             let mix: Mix = mix.parse().expect("a mix");
-            let mut random = Random::new(7);
+            let mut random = Xorshift::new(7);
             (0..10_000).filter(|_| mix.reads(random.next())).count()
         };
         assert_eq!(
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn bytes_have_the_length_asked_for() {
         for len in [0, 1, 7, 8, 1000] {
-            assert_eq!(Random::new(1).bytes(len).len(), len);
+            assert_eq!(Xorshift::new(1).bytes(len).len(), len);
         }
     }
 }

@@ -9,7 +9,7 @@ use http::{Method, Uri};
 use tokio::task::JoinSet;
 
 use super::latency::Latencies;
-use super::plan::{Options, Random, Until};
+use super::plan::{Options, Until, Xorshift};
 use crate::client::{Client, ClientError, Kept};
 
 /// Pause after a connection was refused.
@@ -113,7 +113,7 @@ impl Bench {
             path.parse().map_err(refused)
         };
         let keys = (0..options.keys.max(1)).map(key).collect::<Result<Vec<Uri>, _>>()?;
-        let body = Random::new(1).bytes(options.size).into();
+        let body = Xorshift::new(1).bytes(options.size).into();
         let live = Arc::default();
         Ok(Self(Arc::new(Workload { client, options, keys, body, live })))
     }
@@ -221,7 +221,7 @@ impl Workload {
         started: Instant,
         issued: Arc<AtomicU64>,
     ) -> Outcome {
-        let mut random = Random::new(number + 2);
+        let mut random = Xorshift::new(number + 2);
         let mut connection = Some(connection);
         let mut outcome = Outcome::default();
         while !self.stopped() && self.goes_on(started, &issued) {

@@ -9,7 +9,7 @@ use straightway_cache::CacheError;
 use straightway_mirrors::{ArtifactName, NameError};
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::output::harmless;
 use crate::client::ClientError;
 
@@ -22,7 +22,7 @@ const KINDS: [(&str, &str); 4] = [
 ];
 
 /// Prints a tip for people.
-pub(super) fn print(global: &Global, tip: Option<String>) {
+pub(super) fn print(global: &GlobalOptions, tip: Option<String>) {
     if let Some(tip) = tip.filter(|_| !global.json && !global.quiet) {
         eprintln!("  tip: {}", harmless(&tip));
     }

@@ -13,8 +13,8 @@ use straightway_proxy::probe::PullClient;
 
 use super::argument_tips;
 use super::failure::Failure;
-use super::global::Global;
-use super::missing::Missing;
+use super::global::GlobalOptions;
+use super::missing::MissingMembers;
 use super::names::fetch_json;
 use super::output::{harmless, print_error, print_json, print_line, print_table};
 use super::question::MAX_ANSWER_BYTES;
@@ -88,7 +88,7 @@ async fn is_own(admin: &Client, typed: &str, is_beginning: bool) -> bool {
 
 /// Says that a name or a prefix selects nothing. That is a failure only for a name that is more than its kind.
 pub(super) fn nothing_matches(
-    global: &Global,
+    global: &GlobalOptions,
     typed: &str,
     name: Option<&ArtifactName>,
 ) -> Result<(), Failure> {
@@ -116,7 +116,7 @@ fn no_match(name: &ArtifactName) -> Box<dyn std::error::Error + Send + Sync> {
 
 /// Prints the artifacts that match `name`, for `ls`.
 pub(super) async fn list(
-    global: &Global,
+    global: &GlobalOptions,
     admin: &Client,
     name: &ArtifactName,
 ) -> Result<(), Failure> {
@@ -133,9 +133,9 @@ pub(super) async fn fetch_all(admin: &Client) -> Option<ArtifactList> {
     list.ok().filter(|list| !list.artifacts.is_empty())
 }
 
-pub(super) fn print_list(global: &Global, list: ArtifactList) -> Result<(), Failure> {
+pub(super) fn print_list(global: &GlobalOptions, list: ArtifactList) -> Result<(), Failure> {
     let ArtifactList { artifacts: rows, total, missing_members } = list;
-    Missing::of(missing_members).warn("listed");
+    MissingMembers::of(missing_members).warn("listed");
     if total > rows.len() {
         eprintln!("warning: only {} of {total} are listed; give a longer name", rows.len());
     }
@@ -169,7 +169,7 @@ pub(super) fn print_list(global: &Global, list: ArtifactList) -> Result<(), Fail
 
 /// Describes an artifact, for `stat`. A name without a version means the default version if that is stored, and else all versions.
 pub(super) async fn describe(
-    global: &Global,
+    global: &GlobalOptions,
     admin: &Client,
     name: &ArtifactName,
 ) -> Result<(), Failure> {
@@ -185,7 +185,7 @@ pub(super) async fn describe(
         }
         reply => serde_json::from_str(&reply?.text(256 << 20).await)?,
     };
-    Missing::of(list.missing_members).warn("counted");
+    MissingMembers::of(list.missing_members).warn("counted");
     let is_default = |row: &ArtifactRow| {
         row.pointers.iter().any(|pointer| Some(&**pointer) == name.kind.default_version())
     };
@@ -219,7 +219,7 @@ pub(super) async fn describe(
 /// Removes the artifacts that match `name` and prints the result, for `rm`. Returns `false` if nothing matches or a member did not answer,
 /// so that the command can go on with other names.
 pub(super) async fn remove_and_say(
-    global: &Global,
+    global: &GlobalOptions,
     admin: &Client,
     name: &ArtifactName,
 ) -> Result<bool, Failure> {
@@ -254,7 +254,7 @@ pub(super) async fn remove(
             Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(None),
             reply => serde_json::from_str(&reply?.text(64 << 20).await)?,
         };
-    Missing::of(removal.missing_members.clone())
+    MissingMembers::of(removal.missing_members.clone())
         .warn("all removed, so repeat the command when it is back");
     if removal.removed.is_empty() && removal.purged == 0 && removal.missing_members.is_empty() {
         eprintln!(

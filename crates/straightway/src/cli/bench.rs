@@ -10,11 +10,11 @@ use indicatif::{ProgressBar, ProgressDrawTarget};
 use serde_json::json;
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::listeners;
 use super::output::{harmless, print_json, print_line, print_table};
 use super::typed_path::typed_path;
-use crate::bench::{Bench as Run, Latencies, Live, Mix, Options, Outcome, Side, Until};
+use crate::bench::{Bench, Latencies, Live, Mix, Options, Outcome, Side, Until};
 use crate::config::units::{duration, human_bytes, size};
 
 /// The largest object. Requests share its bytes, which are in memory.
@@ -24,7 +24,7 @@ const MAX_SIZE: u64 = 1 << 30;
 ///
 /// Stores, overwrites and reads the objects PREFIX00000000, PREFIX00000001 and so on, and removes them at the end.
 #[derive(Debug, Args)]
-pub(super) struct Bench {
+pub(super) struct BenchArgs {
     /// Connections, each with one request at a time
     #[arg(long, default_value = "16", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
     connections: u16,
@@ -60,8 +60,8 @@ fn object_size(text: &str) -> Result<usize, String> {
     fits.ok_or_else(|| "give at most 1GiB".to_owned())
 }
 
-impl Bench {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl BenchArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = listeners::data(global, self.token_file.as_ref())?;
         let options = Options {
             connections: self.connections.into(),
@@ -71,7 +71,7 @@ impl Bench {
             mix: self.mix,
             prefix: self.prefix,
         };
-        let run = Run::new(client, options.clone())?;
+        let run = Bench::new(client, options.clone())?;
         let line = LiveLine::start(global.quiet, run.live());
         let live = run.live();
         let asked = tokio::spawn(async move {
@@ -100,7 +100,7 @@ impl Bench {
     }
 }
 
-async fn measure(run: &Run, line: &LiveLine, mix: Mix) -> Result<Outcome, Failure> {
+async fn measure(run: &Bench, line: &LiveLine, mix: Mix) -> Result<Outcome, Failure> {
     if mix.get > 0 {
         line.now("filling");
         run.fill().await?;

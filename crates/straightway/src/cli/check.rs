@@ -5,9 +5,9 @@ use clap::Args;
 use serde_json::json;
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::output::{harmless, print_json, print_line};
-use crate::config::file::{ConfigFile, Finding};
+use crate::config::file::{ConfigFile, ConfigFinding};
 use crate::config::groups::Settings;
 use crate::config::idle;
 use crate::config::options::DEFAULT_FILE;
@@ -15,14 +15,14 @@ use crate::node::check_start;
 
 /// Arguments of `check`.
 #[derive(Debug, Args)]
-pub(super) struct Check {
+pub(super) struct CheckArgs {
     /// Configuration file
     #[arg(value_name = "FILE", default_value = DEFAULT_FILE)]
     file: PathBuf,
 }
 
-impl Check {
-    pub(super) fn run(&self, global: &Global) -> Result<(), Failure> {
+impl CheckArgs {
+    pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), Failure> {
         let mut file = ConfigFile::read(Some(&self.file))?;
         check_start(&mut file);
         if let (Ok(node), Ok(more)) = (file.options.settings(), file.more.settings()) {
@@ -30,7 +30,7 @@ impl Check {
                 file.add_finding(key, warning, true);
             }
         }
-        let (warnings, errors): (Vec<&Finding>, Vec<&Finding>) =
+        let (warnings, errors): (Vec<&ConfigFinding>, Vec<&ConfigFinding>) =
             file.findings.iter().partition(|finding| finding.is_warning);
         if global.json {
             print_json(&json!({ "file": self.file, "errors": errors, "warnings": warnings }))?;

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::listeners;
 use super::output::{print_json, print_line, print_table};
 use super::typed_path::typed_path;
@@ -23,7 +23,7 @@ const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
 /// Arguments of `cluster`.
 #[derive(Debug, Args)]
-pub(super) struct Cluster {
+pub(super) struct ClusterArgs {
     #[command(subcommand)]
     action: Action,
     /// File with the node's bearer token
@@ -64,8 +64,8 @@ enum Action {
     },
 }
 
-impl Cluster {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl ClusterArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
         let ask = async |method: Method, path: &'static str, body: Option<Value>| {
             let mut headers = HeaderMap::new();
@@ -114,7 +114,7 @@ fn lifetime_of(text: &str) -> Result<Duration, Failure> {
     })
 }
 
-fn ticket(global: &Global, answer: &Value) -> Result<(), Failure> {
+fn ticket(global: &GlobalOptions, answer: &Value) -> Result<(), Failure> {
     if global.json {
         print_json(&json!({ "ticket": answer["ticket"], "expires_ms": answer["expires_ms"] }))?;
     } else {
@@ -123,7 +123,7 @@ fn ticket(global: &Global, answer: &Value) -> Result<(), Failure> {
     Ok(())
 }
 
-fn status(global: &Global, status: &Value) -> Result<(), Failure> {
+fn status(global: &GlobalOptions, status: &Value) -> Result<(), Failure> {
     if global.json {
         print_json(status)?;
         return Ok(());

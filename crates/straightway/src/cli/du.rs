@@ -9,7 +9,7 @@ use straightway_proxy::usage::{UsageAmount, UsageKind, UsageLabel, UsageReport};
 
 use super::artifacts::{name_in, nothing_matches};
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::names::fetch_json;
 use super::output::{harmless, print_json, print_table};
 use super::typed_path::typed_path;
@@ -21,7 +21,7 @@ use crate::shown::redacted_key;
 
 /// Arguments of `du`.
 #[derive(Debug, Args)]
-pub(super) struct Du {
+pub(super) struct DuArgs {
     /// Count only objects whose keys, paths or URLs begin with this; or KIND: and the beginning of a name
     #[arg(default_value = "")]
     prefix: String,
@@ -34,15 +34,15 @@ pub(super) struct Du {
 }
 
 #[derive(Debug, Deserialize)]
-struct Answer {
+struct UsageAnswer {
     #[serde(flatten)]
     usage: UsageReport,
     #[serde(default)]
     missing_members: Vec<MissingMember>,
 }
 
-impl Du {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl DuArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         names::refuse_redacted(&self.prefix)?;
         let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
         let host = authority_of(&global.url).unwrap_or_default();
@@ -50,7 +50,7 @@ impl Du {
             [&host, &self.prefix].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
         let path = format!("/api/du?prefix={prefix}&host={host}&limit={}", self.limit);
         let answer: Value = fetch_json(&client, &path).await?;
-        let Answer { usage, missing_members } = serde_json::from_value(answer.clone())?;
+        let UsageAnswer { usage, missing_members } = serde_json::from_value(answer.clone())?;
         if global.json {
             print_json(&answer)?;
         }

@@ -10,7 +10,7 @@ use straightway_proxy::explain::StoredFacts;
 
 use super::artifacts::has_kind;
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::output::{harmless, print_json, print_line};
 use super::typed_path::typed_path;
 use super::{listeners, names};
@@ -23,7 +23,7 @@ const ENDPOINT: &str = "/api/explain";
 
 /// Arguments of `explain`.
 #[derive(Debug, Args)]
-pub(super) struct Explain {
+pub(super) struct ExplainArgs {
     /// The path or URL that clients use, a key, or a name such as `huggingface:ORG/MODEL`
     #[arg(value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
@@ -49,8 +49,8 @@ struct Explanation {
     table: Option<String>,
 }
 
-impl Explain {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl ExplainArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         names::refuse_redacted(&self.name)?;
         let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
         let path = format!("{ENDPOINT}?{}", self.query(&global.url));

@@ -16,11 +16,11 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _, BufWriter};
 
 use super::bundled::{BundleListing, line_of};
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::import::contents_of;
 use super::list_file::ListFiles;
 use super::listeners;
-use super::output::{Bar, harmless, print_json, print_line};
+use super::output::{TransferBar, harmless, print_json, print_line};
 use super::typed_path::typed_path;
 use crate::artifacts::export_fields::{
     EXPORTED, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS, WARNING,
@@ -34,7 +34,7 @@ const WRITE_BYTES: usize = 1 << 20;
 
 /// Arguments of `export`.
 #[derive(Debug, Args)]
-pub(super) struct Export {
+pub(super) struct ExportArgs {
     /// Names such as huggingface:ORG/MODEL and docker:IMAGE:TAG, or their beginnings, such as pypi:
     #[arg(required_unless_present_any = ["file", "kept"], value_name = "NAME")]
     names: Vec<String>,
@@ -65,15 +65,15 @@ pub(super) struct Export {
 #[error("--since cannot use {}", .0.display())]
 struct SinceError(PathBuf, #[source] Box<dyn std::error::Error + Send + Sync>);
 
-impl Export {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl ExportArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let path = &self.output;
         let is_stdout = self.output.as_os_str() == "-";
         if is_stdout && io::stdout().is_terminal() {
             let why = "a bundle is not written to a terminal; give -o a file, or use a pipe";
             return Err(Failure::Error(why.into()));
         }
-        let bar = Bar::new(&path.display().to_string(), global.quiet || global.json);
+        let bar = TransferBar::new(&path.display().to_string(), global.quiet || global.json);
         let mut listing = BundleListing::new();
         let written = self.write(global, &bar, &mut listing).await;
         bar.finish();
@@ -146,8 +146,8 @@ impl Export {
     /// Requests the bundle and writes it to the output. Returns the node's reply, whose body has been read.
     async fn write(
         &self,
-        global: &Global,
-        bar: &Bar,
+        global: &GlobalOptions,
+        bar: &TransferBar,
         listing: &mut BundleListing,
     ) -> Result<Reply, Failure> {
         let (listed, lock) = self.files.read(|name| Ok(name.to_owned()))?;
@@ -209,7 +209,7 @@ impl Export {
 async fn replace(
     reply: &mut Reply,
     path: &Path,
-    bar: &Bar,
+    bar: &TransferBar,
     listing: &mut BundleListing,
 ) -> Result<(), Failure> {
     let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
@@ -232,7 +232,7 @@ async fn copy(
     reply: &mut Reply,
     to: impl AsyncWrite + Unpin,
     path: &Path,
-    bar: &Bar,
+    bar: &TransferBar,
     listing: &mut BundleListing,
 ) -> Result<(), Failure> {
     let mut to = BufWriter::with_capacity(WRITE_BYTES, to);

@@ -14,7 +14,7 @@ pub(super) struct LocalFile {
 
 /// A path that is not stored, and why.
 #[derive(Debug)]
-pub(super) struct Skipped {
+pub(super) struct SkippedPath {
     pub(super) path: PathBuf,
     pub(super) why: String,
     /// Whether skipping the path is an error, because the node then lacks an object. Otherwise it is a warning.
@@ -23,9 +23,9 @@ pub(super) struct Skipped {
 
 /// Files to store, and the paths that were skipped.
 #[derive(Debug, Default)]
-pub(super) struct Files {
+pub(super) struct LocalFiles {
     pub(super) found: Vec<LocalFile>,
-    pub(super) skipped: Vec<Skipped>,
+    pub(super) skipped: Vec<SkippedPath>,
 }
 
 /// A prefix of keys as a folder: without a slash at its beginning, and with one at its end unless it is empty.
@@ -34,7 +34,7 @@ pub(super) fn folder_prefix(text: &str) -> String {
     if text.is_empty() || text.ends_with('/') { text.to_owned() } else { format!("{text}/") }
 }
 
-impl Files {
+impl LocalFiles {
     /// Adds a path of the command line, under the name that it has in its folder.
     pub(super) fn add(&mut self, path: &Path, prefix: &str, takes_folders: bool) {
         // Links on the command line are followed, also to folders.
@@ -124,11 +124,11 @@ impl Files {
     }
 
     fn fail(&mut self, path: &Path, why: String) {
-        self.skipped.push(Skipped { path: path.to_path_buf(), why, is_failure: true });
+        self.skipped.push(SkippedPath { path: path.to_path_buf(), why, is_failure: true });
     }
 
     fn pass(&mut self, path: &Path, why: &str) {
-        self.skipped.push(Skipped {
+        self.skipped.push(SkippedPath {
             path: path.to_path_buf(),
             why: why.to_owned(),
             is_failure: false,
@@ -185,7 +185,7 @@ mod tests {
         for (target, link) in [("z", "web/link"), ("..", "web/up"), ("nowhere", "web/broken")] {
             std::os::unix::fs::symlink(target, at(link)).expect("linked");
         }
-        let mut files = Files::default();
+        let mut files = LocalFiles::default();
         files.add(&at("web"), "to/", true);
         let keys: Vec<&str> = files.found.iter().map(|file| &*file.key).collect();
         let expected =

@@ -6,21 +6,21 @@ use serde_json::json;
 use straightway_cache::FsckReport;
 
 use super::failure::Failure;
-use super::global::Global;
-use super::output::{Bar, print_json, print_line};
+use super::global::GlobalOptions;
+use super::output::{TransferBar, print_json, print_line};
 use crate::client::Progress;
 use crate::config::units::human_bytes;
 
 /// Arguments of `fsck`.
 #[derive(Debug, Args)]
-pub(super) struct Fsck {
+pub(super) struct FsckArgs {
     /// The cache files or block devices
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
 }
 
-impl Fsck {
-    pub(super) fn run(&self, global: &Global) -> Result<(), Failure> {
+impl FsckArgs {
+    pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), Failure> {
         // A disk that cannot be read must not keep the others from being checked.
         let outcomes: Vec<_> = self.files.iter().map(|file| Self::check(file, global)).collect();
         let (damaged, unread): (Vec<_>, Vec<_>) = outcomes
@@ -30,8 +30,8 @@ impl Fsck {
         unread.into_iter().chain(damaged).next().map_or(Ok(()), Err)
     }
 
-    fn check(file: &Path, global: &Global) -> Result<(), Failure> {
-        let bar = Bar::new("checking", global.quiet);
+    fn check(file: &Path, global: &GlobalOptions) -> Result<(), Failure> {
+        let bar = TransferBar::new("checking", global.quiet);
         let report = straightway_cache::fsck(file, |progress| bar.done(progress.bytes));
         bar.finish();
         let report = report?;

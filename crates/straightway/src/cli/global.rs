@@ -8,7 +8,7 @@ use super::typed_path::typed_path;
 
 /// Options of every command that talks to a node.
 #[derive(Debug, Clone, Args)]
-pub(super) struct Global {
+pub(super) struct GlobalOptions {
     /// Data listener of the node, if it is not that of ./straightway.toml
     #[arg(
         long,

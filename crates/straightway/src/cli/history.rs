@@ -8,7 +8,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use straightway_artifacts::history::{ChangeList, HistoryItem, HoldLength, ListedChange};
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::listeners;
 use super::names::fetch_json;
 use super::output::{harmless, print_json, print_table};
@@ -28,7 +28,7 @@ const COMMIT_DIGITS: usize = 40;
 
 /// Arguments of `history`.
 #[derive(Debug, Args)]
-pub(super) struct History {
+pub(super) struct HistoryArgs {
     /// Only the changes of a model, image or package, such as `huggingface:ORG/MODEL`; also a version, a part of names, or a path
     name: Option<String>,
     /// Most changes to show, the newest first
@@ -39,8 +39,8 @@ pub(super) struct History {
     token_file: Option<PathBuf>,
 }
 
-impl History {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl HistoryArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let admin = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
         let name = self.name.unwrap_or_default();
         let encoded = utf8_percent_encode(&name, NON_ALPHANUMERIC);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use tokio::net::TcpStream;
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::typed_path::cleaned;
 use crate::client::{Client, admin_url_of};
 use crate::config::options::{ConfigError, read_token};
@@ -15,14 +15,17 @@ const DEFAULT_ADMIN: &str = "127.0.0.1:8081";
 const TOKEN_VARIABLE: &str = "STRAIGHTWAY_TOKEN_FILE";
 
 /// A client for the data listener that may change objects.
-pub(super) fn data(global: &Global, token_file: Option<&PathBuf>) -> Result<Client, Failure> {
+pub(super) fn data(
+    global: &GlobalOptions,
+    token_file: Option<&PathBuf>,
+) -> Result<Client, Failure> {
     let token = token_file.map(|path| read_token(path)).transpose()?;
     client(global, &global.url, token)
 }
 
 /// A client for the data listener that only reads.
 pub(super) fn data_to_read(
-    global: &Global,
+    global: &GlobalOptions,
     token_file: Option<&PathBuf>,
 ) -> Result<Client, Failure> {
     let token = token_to_read(token_file)?;
@@ -31,7 +34,7 @@ pub(super) fn data_to_read(
 
 /// A client for the admin listener that may change things.
 pub(super) async fn admin(
-    global: &Global,
+    global: &GlobalOptions,
     token_file: Option<&PathBuf>,
 ) -> Result<Client, Failure> {
     let token = token_file.map(|path| read_token(path)).transpose()?;
@@ -41,7 +44,7 @@ pub(super) async fn admin(
 
 /// A client for the admin listener that only reads.
 pub(super) async fn admin_to_read(
-    global: &Global,
+    global: &GlobalOptions,
     token_file: Option<&PathBuf>,
 ) -> Result<Client, Failure> {
     let token = token_to_read(token_file)?;
@@ -50,7 +53,7 @@ pub(super) async fn admin_to_read(
 }
 
 /// A client with the given token. Without one, it uses the token of the configuration file, but only for that file's node.
-fn client(global: &Global, url: &str, mut token: Option<Secret>) -> Result<Client, Failure> {
+fn client(global: &GlobalOptions, url: &str, mut token: Option<Secret>) -> Result<Client, Failure> {
     let ca_file = global.ca_file.as_deref();
     let node = match &global.local {
         Some(Ok(node)) if node.listens_at(url) => node,
@@ -100,7 +103,7 @@ fn token_to_read(token_file: Option<&PathBuf>) -> Result<Option<Secret>, ConfigE
 /// The URL that was given for the admin listener, or the port after the data listener's.
 ///
 /// If nothing answers there on this machine, it is `default`: the node may have been started with another `--listen` only.
-async fn admin_url(global: &Global, default: &str) -> String {
+async fn admin_url(global: &GlobalOptions, default: &str) -> String {
     if let Some(url) = &global.admin_url {
         return url.clone();
     }
@@ -129,7 +132,7 @@ mod tests {
         let silent = TcpSocket::new_v4().expect("a socket");
         silent.bind(([127, 0, 0, 1], 0).into()).expect("a port");
         let next = silent.local_addr().expect("an address").port();
-        let mut global = Global {
+        let mut global = GlobalOptions {
             url: format!("http://127.0.0.1:{}", next - 1),
             admin_url: None,
             ca_file: None,

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::client::address_of;
 use crate::config::options::{DEFAULT_FILE, read_token};
-use crate::config::outline::{self, Outline, check_regular};
+use crate::config::outline::{self, ConfigOutline, check_regular};
 use crate::config::settings::{NodeSettings, Secret};
 use crate::config::values::path;
 use crate::state::addresses::NodeAddresses;
@@ -56,7 +56,7 @@ impl LocalNode {
         variable: impl Fn(&str) -> Option<String>,
         is_local: impl Fn(SocketAddr) -> bool,
     ) -> Result<Self, String> {
-        let outline = Outline::read(file)?;
+        let outline = ConfigOutline::read(file)?;
         let text = |key: &str| {
             variable(&format!("STRAIGHTWAY_{}", key.to_uppercase())).or_else(|| outline.text(key))
         };

@@ -10,13 +10,13 @@ use crate::client::ClientError;
 
 /// Arguments of `completions`.
 #[derive(Debug, Args)]
-pub(super) struct Completions {
+pub(super) struct CompletionsArgs {
     /// Shell that completes the commands
     #[arg(value_enum)]
     shell: Shell,
 }
 
-impl Completions {
+impl CompletionsArgs {
     pub(super) fn run(&self, mut command: Command) -> Result<(), Failure> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut command, "straightway", &mut script);
@@ -26,12 +26,12 @@ impl Completions {
 
 /// Arguments of `man`.
 #[derive(Debug, Args)]
-pub(super) struct Man {
+pub(super) struct ManArgs {
     /// Directory for the pages of all commands [default: print the main page]
     dir: Option<PathBuf>,
 }
 
-impl Man {
+impl ManArgs {
     pub(super) fn run(&self, command: Command) -> Result<(), Failure> {
         let Some(dir) = &self.dir else {
             let mut page = Vec::new();

@@ -7,23 +7,23 @@ use futures_util::StreamExt;
 use http::StatusCode;
 
 use super::failure::Failure;
-use super::files::{LocalFile, Skipped};
-use super::output::{Bar, harmless, print_error};
+use super::files::{LocalFile, SkippedPath};
+use super::output::{TransferBar, harmless, print_error};
 use crate::client::{ClientError, Progress};
 
 /// Adds the progress of one file to the bar for all files.
-pub(super) struct Share {
-    bar: Arc<Bar>,
+pub(super) struct FileProgress {
+    bar: Arc<TransferBar>,
     done: AtomicU64,
 }
 
-impl Share {
-    pub(super) fn of(bar: &Arc<Bar>) -> Arc<Self> {
+impl FileProgress {
+    pub(super) fn of(bar: &Arc<TransferBar>) -> Arc<Self> {
         Arc::new(Self { bar: bar.clone(), done: AtomicU64::new(0) })
     }
 }
 
-impl Progress for Share {
+impl Progress for FileProgress {
     /// Does nothing, because the bar already knows the total length of all files.
     fn total(&self, _bytes: u64) {}
 
@@ -37,7 +37,7 @@ impl Progress for Share {
 pub(super) async fn each<F: Future<Output = Result<(), Failure>>>(
     files: Vec<LocalFile>,
     jobs: usize,
-    bar: &Bar,
+    bar: &TransferBar,
     json: bool,
     act: impl Fn(LocalFile) -> F,
 ) -> Result<bool, Failure> {
@@ -66,8 +66,8 @@ fn is_of_one_file(error: &(dyn std::error::Error + 'static)) -> bool {
 }
 
 /// Prints the paths that are not stored. Returns whether all of them are only warnings.
-pub(super) fn tell_skipped(skipped: &[Skipped], quiet: bool) -> bool {
-    for Skipped { path, why, is_failure } in skipped {
+pub(super) fn tell_skipped(skipped: &[SkippedPath], quiet: bool) -> bool {
+    for SkippedPath { path, why, is_failure } in skipped {
         let word = if *is_failure { "error" } else { "warning" };
         if *is_failure || !quiet {
             eprintln!("{word}: {} {}", harmless(&path.display().to_string()), harmless(why));

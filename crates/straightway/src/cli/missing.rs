@@ -8,9 +8,9 @@ use crate::objects::MissingMember;
 
 /// The members that are missing in any of several answers.
 #[derive(Debug, Default)]
-pub(super) struct Missing(BTreeMap<u64, MissingMember>);
+pub(super) struct MissingMembers(BTreeMap<u64, MissingMember>);
 
-impl Missing {
+impl MissingMembers {
     pub(super) fn of(members: Vec<MissingMember>) -> Self {
         Self(members.into_iter().map(|member| (member.id, member)).collect())
     }

@@ -58,7 +58,7 @@ use std::process::ExitCode;
 use clap::{Arg, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use self::failure::Failure;
-use self::global::Global;
+use self::global::GlobalOptions;
 use crate::client::{ClientError, STANDARD_OUTPUT};
 use crate::config::options::ConfigError;
 
@@ -67,7 +67,7 @@ use crate::config::options::ConfigError;
 #[command(name = "straightway", version, propagate_version = true)]
 struct Cli {
     #[command(flatten)]
-    global: Global,
+    global: GlobalOptions,
     #[command(subcommand)]
     command: Command,
 }
@@ -75,57 +75,57 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run a node: a mirror, a caching proxy or a store of files
-    Serve(Box<serve::Serve>),
+    Serve(Box<serve::ServeArgs>),
     /// Check a configuration file and show each error with its line
-    Check(check::Check),
+    Check(check::CheckArgs),
     /// Store a file under a key, or several files below a prefix
-    Put(put::Put),
+    Put(put::PutArgs),
     /// Store the files of a directory that the node does not have yet
-    Sync(sync::Sync),
+    Sync(sync::SyncArgs),
     /// Download an object, resume if need be, and verify its digest
-    Get(objects::Get),
+    Get(objects::GetArgs),
     /// Prefetch models, images, packages or URLs; --keep protects them
-    Warm(warm::Warm),
+    Warm(warm::WarmArgs),
     /// Write stored models, images and packages into a tar bundle
-    Export(export::Export),
+    Export(export::ExportArgs),
     /// Verify and store a bundle, or the models and images of a folder
-    Import(import::Import),
+    Import(import::ImportArgs),
     /// Check stored artifacts against their digests, and mend them
-    Verify(verify::Verify),
+    Verify(verify::VerifyArgs),
     /// Show who kept, imported, moved, removed or purged what, and when
-    History(history::History),
+    History(history::HistoryArgs),
     /// List models, images and packages, or objects
-    Ls(objects::Ls),
+    Ls(objects::LsArgs),
     /// Show what takes the space
-    Du(du::Du),
+    Du(du::DuArgs),
     /// Describe a model, an image or an object, or the node's health
-    Stat(stat::Stat),
+    Stat(stat::StatArgs),
     /// Show why a URL is a hit or not, and which setting decides
-    Explain(explain::Explain),
+    Explain(explain::ExplainArgs),
     /// Remove objects, or models, images and packages with their files
-    Rm(objects::Rm),
+    Rm(objects::RmArgs),
     /// Remove old versions of models, images and packages, by count or by last pull
-    Prune(prune::Prune),
+    Prune(prune::PruneArgs),
     /// Purge objects by name, key, prefix or tag, or all of them
-    Purge(purge::Purge),
+    Purge(purge::PurgeArgs),
     /// Have a node read its configuration file and certificates again
-    Reload(reload::Reload),
+    Reload(reload::ReloadArgs),
     /// Show the events of a node, or its requests, as they happen
-    Watch(watch::Watch),
+    Watch(watch::WatchArgs),
     /// Show the busiest URLs of the last minute
-    Top(top::Top),
+    Top(top::TopArgs),
     /// Show and change the cluster that a node belongs to
-    Cluster(cluster::Cluster),
+    Cluster(cluster::ClusterArgs),
     /// Check a cache file that is not in use
-    Fsck(fsck::Fsck),
+    Fsck(fsck::FsckArgs),
     /// Measure loss, round trips, rates and the MTU of a UDP path
-    Probe(probe::Probe),
+    Probe(probe::ProbeArgs),
     /// Put load on a node, and measure its rates and latencies
-    Bench(bench::Bench),
+    Bench(bench::BenchArgs),
     /// Print a script that completes commands in a shell
-    Completions(manual::Completions),
+    Completions(manual::CompletionsArgs),
     /// Write manual pages
-    Man(manual::Man),
+    Man(manual::ManArgs),
 }
 
 impl Command {
@@ -197,7 +197,7 @@ pub fn main() -> ExitCode {
 }
 
 /// The exit code for a command's outcome. Also prints the error, if there is one.
-fn exit_code(outcome: Result<(), Failure>, global: &Global) -> ExitCode {
+fn exit_code(outcome: Result<(), Failure>, global: &GlobalOptions) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure::Printed) => ExitCode::FAILURE,
@@ -218,7 +218,7 @@ fn parse(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
 
 /// The command line. Commands that do not talk to a node accept the options for it too, but do not list them in their help.
 fn command() -> clap::Command {
-    let global = Global::augment_args(clap::Command::new("straightway"));
+    let global = GlobalOptions::augment_args(clap::Command::new("straightway"));
     let hidden = |shown: &'static [&str]| -> Vec<Arg> {
         let arguments =
             global.get_arguments().filter(|argument| !shown.contains(&argument.get_id().as_str()));

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use straightway_artifacts::commands::KeptNames;
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::question::MAX_ANSWER_BYTES;
 use crate::client::{Client, ClientError, authority_of};
 use crate::http::command::{COMMAND, PREVIEW};
@@ -34,7 +34,7 @@ pub(super) fn refuse_redacted(typed: &str) -> Result<(), Failure> {
 
 /// Removes objects from the cache, and never from an origin.
 #[derive(Debug)]
-pub(super) struct Remover<'a> {
+pub(super) struct ObjectRemover<'a> {
     client: &'a Client,
     /// The value of [`COMMAND`].
     kind: &'static str,
@@ -42,7 +42,7 @@ pub(super) struct Remover<'a> {
     is_safe: bool,
 }
 
-impl<'a> Remover<'a> {
+impl<'a> ObjectRemover<'a> {
     pub(super) fn new(client: &'a Client, kind: &'static str) -> Self {
         Self { client, kind, is_safe: false }
     }
@@ -118,7 +118,7 @@ fn is_temporary(status: StatusCode) -> bool {
 
 /// The key as it was typed, and the one that it stands for behind a route.
 pub(super) async fn keys(
-    global: &Global,
+    global: &GlobalOptions,
     admin: &Client,
     typed: &str,
 ) -> Result<Vec<String>, Failure> {
@@ -130,7 +130,7 @@ pub(super) async fn keys(
 
 /// The prefix as it was typed, and those that it stands for behind routes. They are sorted, and none begins with another.
 pub(super) async fn prefixes(
-    global: &Global,
+    global: &GlobalOptions,
     admin: &Client,
     typed: &str,
 ) -> Result<Vec<String>, Failure> {
@@ -156,7 +156,7 @@ pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
 }
 
 async fn resolve(
-    global: &Global,
+    global: &GlobalOptions,
     admin: &Client,
     kind: &str,
     typed: &str,

@@ -8,7 +8,7 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use http::{HeaderMap, Method};
 
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::local_node::{LocalNode, reachable};
 use super::output::harmless;
 use crate::client::{Client, address_of};
@@ -69,7 +69,7 @@ impl Machine for ThisMachine {
 }
 
 /// Fills in the addresses that no flag or variable gives. Fails if the command might harm a node that the user does not mean.
-pub(super) fn settle(global: &mut Global, matches: &ArgMatches) -> Result<(), String> {
+pub(super) fn settle(global: &mut GlobalOptions, matches: &ArgMatches) -> Result<(), String> {
     let Some(harm) = Harm::of(matches) else { return Ok(()) };
     let has_url = matches.value_source("url") != Some(ValueSource::DefaultValue);
     global.local = LocalNode::find();
@@ -77,7 +77,7 @@ pub(super) fn settle(global: &mut Global, matches: &ArgMatches) -> Result<(), St
 }
 
 fn choose(
-    global: &mut Global,
+    global: &mut GlobalOptions,
     has_url: bool,
     harm: Harm,
     machine: &impl Machine,
@@ -197,7 +197,7 @@ mod tests {
         std::fs::write(dir.path().join("used.cache"), "").unwrap();
         let words = std::iter::once("straightway").chain(line.split(' '));
         let matches = super::super::command().try_get_matches_from(words).unwrap();
-        let mut global = Global::from_arg_matches(&matches).unwrap();
+        let mut global = GlobalOptions::from_arg_matches(&matches).unwrap();
         global.local = Some(LocalNode::read(&file, false, |_| None, |_| true));
         let machine = Simulated { nodes, id: config_id(&file) };
         if choose(&mut global, line.contains("--url"), Harm::of(&matches).unwrap(), &machine)

@@ -14,11 +14,11 @@ use straightway_artifacts::commands::KeptNames;
 use super::argument_tips;
 use super::artifacts::{self, has_kind, name_in, nothing_matches};
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::listeners;
-use super::missing::Missing;
-use super::names::{self, Remover, fetch_json};
-use super::output::{Bar, harmless, print_json, print_line, print_table};
+use super::missing::MissingMembers;
+use super::names::{self, ObjectRemover, fetch_json};
+use super::output::{TransferBar, harmless, print_json, print_line, print_table};
 use super::question;
 use super::typed_path::typed_path;
 use crate::client::{Client, download_to_file, download_to_writer};
@@ -30,7 +30,7 @@ use crate::shown::{counted, redacted_key};
 
 /// Arguments of `get`.
 #[derive(Debug, Args)]
-pub(super) struct Get {
+pub(super) struct GetArgs {
     /// Key of the object; behind a route also its path or URL
     key: String,
     /// File to write [default: standard output]
@@ -41,11 +41,11 @@ pub(super) struct Get {
     token_file: Option<PathBuf>,
 }
 
-impl Get {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl GetArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         names::refuse_redacted(&self.key)?;
         let client = listeners::data_to_read(global, self.token_file.as_ref())?.for_name(&self.key);
-        let bar = Bar::new(&self.key, global.quiet);
+        let bar = TransferBar::new(&self.key, global.quiet);
         let fetched = match &self.output {
             Some(path) => download_to_file(&client, &self.key, path, &bar).await,
             None => download_to_writer(&client, &self.key, tokio::io::stdout(), &bar).await,
@@ -77,7 +77,7 @@ impl Get {
 
 /// Arguments of `ls`.
 #[derive(Debug, Args)]
-pub(super) struct Ls {
+pub(super) struct LsArgs {
     /// Show only objects whose keys, paths or URLs begin with this; or KIND: and the beginning of a name, such as huggingface:ORG/
     #[arg(default_value = "")]
     prefix: String,
@@ -95,14 +95,14 @@ struct Page {
     missing_members: Value,
 }
 
-impl Ls {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl LsArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
         if let Some(filter) = name_in(&client, &self.prefix, true).await? {
             return artifacts::list(global, &client, &filter.name).await;
         }
         let mut objects = Vec::new();
-        let mut missing = Missing::default();
+        let mut missing = MissingMembers::default();
         for prefix in names::prefixes(global, &client, &self.prefix).await? {
             objects.extend(list_noting(&client, &prefix, &mut missing).await?);
         }
@@ -157,14 +157,14 @@ fn print_below_artifacts(objects: Vec<Value>) -> std::io::Result<()> {
 
 /// All objects whose keys begin with `prefix`, in the order of their keys.
 pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<Value>, Failure> {
-    list_noting(client, prefix, &mut Missing::default()).await
+    list_noting(client, prefix, &mut MissingMembers::default()).await
 }
 
 /// As [`list`], and notes the members whose responses are left out.
 async fn list_noting(
     client: &Client,
     prefix: &str,
-    missing: &mut Missing,
+    missing: &mut MissingMembers,
 ) -> Result<Vec<Value>, Failure> {
     let mut objects = Vec::new();
     let prefix = utf8_percent_encode(prefix, NON_ALPHANUMERIC);
@@ -213,7 +213,7 @@ fn row(object: &Value, now_ms: u64) -> Vec<String> {
 
 /// Arguments of `rm`.
 #[derive(Debug, Args)]
-pub(super) struct Rm {
+pub(super) struct RmArgs {
     /// Keys to remove from the cache; behind a route also paths or URLs, or names such as huggingface:ORG/MODEL
     #[arg(required = true)]
     keys: Vec<String>,
@@ -225,11 +225,11 @@ pub(super) struct Rm {
     token_file: Option<PathBuf>,
 }
 
-impl Rm {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl RmArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = listeners::data(global, self.token_file.as_ref())?;
         self.keys.iter().map(String::as_str).try_for_each(names::refuse_redacted)?;
-        let mut remover = Remover::new(&client, NAME);
+        let mut remover = ObjectRemover::new(&client, NAME);
         if !self.yes && question::can_ask(global) {
             let mut preview = async || {
                 let mut kept = KeptNames::default();

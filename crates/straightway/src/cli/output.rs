@@ -74,9 +74,9 @@ pub(super) fn print_table(headings: &[&str], rows: &[Vec<String>]) -> io::Result
 }
 
 /// A progress bar with rate and remaining time, on a terminal only.
-pub(super) struct Bar(ProgressBar);
+pub(super) struct TransferBar(ProgressBar);
 
-impl Bar {
+impl TransferBar {
     pub(super) fn new(what: &str, quiet: bool) -> Self {
         if quiet || !io::stderr().is_terminal() {
             return Self(ProgressBar::hidden());
@@ -114,7 +114,7 @@ impl Bar {
     }
 }
 
-impl Progress for Bar {
+impl Progress for TransferBar {
     fn total(&self, bytes: u64) {
         self.0.set_style(Self::style(
             "{msg} {wide_bar} {bytes}/{total_bytes} {binary_bytes_per_sec} {eta}",

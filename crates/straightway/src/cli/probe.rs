@@ -9,14 +9,14 @@ use indicatif::{ProgressBar, ProgressDrawTarget};
 use serde_json::json;
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::output::{print_json, print_line, print_table};
 use crate::config::units::human_bytes;
 use crate::probe::{Options, ProbeError, Report, RoundTrips, Tally, listen, probe};
 
 /// Arguments of `probe`.
 #[derive(Debug, Args)]
-pub(super) struct Probe {
+pub(super) struct ProbeArgs {
     /// Address of a running `straightway probe --listen`
     #[arg(required_unless_present = "listen", conflicts_with = "listen", value_name = "HOST:PORT")]
     target: Option<String>,
@@ -43,8 +43,8 @@ fn size(text: &str) -> Result<usize, String> {
     }
 }
 
-impl Probe {
-    pub(super) fn run(&self, global: &Global) -> Result<(), Failure> {
+impl ProbeArgs {
+    pub(super) fn run(&self, global: &GlobalOptions) -> Result<(), Failure> {
         if let Some(address) = self.listen {
             return Self::answer(address, global);
         }
@@ -78,7 +78,7 @@ impl Probe {
         Ok(())
     }
 
-    fn answer(address: SocketAddr, global: &Global) -> Result<(), Failure> {
+    fn answer(address: SocketAddr, global: &GlobalOptions) -> Result<(), Failure> {
         let ready = |address| {
             // Probes are answered even if this line cannot be printed.
             let _read = if global.json {

@@ -10,9 +10,9 @@ use straightway_artifacts::commands::{PruneReason, PruneReport, PruneRequest, Pr
 
 use super::artifacts::{date, time_ago};
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::listeners;
-use super::missing::Missing;
+use super::missing::MissingMembers;
 use super::output::{print_json, print_line, print_table};
 use super::typed_path::typed_path;
 use super::verify::name_or_beginning;
@@ -24,7 +24,7 @@ const ENDPOINT: &str = "/api/prune";
 /// Arguments of `prune`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("rule").required(true).multiple(true))]
-pub(super) struct Prune {
+pub(super) struct PruneArgs {
     /// Names such as huggingface:ORG/MODEL and docker:IMAGE, or their beginnings, such as pypi: [default: all]
     #[arg(value_name = "NAME", value_parser = name_or_beginning)]
     names: Vec<String>,
@@ -45,10 +45,10 @@ pub(super) struct Prune {
     token_file: Option<PathBuf>,
 }
 
-impl Prune {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl PruneArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let report = self.request(global).await?;
-        Missing::of(report.missing_members.clone()).warn("looked at");
+        MissingMembers::of(report.missing_members.clone()).warn("looked at");
         let has = |reason| report.versions.iter().any(|version| version.reason == reason);
         if global.json {
             print_json(&report)?;
@@ -74,7 +74,7 @@ impl Prune {
         Ok(())
     }
 
-    async fn request(&self, global: &Global) -> Result<PruneReport, Failure> {
+    async fn request(&self, global: &GlobalOptions) -> Result<PruneReport, Failure> {
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
         let request = serde_json::to_vec(&PruneRequest {
             names: self.names.clone(),

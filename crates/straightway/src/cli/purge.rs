@@ -12,8 +12,8 @@ use straightway_mirrors::ArtifactName;
 
 use super::artifacts::{self, name_in, nothing_matches};
 use super::failure::Failure;
-use super::global::Global;
-use super::missing::Missing;
+use super::global::GlobalOptions;
+use super::missing::MissingMembers;
 use super::output::{print_json, print_line};
 use super::question::{self, MAX_ANSWER_BYTES};
 use super::typed_path::typed_path;
@@ -23,7 +23,7 @@ use crate::http::purge::OWN_OBJECTS_STAY;
 
 /// Arguments of `purge`.
 #[derive(Debug, Args)]
-pub(super) struct Purge {
+pub(super) struct PurgeArgs {
     #[command(flatten)]
     what: What,
     /// Only mark responses of origins stale: they are revalidated, and can still be served while the origin fails
@@ -57,8 +57,8 @@ struct What {
     all: bool,
 }
 
-impl Purge {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl PurgeArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
         let What { name, key, prefix, tag, all: _ } = self.what;
         let key = key.or(name);
@@ -90,7 +90,7 @@ impl Purge {
             kept = removal.kept;
         }
         let mut is_complete = true;
-        let mut missing = Missing::default();
+        let mut missing = MissingMembers::default();
         let mut has_own_objects = true;
         for mut request in wanted {
             // Older nodes refuse this field, whatever its value.

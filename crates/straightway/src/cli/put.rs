@@ -7,11 +7,11 @@ use clap::Args;
 use serde_json::json;
 
 use super::failure::Failure;
-use super::files::{Files, folder_prefix};
-use super::global::Global;
+use super::files::{LocalFiles, folder_prefix};
+use super::global::GlobalOptions;
 use super::listeners;
-use super::many::{Share, each, tell_skipped};
-use super::output::{Bar, harmless, print_json, print_line};
+use super::many::{FileProgress, each, tell_skipped};
+use super::output::{TransferBar, harmless, print_json, print_line};
 use super::own_keys::OwnKeys;
 use super::typed_path::typed_path;
 use crate::client::{Client, Fetched, PutOptions, put_file, put_stdin};
@@ -25,7 +25,7 @@ use crate::media_type;
     override_usage = "straightway put [OPTIONS] <FILE> [KEY]\n       straightway put [OPTIONS] --to <PREFIX/> <FILE>...\n       \
                       straightway put [OPTIONS] -r <FOLDER>..."
 )]
-pub(super) struct Put {
+pub(super) struct PutArgs {
     /// File to store, or - for standard input; then its key [default: the file's name]
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
@@ -36,7 +36,7 @@ pub(super) struct Put {
     #[arg(long, short)]
     recursive: bool,
     #[command(flatten)]
-    described: Described,
+    described: MetadataOptions,
     /// MIME type [default: guessed from the file's name]
     #[arg(long, value_name = "TYPE")]
     content_type: Option<String>,
@@ -50,7 +50,7 @@ pub(super) struct Put {
 
 /// Options that hold for all objects of one command.
 #[derive(Debug, Clone, Args)]
-pub(super) struct Described {
+pub(super) struct MetadataOptions {
     /// Lifetime, such as 12h [default: the node's]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     max_age: Option<Duration>,
@@ -59,7 +59,7 @@ pub(super) struct Described {
     tags: Vec<String>,
 }
 
-impl Described {
+impl MetadataOptions {
     /// Whether any option is set. Then equal bytes do not prove that an object is up to date.
     pub(super) fn is_given(&self) -> bool {
         self.max_age.is_some() || !self.tags.is_empty()
@@ -77,8 +77,8 @@ impl Described {
     }
 }
 
-impl Put {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl PutArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = listeners::data(global, self.token_file.as_ref())?.for_own_keys();
         if self.to.is_some() || self.recursive {
             return self.store_all(&client, global).await;
@@ -116,7 +116,7 @@ impl Put {
         client: &Client,
         file: &Path,
         key: String,
-        global: &Global,
+        global: &GlobalOptions,
     ) -> Result<(), Failure> {
         if file.is_dir() {
             let what = format!("{} is a folder; give -r to store its files", file.display());
@@ -124,7 +124,7 @@ impl Put {
         }
         OwnKeys::new(client).check(&key).await?;
         let options = self.described.options(&key, self.content_type.as_ref());
-        let bar = Arc::new(Bar::new(&key, global.quiet));
+        let bar = Arc::new(TransferBar::new(&key, global.quiet));
         let stored = if file.as_os_str() == "-" {
             put_stdin(client, &key, &options, bar.clone()).await
         } else {
@@ -134,9 +134,9 @@ impl Put {
         tell_stored(&key, &stored?, global)
     }
 
-    async fn store_all(&self, client: &Client, global: &Global) -> Result<(), Failure> {
+    async fn store_all(&self, client: &Client, global: &GlobalOptions) -> Result<(), Failure> {
         let prefix = folder_prefix(self.to.as_deref().unwrap_or_default());
-        let mut files = Files::default();
+        let mut files = LocalFiles::default();
         for file in &self.files {
             if file.as_os_str() == "-" {
                 return Err(wrong("FILE", "standard input has no name; store it with put - KEY"));
@@ -144,15 +144,15 @@ impl Put {
             files.add(file, &prefix, self.recursive);
         }
         files.refuse_duplicates();
-        let Files { found, skipped } = files;
+        let LocalFiles { found, skipped } = files;
         let is_complete = tell_skipped(&skipped, global.quiet);
         let bytes = found.iter().map(|file| file.len).sum();
-        let bar = Arc::new(Bar::of_many(found.len(), bytes, global.quiet));
+        let bar = Arc::new(TransferBar::of_many(found.len(), bytes, global.quiet));
         let own_keys = OwnKeys::new(client);
         let stored = each(found, self.jobs.into(), &bar, global.json, async |file| {
             own_keys.check(&file.key).await?;
             let options = self.described.options(&file.key, self.content_type.as_ref());
-            let share = Share::of(&bar);
+            let share = FileProgress::of(&bar);
             let stored = put_file(client, &file.path, &file.key, &options, share).await?;
             bar.beside(|| tell_stored(&file.key, &stored, global))
         })
@@ -175,7 +175,11 @@ fn wrong(key: &'static str, message: &str) -> Failure {
 }
 
 /// Prints that an object is stored.
-pub(super) fn tell_stored(key: &str, stored: &Fetched, global: &Global) -> Result<(), Failure> {
+pub(super) fn tell_stored(
+    key: &str,
+    stored: &Fetched,
+    global: &GlobalOptions,
+) -> Result<(), Failure> {
     if global.json {
         print_json(&json!({ "key": key, "bytes": stored.bytes, "sha256": stored.sha256 }))?;
     } else if !global.quiet {

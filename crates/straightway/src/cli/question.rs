@@ -6,7 +6,7 @@ use rustix::termios::tcgetpgrp;
 use straightway_artifacts::commands::KeptNames;
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::output::harmless;
 use crate::shown::{counted, redacted_key};
 
@@ -16,7 +16,7 @@ pub(super) const MAX_ANSWER_BYTES: usize = 4 << 20;
 const MAX_REPLY_BYTES: u64 = 4096;
 
 /// Whether a user would see a question, and nothing suggests a script.
-pub(super) fn can_ask(global: &Global) -> bool {
+pub(super) fn can_ask(global: &GlobalOptions) -> bool {
     let is_terminal =
         io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
     // The system stops a job that reads from its terminal in the background.

@@ -5,7 +5,7 @@ use clap::Args;
 use http::{HeaderMap, Method, StatusCode};
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::listeners;
 use super::output::{harmless, print_json, print_line};
 use super::typed_path::typed_path;
@@ -16,14 +16,14 @@ const ENDPOINT: &str = "/api/config";
 
 /// Arguments of `reload`.
 #[derive(Debug, Args)]
-pub(super) struct Reload {
+pub(super) struct ReloadArgs {
     /// File with the node's bearer token
     #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
 }
 
-impl Reload {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl ReloadArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
         let sent = client.expect_success(Method::POST, ENDPOINT, ENDPOINT, HeaderMap::new(), None);
         let reply = match sent.await {

@@ -9,7 +9,7 @@ use straightway_cache::MemoryStats;
 use tracing_subscriber::EnvFilter;
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::log_escapes::{EscapedFields, EscapedJson};
 use super::mirrors;
 use super::output::{harmless, print_line};
@@ -38,7 +38,7 @@ const OF_CLIENTS: [(&str, &str); 4] = [
 
 /// Arguments of `serve`.
 #[derive(Debug, Args)]
-pub(super) struct Serve {
+pub(super) struct ServeArgs {
     /// Configuration file [default: ./straightway.toml if it exists]
     #[arg(long, env = "STRAIGHTWAY_CONFIG", value_name = "FILE", value_parser = typed_path())]
     config: Option<PathBuf>,
@@ -51,11 +51,11 @@ pub(super) struct Serve {
     more: MoreOptions,
 }
 
-impl Serve {
+impl ServeArgs {
     /// Runs the node until it stops. `warnings` are logged at the start.
     pub(super) fn run(
         mut self,
-        global: &Global,
+        global: &GlobalOptions,
         matches: &ArgMatches,
         warnings: &[String],
     ) -> Result<(), Failure> {
@@ -166,7 +166,7 @@ fn warn_of_origin(routes: &[RouteSettings]) {
 #[must_use]
 struct Tracing {
     #[cfg(feature = "otel")]
-    spans: Option<crate::cli::spans::Spans>,
+    spans: Option<crate::cli::spans::SpanExport>,
 }
 
 impl Tracing {

@@ -9,9 +9,9 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::registry::LookupSpan;
 
 /// The exporter, which sends spans in batches from a thread of its own.
-pub(super) struct Spans(SdkTracerProvider);
+pub(super) struct SpanExport(SdkTracerProvider);
 
-impl Spans {
+impl SpanExport {
     /// Sends the remaining spans.
     pub(super) fn end(self) {
         if let Err(error) = self.0.shutdown() {
@@ -21,7 +21,7 @@ impl Spans {
 }
 
 /// The layer that turns spans of requests into those of OpenTelemetry, if a collector is named.
-pub(super) fn start<S>() -> (Option<impl Layer<S>>, Option<Spans>)
+pub(super) fn start<S>() -> (Option<impl Layer<S>>, Option<SpanExport>)
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
@@ -43,5 +43,5 @@ where
     let tracer = provider.tracer("straightway");
     let ours = Targets::new().with_target("straightway", LevelFilter::DEBUG);
     let layer = tracing_opentelemetry::layer().with_tracer(tracer).with_filter(ours);
-    (Some(layer), Some(Spans(provider)))
+    (Some(layer), Some(SpanExport(provider)))
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::artifacts::{self, has_kind, name_in};
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::names::fetch_json;
 use super::output::{harmless, print_json, print_line, print_table};
 use super::typed_path::typed_path;
@@ -21,7 +21,7 @@ use crate::shown::counted;
 
 /// Arguments of `stat`.
 #[derive(Debug, Args)]
-pub(super) struct Stat {
+pub(super) struct StatArgs {
     /// Key, path, URL or name, such as huggingface:ORG/MODEL, to describe [default: none, the node's statistics]
     key: Option<String>,
     /// Show all statistics of the node, one per line, on a terminal too
@@ -32,8 +32,8 @@ pub(super) struct Stat {
     token_file: Option<PathBuf>,
 }
 
-impl Stat {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl StatArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let token_file = self.token_file.as_ref();
         let Some(key) = self.key else {
             let client = listeners::admin_to_read(global, token_file).await?;

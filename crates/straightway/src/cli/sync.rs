@@ -9,15 +9,15 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde_json::json;
 
 use super::failure::Failure;
-use super::files::{Files, LocalFile, folder_prefix};
-use super::global::Global;
+use super::files::{LocalFile, LocalFiles, folder_prefix};
+use super::global::GlobalOptions;
 use super::listeners;
-use super::many::{Share, each, tell_skipped};
-use super::names::Remover;
+use super::many::{FileProgress, each, tell_skipped};
+use super::names::ObjectRemover;
 use super::objects::list;
-use super::output::{Bar, harmless, print_json, print_line};
+use super::output::{TransferBar, harmless, print_json, print_line};
 use super::own_keys::{OwnKeys, routed};
-use super::put::Described;
+use super::put::MetadataOptions;
 use super::typed_path::typed_path;
 use crate::client::{Client, ClientError, digest_of_file, put_file};
 use crate::config::options::ConfigError;
@@ -26,7 +26,7 @@ use crate::http::command::OWN;
 
 /// Arguments of `sync`.
 #[derive(Debug, Args)]
-pub(super) struct Sync {
+pub(super) struct SyncArgs {
     /// Directory whose files are stored, including those of its subdirectories
     folder: PathBuf,
     /// Prefix of their keys, such as web/; / for none
@@ -39,7 +39,7 @@ pub(super) struct Sync {
     #[arg(long, short = 'n')]
     dry_run: bool,
     #[command(flatten)]
-    described: Described,
+    described: MetadataOptions,
     /// Files compared and sent at a time
     #[arg(long, short, default_value = "4", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: u8,
@@ -57,8 +57,8 @@ struct Tally {
     removed: AtomicU64,
 }
 
-impl Sync {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl SyncArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = listeners::data(global, self.token_file.as_ref())?.for_own_keys();
         let prefix = folder_prefix(&self.prefix);
         if !self.folder.is_dir() {
@@ -66,9 +66,9 @@ impl Sync {
                 format!("{} is no folder; put stores single files", self.folder.display());
             return Err(ConfigError::Value { key: "FOLDER", message }.into());
         }
-        let mut files = Files::default();
+        let mut files = LocalFiles::default();
         files.add_folder(&self.folder, &prefix);
-        let Files { found, skipped } = files;
+        let LocalFiles { found, skipped } = files;
         let mut is_complete = tell_skipped(&skipped, global.quiet);
         // A folder that is not mounted looks empty.
         if self.delete && found.is_empty() {
@@ -81,7 +81,7 @@ impl Sync {
         let keys: HashSet<String> = found.iter().map(|file| file.key.clone()).collect();
         let bytes = found.iter().map(|file| file.len).sum();
         let tally = Tally::default();
-        let bar = Arc::new(Bar::of_many(found.len(), bytes, global.quiet));
+        let bar = Arc::new(TransferBar::of_many(found.len(), bytes, global.quiet));
         let own_keys = OwnKeys::new(&client);
         let sent = each(found, self.jobs.into(), &bar, global.json, async |file| {
             own_keys.check(&file.key).await?;
@@ -104,9 +104,9 @@ impl Sync {
         &self,
         client: &Client,
         file: &LocalFile,
-        bar: &Arc<Bar>,
+        bar: &Arc<TransferBar>,
         tally: &Tally,
-        global: &Global,
+        global: &GlobalOptions,
     ) -> Result<(), Failure> {
         if !self.described.is_given() && is_stored(client, file).await? {
             tally.unchanged.fetch_add(1, Ordering::Relaxed);
@@ -116,7 +116,9 @@ impl Sync {
         let mut bytes = file.len;
         if !self.dry_run {
             let options = self.described.options(&file.key, None);
-            bytes = put_file(client, &file.path, &file.key, &options, Share::of(bar)).await?.bytes;
+            bytes = put_file(client, &file.path, &file.key, &options, FileProgress::of(bar))
+                .await?
+                .bytes;
         }
         tally.stored.fetch_add(1, Ordering::Relaxed);
         tally.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -129,10 +131,10 @@ impl Sync {
         prefix: &str,
         keys: &HashSet<String>,
         tally: &Tally,
-        global: &Global,
+        global: &GlobalOptions,
     ) -> Result<(), Failure> {
         let admin = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
-        let mut remover = Remover::new(client, OWN);
+        let mut remover = ObjectRemover::new(client, OWN);
         for object in list(&admin, prefix).await? {
             let Some(key) = object["key"].as_str().filter(|key| !keys.contains(*key)) else {
                 continue;
@@ -157,7 +159,7 @@ impl Sync {
         key: &str,
         done: &str,
         bytes: Option<u64>,
-        global: &Global,
+        global: &GlobalOptions,
     ) -> Result<(), Failure> {
         if global.json {
             print_json(
@@ -171,7 +173,7 @@ impl Sync {
         Ok(())
     }
 
-    fn tell_all(&self, tally: &Tally, global: &Global) -> Result<(), Failure> {
+    fn tell_all(&self, tally: &Tally, global: &GlobalOptions) -> Result<(), Failure> {
         if global.json || global.quiet {
             return Ok(());
         }

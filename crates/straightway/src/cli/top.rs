@@ -8,7 +8,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::listeners;
 use super::names::fetch_json;
 use super::output::{harmless, print_json, print_line};
@@ -19,7 +19,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// Arguments of `top`.
 #[derive(Debug, Args)]
-pub(super) struct Top {
+pub(super) struct TopArgs {
     /// Show only paths or URLs that begin with this; or KIND: and the beginning of a name
     prefix: Option<String>,
     /// What to rank by
@@ -51,8 +51,8 @@ struct Row {
     misses: u64,
 }
 
-impl Top {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl TopArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let client = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
         let prefix = self
             .prefix

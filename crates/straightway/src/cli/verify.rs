@@ -9,10 +9,10 @@ use straightway_artifacts::commands::{CheckState, VerifiedArtifact, VerifyReport
 use straightway_mirrors::{ArtifactName, NameError};
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::listeners;
-use super::missing::Missing;
-use super::output::{Bar, harmless, print_json, print_line};
+use super::missing::MissingMembers;
+use super::output::{TransferBar, harmless, print_json, print_line};
 use super::typed_path::typed_path;
 use crate::artifacts::verify_messages::{VerifyLine, VerifyRequest};
 use crate::client::Progress as _;
@@ -25,7 +25,7 @@ const MAX_LINE_BYTES: usize = 1 << 30;
 
 /// Arguments of `verify`.
 #[derive(Debug, Args)]
-pub(super) struct Verify {
+pub(super) struct VerifyArgs {
     /// Names such as huggingface:ORG/MODEL and docker:IMAGE:TAG, or their beginnings, such as pypi:
     #[arg(required = true, value_name = "NAME", value_parser = name_or_beginning)]
     names: Vec<String>,
@@ -34,13 +34,13 @@ pub(super) struct Verify {
     token_file: Option<PathBuf>,
 }
 
-impl Verify {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let bar = Bar::new("verifying", global.quiet || global.json);
+impl VerifyArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+        let bar = TransferBar::new("verifying", global.quiet || global.json);
         let report = self.request(global, &bar).await;
         bar.finish();
         let report = report?;
-        Missing::of(report.missing_members.clone()).warn("checked");
+        MissingMembers::of(report.missing_members.clone()).warn("checked");
         let printed = match () {
             () if global.json => print_json(&report),
             () if global.quiet => Ok(()),
@@ -56,7 +56,11 @@ impl Verify {
         if report.sound { Ok(printed?) } else { Err(Failure::Printed) }
     }
 
-    async fn request(self, global: &Global, bar: &Bar) -> Result<VerifyReport, Failure> {
+    async fn request(
+        self,
+        global: &GlobalOptions,
+        bar: &TransferBar,
+    ) -> Result<VerifyReport, Failure> {
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
         let request = serde_json::to_vec(&VerifyRequest { names: self.names })?;
         let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();

@@ -9,7 +9,7 @@ use straightway_codec::event::{Kind, OnLag, Subscribe};
 
 use super::artifacts::has_kind;
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::listeners;
 use super::output::harmless;
 use super::typed_path::typed_path;
@@ -22,7 +22,7 @@ use crate::feed::RequestFilter;
 
 /// Arguments of `watch`.
 #[derive(Debug, Args)]
-pub(super) struct Watch {
+pub(super) struct WatchArgs {
     /// Show only keys, paths or names (KIND:NAME) that begin with this; with --requests, only such paths or names
     #[arg(default_value = "")]
     prefix: String,
@@ -61,8 +61,8 @@ pub(super) struct Watch {
     token_file: Option<PathBuf>,
 }
 
-impl Watch {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl WatchArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let prefix = self.named_prefix.unwrap_or(self.prefix);
         if !self.requests && (!self.statuses.is_empty() || !self.results.is_empty()) {
             let message = "--status and --result select requests; add --requests".to_owned();

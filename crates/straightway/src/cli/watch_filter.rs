@@ -3,7 +3,7 @@ use serde_json::Value;
 
 use super::artifacts::name_in;
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::names;
 use crate::artifacts::filter::NameFilter;
 use crate::client::Client;
@@ -18,7 +18,7 @@ pub(super) enum EventFilter {
 
 impl EventFilter {
     pub(super) async fn of(
-        global: &Global,
+        global: &GlobalOptions,
         admin: &Client,
         typed: String,
         is_for_requests: bool,

@@ -443,7 +443,7 @@ impl Client {
     }
 
     /// Opens a connection. Also returns the authority for the `Host` header.
-    pub(super) async fn open(&self) -> Result<(Pin<Box<dyn Io>>, String), ClientError> {
+    pub(super) async fn open(&self) -> Result<(Pin<Box<dyn ByteStream>>, String), ClientError> {
         let authority = self.base.authority().map(ToString::to_string).unwrap_or_default();
         let connecting = self.connect(&authority);
         let io = heard(&authority, "taken the connection", CONNECT_TIMEOUT, connecting).await?;
@@ -455,7 +455,7 @@ impl Client {
         self.token.as_ref().map(|token| format!("Bearer {}", token.expose()).parse())
     }
 
-    async fn connect(&self, authority: &str) -> Result<Pin<Box<dyn Io>>, ClientError> {
+    async fn connect(&self, authority: &str) -> Result<Pin<Box<dyn ByteStream>>, ClientError> {
         let host = self.base.host().unwrap_or_default();
         let port = port_of(&self.base);
         let bare = host.trim_start_matches('[').trim_end_matches(']');
@@ -531,8 +531,8 @@ where
     })))
 }
 
-pub(super) trait Io: AsyncRead + AsyncWrite + Send {}
-impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
+pub(super) trait ByteStream: AsyncRead + AsyncWrite + Send {}
+impl<T: AsyncRead + AsyncWrite + Send> ByteStream for T {}
 
 #[cfg(test)]
 mod tests {

@@ -18,9 +18,9 @@ use straightway_codec::{
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_websockets::{ClientBuilder, Limits, Message as Frame, WebSocketStream};
 
-use super::connection::{CONNECT_TIMEOUT, Client, ClientError, Io};
-use super::message::{FeedMessage, FeedView, Form};
-use super::place::{Backoff, Place};
+use super::connection::{ByteStream, CONNECT_TIMEOUT, Client, ClientError};
+use super::message::{FeedMessage, FeedView, MessageForm};
+use super::place::{Backoff, FeedPosition};
 
 /// Longest message that is accepted from a node.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
@@ -29,7 +29,7 @@ const MAX_PLAIN_BYTES: usize = 64 * 1024;
 /// After this time without any message or pong, the connection counts as lost.
 const SILENCE: Duration = Duration::from_mins(1);
 
-type Socket = WebSocketStream<Pin<Box<dyn Io>>>;
+type Socket = WebSocketStream<Pin<Box<dyn ByteStream>>>;
 
 /// A client for a node's feed, which reconnects and resumes automatically.
 ///
@@ -60,7 +60,7 @@ pub struct FeedClient {
     /// The node's message layouts differ from this build's, so the client asks for JSON.
     foreign: bool,
     link: Option<Link>,
-    place: Place,
+    place: FeedPosition,
     backoff: Backoff,
     reconnects: u64,
     silence: Duration,
@@ -99,7 +99,7 @@ impl FeedClient {
     /// # Errors
     /// [`ClientError::Codec`], if the types of this build contradict each other.
     pub fn new(client: Client, wanted: Subscribe) -> Result<Self, ClientError> {
-        let place = Place::of(&wanted);
+        let place = FeedPosition::of(&wanted);
         let pool = BufferPool::new(PoolConfig { name: "feed-client", ..PoolConfig::tiered() });
         Ok(Self {
             client,
@@ -197,7 +197,7 @@ impl FeedClient {
         self.wanted = wanted;
         if self.wanted.from.is_some() {
             let known = self.place.epoch;
-            self.place = Place::of(&self.wanted);
+            self.place = FeedPosition::of(&self.wanted);
             self.place.epoch = self.place.epoch.or(known);
             self.lost();
             return Ok(());
@@ -365,7 +365,7 @@ impl FeedClient {
             return Ok(Said::Nothing);
         }
         let message =
-            FeedMessage(Form::Archive { header, payload, registry: self.registry.clone() });
+            FeedMessage(MessageForm::Archive { header, payload, registry: self.registry.clone() });
         let new = match message.view()? {
             FeedView::Stats(_) => true,
             FeedView::Gap(gap) => {
@@ -395,7 +395,7 @@ impl FeedClient {
             }
             _ => self.place.see(offset, value["urgent"].as_bool() == Some(true)),
         };
-        Some(if new { Said::Message(FeedMessage(Form::Text(value))) } else { Said::Nothing })
+        Some(if new { Said::Message(FeedMessage(MessageForm::Text(value))) } else { Said::Nothing })
     }
 
     /// Compares the node's message layouts with this build's, because validation cannot detect all differences.

@@ -9,10 +9,10 @@ use straightway_codec::{
 
 /// A message as it was received.
 #[derive(Debug, Clone)]
-pub struct FeedMessage(pub(super) Form);
+pub struct FeedMessage(pub(super) MessageForm);
 
 #[derive(Debug, Clone)]
-pub(super) enum Form {
+pub(super) enum MessageForm {
     Archive { header: Header, payload: Bytes, registry: Arc<TypeRegistry> },
     Text(serde_json::Value),
 }
@@ -33,16 +33,16 @@ impl FeedMessage {
     /// The message's offset in the stream.
     pub fn offset(&self) -> u64 {
         match &self.0 {
-            Form::Archive { header, .. } => header.offset,
-            Form::Text(text) => text["offset"].as_u64().unwrap_or(0),
+            MessageForm::Archive { header, .. } => header.offset,
+            MessageForm::Text(text) => text["offset"].as_u64().unwrap_or(0),
         }
     }
 
     /// The message's time, in milliseconds since the Unix epoch.
     pub fn timestamp(&self) -> u64 {
         match &self.0 {
-            Form::Archive { header, .. } => header.time_us / 1000,
-            Form::Text(text) => text["timestamp"].as_u64().unwrap_or(0),
+            MessageForm::Archive { header, .. } => header.time_us / 1000,
+            MessageForm::Text(text) => text["timestamp"].as_u64().unwrap_or(0),
         }
     }
 
@@ -52,8 +52,8 @@ impl FeedMessage {
     /// Those of [`TypeRegistry::check`].
     pub fn view(&self) -> Result<FeedView<'_>, CodecError> {
         match &self.0 {
-            Form::Text(text) => Ok(FeedView::Json(text)),
-            Form::Archive { header, payload, registry } => {
+            MessageForm::Text(text) => Ok(FeedView::Json(text)),
+            MessageForm::Archive { header, payload, registry } => {
                 let checked = registry.check(header, payload)?;
                 if header.type_id == type_id(Stats::NAME) {
                     checked.view::<Stats>().map(FeedView::Stats)
@@ -68,8 +68,8 @@ impl FeedMessage {
 
     /// The same JSON that browsers get.
     pub fn to_json(&self) -> Result<serde_json::Value, CodecError> {
-        let Form::Archive { header, payload, .. } = &self.0 else {
-            let Form::Text(text) = &self.0 else { return Ok(serde_json::Value::Null) };
+        let MessageForm::Archive { header, payload, .. } = &self.0 else {
+            let MessageForm::Text(text) = &self.0 else { return Ok(serde_json::Value::Null) };
             return Ok(text.clone());
         };
         let (mut body, kind) = match self.view()? {
@@ -127,7 +127,7 @@ mod tests {
                 offset: 7,
                 time_us: 0,
             };
-            let message = FeedMessage(Form::Archive {
+            let message = FeedMessage(MessageForm::Archive {
                 header,
                 payload: payload.clone(),
                 registry: registry.clone(),

@@ -14,7 +14,7 @@ const GOOD_AFTER: Duration = Duration::from_mins(1);
 
 /// The position of a subscriber in the stream.
 #[derive(Debug, Default)]
-pub(super) struct Place {
+pub(super) struct FeedPosition {
     pub(super) epoch: Option<u64>,
     /// The offset of the next event.
     pub(super) next: Option<u64>,
@@ -22,7 +22,7 @@ pub(super) struct Place {
     ahead: BTreeSet<u64>,
 }
 
-impl Place {
+impl FeedPosition {
     /// The position that a subscription names.
     pub(super) fn of(wanted: &Subscribe) -> Self {
         Self { epoch: wanted.epoch, next: wanted.from, ahead: BTreeSet::new() }
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn each_event_is_new_once_whatever_overtook_it() {
-        let mut place = Place { next: Some(10), ..Place::default() };
+        let mut place = FeedPosition { next: Some(10), ..FeedPosition::default() };
         assert!(place.see(10, false) && !place.see(10, false) && !place.see(3, false));
         assert!(place.see(20, true), "ahead of others");
         assert!(place.see(11, false) && place.next == Some(12), "which are still missing");
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn offsets_of_another_epoch_are_new_again() {
-        let mut place = Place::default();
+        let mut place = FeedPosition::default();
         place.meet(1, 10);
         assert_eq!(place.next, Some(10), "nothing is missed before the first event");
         assert!(place.see(12, true));
@@ -135,7 +135,7 @@ mod tests {
         place.skip(12, true);
         assert!(place.see(12, false));
         // Without an epoch to compare, only the gap shows the restart.
-        let mut place = Place { next: Some(10), ..Place::default() };
+        let mut place = FeedPosition { next: Some(10), ..FeedPosition::default() };
         assert!(place.see(12, true));
         place.skip(1, true);
         assert!(place.see(12, false), "another event than the one that overtook");

@@ -26,8 +26,8 @@ mod route;
 mod tests;
 mod token;
 
-pub(crate) use findings::Finding;
-use findings::Findings;
+pub(crate) use findings::ConfigFinding;
+use findings::ConfigFindings;
 
 /// A configuration file that was read, with its faults.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ pub(crate) struct ConfigFile {
     /// The file's further options and its routes.
     pub(crate) more: MoreOptions,
     /// The file's faults, in the order of its lines.
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) findings: Vec<ConfigFinding>,
     /// Line and column of the value of each setting, and under `TABLE FILE` of each file that a table names.
     places: BTreeMap<String, (usize, usize)>,
 }
@@ -70,7 +70,7 @@ impl ConfigFile {
 
     /// Removes the faults of settings that flags or variables replace.
     pub(crate) fn forgive(&mut self, replaced: &toml::Table) {
-        let is_replaced = |finding: &Finding| {
+        let is_replaced = |finding: &ConfigFinding| {
             finding.setting.as_ref().is_some_and(|name| replaced.contains_key(name))
         };
         self.findings.retain(|finding| !is_replaced(finding));
@@ -79,7 +79,7 @@ impl ConfigFile {
     /// Adds a fault that reading the file does not show, at the value of a setting.
     pub(crate) fn add_finding(&mut self, setting: &str, message: String, is_warning: bool) {
         let (line, column) = self.places.get(setting).copied().unwrap_or((1, 1));
-        self.findings.push(Finding { line, column, message, is_warning, setting: None });
+        self.findings.push(ConfigFinding { line, column, message, is_warning, setting: None });
         self.findings.sort_by_key(|finding| (finding.line, finding.column));
     }
 
@@ -110,7 +110,7 @@ impl ConfigFile {
     }
 
     pub(super) fn from_text(text: &str) -> Self {
-        let mut found = Findings::new(text);
+        let mut found = ConfigFindings::new(text);
         let (table, errors) = DeTable::parse_recoverable(text);
         for error in &errors {
             let at = error.span().unwrap_or(text.len()..text.len());
@@ -132,7 +132,12 @@ impl ConfigFile {
         file
     }
 
-    fn note_places(&mut self, name: &str, value: &Spanned<DeValue<'_>>, found: &Findings<'_>) {
+    fn note_places(
+        &mut self,
+        name: &str,
+        value: &Spanned<DeValue<'_>>,
+        found: &ConfigFindings<'_>,
+    ) {
         self.places.insert(name.to_owned(), found.place(value.span().start));
         let items = value.get_ref().as_array().into_iter().flatten();
         for (key, inner) in items.filter_map(|item| item.get_ref().as_table()).flatten() {
@@ -143,7 +148,7 @@ impl ConfigFile {
         }
     }
 
-    fn take(&mut self, table: &DeTable<'_>, found: &mut Findings<'_>) {
+    fn take(&mut self, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
         let known = options::keys();
         let says_yes = |value: &Spanned<DeValue<'_>>| {
             text(value.get_ref()).is_some_and(|text| yes_or_no(&text) == Ok(true))
@@ -275,7 +280,7 @@ fn read_option<T: DeserializeOwned>(
     name: &str,
     value: &Spanned<DeValue<'_>>,
     group: &mut toml::Table,
-    found: &mut Findings<'_>,
+    found: &mut ConfigFindings<'_>,
     judge: impl Fn(T) -> Result<Option<ConfigError>, ConfigError>,
 ) {
     let plain: Option<toml::Value> = match value.get_ref() {
@@ -318,8 +323,8 @@ fn read_option<T: DeserializeOwned>(
 fn read_tables<T>(
     key: &Spanned<std::borrow::Cow<'_, str>>,
     value: &Spanned<DeValue<'_>>,
-    found: &mut Findings<'_>,
-    read: impl Fn(&DeTable<'_>, &Range<usize>, &mut Findings<'_>) -> T,
+    found: &mut ConfigFindings<'_>,
+    read: impl Fn(&DeTable<'_>, &Range<usize>, &mut ConfigFindings<'_>) -> T,
 ) -> std::vec::IntoIter<(Range<usize>, toml::Table, T)> {
     let name = key.get_ref();
     let mut tables = Vec::new();
@@ -353,7 +358,7 @@ fn note_open_credentials(
     route: &RouteSettings,
     private: &[PathPrefix],
     at: &Range<usize>,
-    found: &mut Findings<'_>,
+    found: &mut ConfigFindings<'_>,
 ) {
     let path = if route.path.is_empty() { "/" } else { &route.path };
     let decoded = percent_decode_str(path).decode_utf8_lossy();
@@ -368,7 +373,7 @@ fn note_open_credentials(
 }
 
 /// Notes routes that no request can reach, and those that share stored responses with an earlier route.
-fn note_doubts(routes: &[(Range<usize>, &RouteSettings)], found: &mut Findings<'_>) {
+fn note_doubts(routes: &[(Range<usize>, &RouteSettings)], found: &mut ConfigFindings<'_>) {
     let settings: Vec<&RouteSettings> = routes.iter().map(|(_, route)| *route).collect();
     for (index, (at, _)) in routes.iter().enumerate() {
         let name = |first: usize| format!("the route on line {}", found.line(&routes[first].0));
@@ -415,7 +420,7 @@ pub(crate) fn doubt(routes: &[&RouteSettings], name: impl Fn(usize) -> String) -
 }
 
 /// Notes an origin whose folder does not exist.
-fn note_missing(origin: &OriginAddress, at: &Range<usize>, found: &mut Findings<'_>) {
+fn note_missing(origin: &OriginAddress, at: &Range<usize>, found: &mut ConfigFindings<'_>) {
     if let Some(why) = missing(origin) {
         found.doubtful(at, why);
     }

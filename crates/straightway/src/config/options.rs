@@ -7,7 +7,7 @@ mod route;
 mod serve;
 mod token;
 
-use declare::Effect;
+use declare::TakesEffect;
 pub use error::ConfigError;
 pub use more::MoreOptions;
 pub use route::RouteOptions;
@@ -43,10 +43,10 @@ pub(super) fn keys() -> Vec<&'static str> {
 
 /// Whether a reload applies a change of this setting. All others need a restart.
 pub(crate) fn is_live(key: &str) -> bool {
-    TABLES.contains(&key) || declared().any(|declared| declared == (key, Effect::Live))
+    TABLES.contains(&key) || declared().any(|declared| declared == (key, TakesEffect::Live))
 }
 
-fn declared() -> impl Iterator<Item = (&'static str, Effect)> {
+fn declared() -> impl Iterator<Item = (&'static str, TakesEffect)> {
     let serve = ServeOptions::ALL.iter().map(|setting| (setting.key, setting.effect));
     serve.chain(MoreOptions::ALL.iter().map(|setting| (setting.key, setting.effect)))
 }

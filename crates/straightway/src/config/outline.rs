@@ -1,4 +1,4 @@
-//! [`Outline`]: the addresses and the names of the token files in a configuration file.
+//! [`ConfigOutline`]: the addresses and the names of the token files in a configuration file.
 //!
 //! Unlike the full reader, it opens no file that the settings name, and ignores faults in other settings. Commands need that, because
 //! they run as other users, and must still reach a node whose file is being edited.
@@ -15,9 +15,9 @@ const MAX_FILE_BYTES: u64 = 4 << 20;
 
 /// The text of a configuration file.
 #[derive(Debug, Default)]
-pub(crate) struct Outline(String);
+pub(crate) struct ConfigOutline(String);
 
-impl Outline {
+impl ConfigOutline {
     pub(crate) fn read(file: &Path) -> Result<Self, String> {
         check_regular(file)?;
         text_of(file).map(Self)

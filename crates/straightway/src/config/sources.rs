@@ -2,11 +2,11 @@
 use std::path::{Path, PathBuf};
 
 use super::disks::disks;
-use super::file::{ConfigFile, Finding};
+use super::file::{ConfigFile, ConfigFinding};
 use super::groups::Settings;
 use super::named_files::NamedFile;
 use super::options::{ConfigError, DEFAULT_FILE, MoreOptions, ServeOptions, as_table};
-use super::outline::{Outline, check_regular};
+use super::outline::{ConfigOutline, check_regular};
 use super::settings::{TokenAccess, TokenSettings};
 use super::units::percent;
 use super::{token_file, values};
@@ -33,14 +33,14 @@ pub(crate) struct Loaded {
     /// The path of the configuration file.
     pub(crate) path: PathBuf,
     /// Warnings about the file. A file with errors is not loaded.
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) findings: Vec<ConfigFinding>,
 }
 
 impl Sources {
     /// The admin tokens that are in the files now, whatever faults the other settings have.
     pub(crate) fn admin_tokens(&self) -> Vec<TokenSettings> {
         let file = self.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
-        let outline = Outline::read(file).unwrap_or_default();
+        let outline = ConfigOutline::read(file).unwrap_or_default();
         let first = self.options.token_file.clone().or_else(|| outline.text("token_file"));
         let mut files = outline.token_files("admin");
         files.extend(first.as_deref().map(values::path));

@@ -4,5 +4,5 @@ mod remote;
 mod time;
 
 pub(crate) use in_process::InProcess;
-pub(crate) use remote::Remote;
+pub(crate) use remote::HttpTransport;
 pub(crate) use time::keep_time;

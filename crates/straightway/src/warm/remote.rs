@@ -20,9 +20,9 @@ const LEASES: &str = "/api/leases";
 const MAX_ANSWER_BYTES: usize = 128 << 20;
 
 /// The transport by which the `warm` command reaches a listener of a node over HTTP.
-pub(crate) struct Remote(pub(crate) Client);
+pub(crate) struct HttpTransport(pub(crate) Client);
 
-impl Remote {
+impl HttpTransport {
     /// Tells the admin listener which files of some models were chosen, so that the models count as complete. Returns whether the request
     /// succeeded.
     pub(crate) async fn choose(&self, choice: &ChoiceRequest) -> bool {
@@ -38,7 +38,7 @@ impl Remote {
     }
 }
 
-impl Transport for Remote {
+impl Transport for HttpTransport {
     fn send<'a>(
         &'a self,
         method: Method,
@@ -72,7 +72,7 @@ impl Transport for Remote {
     }
 }
 
-impl Keeper for Remote {
+impl Keeper for HttpTransport {
     fn make(&self, request: KeepRequest) -> KeepAnswer<'_> {
         let body = serde_json::to_vec(&request).unwrap_or_default();
         Box::pin(ask(&self.0, Method::POST, KEEPS.to_owned(), Some(body.into())))
@@ -149,7 +149,10 @@ mod tests {
     use straightway_artifacts::warm::WarmTarget;
 
     fn target(text: &str) -> Result<WarmTarget, String> {
-        WarmTarget::read(text, &Remote(Client::new("node:80", None, None).expect("a client")))
+        WarmTarget::read(
+            text,
+            &HttpTransport(Client::new("node:80", None, None).expect("a client")),
+        )
     }
 
     #[test]

@@ -5,14 +5,14 @@ mod version;
 use http::{Method, Request, Response};
 use hyper::body::Incoming;
 
-use super::messages::{Answer, json};
+use super::messages::{AnswerBody, json};
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
 pub(super) async fn answer(
     node: &NodeState,
     request: Request<Incoming>,
-) -> Result<Response<Answer>, Problem> {
+) -> Result<Response<AnswerBody>, Problem> {
     let (parts, _) = request.into_parts();
     if !matches!(parts.method, Method::GET | Method::HEAD) {
         return Err(Problem::method("GET, HEAD"));

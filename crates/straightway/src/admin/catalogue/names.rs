@@ -21,7 +21,7 @@ const TURN_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// One page of the answer to `/api/catalogue`.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Catalogue {
+pub(super) struct CataloguePage {
     names: Vec<NameRow>,
     /// The number of names on all pages.
     total: usize,
@@ -41,7 +41,7 @@ enum Order {
     State,
 }
 
-pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Catalogue, Problem> {
+pub(super) async fn answer(node: &NodeState, query: &str) -> Result<CataloguePage, Problem> {
     let mut chosen = String::new();
     let mut search = String::new();
     let mut order = Order::Name;
@@ -58,14 +58,14 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Catalogue, P
         }
     }
     if node.proxied().is_none() {
-        return Ok(Catalogue::default());
+        return Ok(CataloguePage::default());
     }
     let mut turn = timeout(TURN_TIMEOUT, node.catalogue.turn())
         .await
         .map_err(|_| Problem::busy("too many requests wait for the catalogue; try again"))?;
     let kept = node.artifacts.keeps.versions();
     let listing = with_inventory(node, move |inventory| {
-        let mut catalogue = Catalogue::default();
+        let mut catalogue = CataloguePage::default();
         let mut kinds = inventory.kinds();
         // Thousands of packages would bury the models.
         kinds.sort_by_key(|kind| (!kind.is_hub(), !kind.has_blobs(), kind.about().name));
@@ -86,7 +86,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Catalogue, P
         Ok(catalogue)
     });
     let (catalogue, missing_members) = listing.await?;
-    Ok(Catalogue { missing_members, ..catalogue })
+    Ok(CataloguePage { missing_members, ..catalogue })
 }
 
 impl Order {

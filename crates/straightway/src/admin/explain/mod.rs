@@ -16,7 +16,7 @@ use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Reason, Se
 
 use self::advice::Advice;
 use self::artifact::NameFinding;
-use self::question::{Question, host_in};
+use self::question::{ExplainRequest, host_in};
 use super::query::bad;
 use crate::artifacts::lookup::name_unless_key;
 use crate::clock::now_ms;
@@ -45,18 +45,18 @@ pub(super) struct Explanation {
 }
 
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Explanation, Problem> {
-    let question = Question::parse(query, &node.url)?;
+    let question = ExplainRequest::parse(query, &node.url)?;
     let Some(name) = name_unless_key(node, &question.typed, false).await? else {
         return of_target(node, question).await;
     };
     let NameFinding { target, summary, advice } = artifact::examine(node, &name).await?;
-    let mut explanation = of_target(node, Question { typed: target, ..question }).await?;
+    let mut explanation = of_target(node, ExplainRequest { typed: target, ..question }).await?;
     explanation.summary = format!("{summary} {}", explanation.summary);
     explanation.advice.sentences.splice(..0, advice);
     Ok(explanation)
 }
 
-async fn of_target(node: &NodeState, question: Question) -> Result<Explanation, Problem> {
+async fn of_target(node: &NodeState, question: ExplainRequest) -> Result<Explanation, Problem> {
     if let Some(proxy) = node.proxied() {
         let routes = proxy.routes.load_full();
         // Clients may know the node by another name than the operator does.
@@ -76,7 +76,7 @@ async fn of_target(node: &NodeState, question: Question) -> Result<Explanation, 
 async fn of_route(
     node: &NodeState,
     proxy: &Arc<Proxy>,
-    Question { typed, mut fields, .. }: Question,
+    ExplainRequest { typed, mut fields, .. }: ExplainRequest,
     Resolved { key, host, target, .. }: Resolved,
 ) -> Result<Explanation, Problem> {
     let uri: Uri = target.parse().map_err(|_| bad("this is not a path or URL"))?;

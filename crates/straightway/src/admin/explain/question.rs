@@ -10,7 +10,7 @@ use crate::http::problem::Problem;
 const MAX_FIELDS: usize = 100;
 
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct ExplainRequest {
     /// A path, a client's URL or a key, without the fragment of a URL.
     pub(super) typed: String,
     /// The host by which the operator reaches the node.
@@ -18,7 +18,7 @@ pub(super) struct Question {
     pub(super) fields: HeaderMap,
 }
 
-impl Question {
+impl ExplainRequest {
     /// Parses the query of `/api/explain`. `node` is the URL of the node's data listener.
     pub(super) fn parse(query: &str, node: &str) -> Result<Self, Problem> {
         let mut typed = String::new();

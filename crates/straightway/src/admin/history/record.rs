@@ -4,25 +4,25 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use crate::admin::table::by_route::{FAMILIES, Family};
-use crate::admin::table::routes::{Routed, origin};
+use crate::admin::table::by_route::{FAMILIES, RouteMetric};
+use crate::admin::table::routes::{RoutingStats, origin};
 use crate::counters::{OriginStats, RouteCounts};
 
 /// The counters of each origin and route at one moment. The default describes a node that has just started.
 #[derive(Debug, Default)]
-pub(super) struct Record {
+pub(super) struct CounterRecord {
     pub(super) origins: Vec<OriginStats>,
     pub(super) routes: Vec<(Arc<str>, RouteCounts)>,
 }
 
-impl From<Routed> for Record {
-    fn from(routed: Routed) -> Self {
+impl From<RoutingStats> for CounterRecord {
+    fn from(routed: RoutingStats) -> Self {
         let routes = routed.by_route.into_iter().map(|route| (route.name, route.counts));
         Self { origins: routed.served.origins, routes: routes.collect() }
     }
 }
 
-impl Record {
+impl CounterRecord {
     /// The growth of the counters of each origin that was asked since an earlier record.
     pub(super) fn origins_since(&self, before: &Self) -> BTreeMap<String, Value> {
         let grown = self.origins.iter().map(|origin| {
@@ -46,7 +46,7 @@ impl Record {
 
 fn growth(now: &RouteCounts, earlier: &RouteCounts) -> Value {
     let mut document = Map::new();
-    for Family { stats, read, .. } in FAMILIES {
+    for RouteMetric { stats, read, .. } in FAMILIES {
         let pairs = read(now).into_iter().zip(read(earlier));
         let grown = pairs.filter(|((_, now), (_, earlier))| now > earlier);
         let counts: Value =

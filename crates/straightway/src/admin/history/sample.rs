@@ -1,12 +1,12 @@
 //! The growth of a node's counters between two moments.
-use crate::admin::table::Snapshot;
+use crate::admin::table::StatsSnapshot;
 use crate::counters::{
     LATENCY_BOUNDS_NS, ORIGIN_BOUNDS_US, ORIGIN_STATUSES, OriginStats, STATUSES, quantile,
 };
 use crate::served::Served;
 
 /// A counter whose history is kept, and where it comes from.
-type Column = (&'static str, fn(&Snapshot) -> u64);
+type Column = (&'static str, fn(&StatsSnapshot) -> u64);
 
 /// The counters whose history is kept. Requests behind routes follow by result, under the names of [`Served`].
 const COLUMNS: [Column; 14] = [
@@ -31,36 +31,36 @@ const LATENCY: usize = COLUMNS.len() + RESULTS;
 const ORIGIN_LATENCY: usize = LATENCY + LATENCY_BOUNDS_NS.len() + 1;
 const WIDTH: usize = ORIGIN_LATENCY + ORIGIN_BOUNDS_US.len() + 1;
 
-fn server_errors(now: &Snapshot) -> u64 {
+fn server_errors(now: &StatsSnapshot) -> u64 {
     let by_status = now.http.requests.iter().flat_map(|counts| STATUSES.into_iter().zip(counts));
     let statuses = &now.routes.served.statuses;
     let more = statuses.iter().flat_map(|counts| ORIGIN_STATUSES.into_iter().zip(counts));
     by_status.chain(more).filter(|(status, _)| *status >= 500).map(|(_, count)| count).sum()
 }
 
-fn cached_bytes(now: &Snapshot) -> u64 {
+fn cached_bytes(now: &StatsSnapshot) -> u64 {
     let sent = Served::ALL.into_iter().zip(now.routes.served.total.sent_bytes);
     sent.filter(|(how, _)| how.is_from_cache()).map(|(_, bytes)| bytes).sum()
 }
 
-fn of_origins(now: &Snapshot, read: fn(&OriginStats) -> u64) -> u64 {
+fn of_origins(now: &StatsSnapshot, read: fn(&OriginStats) -> u64) -> u64 {
     now.routes.served.origins.iter().map(read).sum()
 }
 
 /// Counters at one moment, or their increase between two moments: the columns, the results, and the histograms of the latency of answers
 /// and of origins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Figures([u64; WIDTH]);
+pub(super) struct CounterValues([u64; WIDTH]);
 
-impl Default for Figures {
+impl Default for CounterValues {
     fn default() -> Self {
         Self([0; WIDTH])
     }
 }
 
-impl Figures {
+impl CounterValues {
     /// The counters as they are now.
-    pub(super) fn of(now: &Snapshot) -> Self {
+    pub(super) fn of(now: &StatsSnapshot) -> Self {
         let mut origins = [0; ORIGIN_BOUNDS_US.len() + 1];
         for origin in &now.routes.served.origins {
             for (sum, count) in origins.iter_mut().zip(origin.latency) {
@@ -109,7 +109,7 @@ impl Figures {
 }
 
 #[cfg(test)]
-impl Figures {
+impl CounterValues {
     /// The figures of a node that counted only requests.
     pub(super) fn counted(requests: u64) -> Self {
         let mut figures = Self::default();

@@ -24,25 +24,25 @@ pub(in crate::admin) struct NamedRoute {
 }
 
 /// A counter that each route has, with one more label.
-pub(in crate::admin) struct Family {
+pub(in crate::admin) struct RouteMetric {
     pub(in crate::admin) stats: &'static [Stat<u64>],
     pub(in crate::admin) label: &'static str,
     pub(in crate::admin) read: fn(&RouteCounts) -> Labelled,
 }
 
 /// The counters of each route: group `routes.by_route`, then the route's name.
-pub(in crate::admin) const FAMILIES: [Family; 3] = [
-    Family {
+pub(in crate::admin) const FAMILIES: [RouteMetric; 3] = [
+    RouteMetric {
         stats: stats! { Counter requests "" "Requests behind one route, by result." |count| *count; },
         label: "result",
         read: |counts| Served::ALL.map(Served::name).into_iter().zip(counts.requests).collect(),
     },
-    Family {
+    RouteMetric {
         stats: stats! { Counter sent_bytes "bytes" "Bytes sent to its clients, headers included, by result." |count| *count; },
         label: "result",
         read: |counts| Served::ALL.map(Served::name).into_iter().zip(counts.sent_bytes).collect(),
     },
-    Family {
+    RouteMetric {
         stats: stats! { Counter reasons "" "Its responses that were no fresh hits, by reason." |count| *count; },
         label: "reason",
         read: reasons,
@@ -76,7 +76,7 @@ impl NamedRoute {
         let kind = if self.is_mirror { "mirror" } else { "route" };
         let mut document =
             json!({ "kind": kind, "offline": self.is_offline, "origins": self.origins });
-        for Family { stats, read, .. } in FAMILIES {
+        for RouteMetric { stats, read, .. } in FAMILIES {
             for stat in stats {
                 document[stat.name] = counts(&read(&self.counts));
             }
@@ -92,7 +92,7 @@ pub(in crate::admin) fn reasons(counts: &RouteCounts) -> Labelled {
 
 /// Appends the statistics of each route to the Markdown table of the documentation.
 pub(super) fn rows(out: &mut String) {
-    for Family { stats, label, .. } in FAMILIES {
+    for RouteMetric { stats, label, .. } in FAMILIES {
         stat::rows_by(out, "by_route", "routes.by_route.ROUTE", &label.to_uppercase(), stats);
     }
 }

@@ -17,8 +17,8 @@ pub(in crate::admin) const REASONS: Stat<u64> = Stat {
 };
 
 /// The number of reasons of each kind.
-pub(in crate::admin) fn reasons(health: &Health) -> [(String, u64); health::Kind::ALL.len()] {
-    health::Kind::ALL.map(|(kind, name)| {
+pub(in crate::admin) fn reasons(health: &Health) -> [(String, u64); health::ReasonKind::ALL.len()] {
+    health::ReasonKind::ALL.map(|(kind, name)| {
         let count = health.reasons.iter().filter(|reason| reason.kind == kind).count();
         (name.to_owned(), count as u64)
     })

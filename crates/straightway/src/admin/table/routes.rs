@@ -11,7 +11,7 @@ use crate::state::NodeState;
 
 /// Statistics of a node's routes at one moment.
 #[derive(Debug)]
-pub(in crate::admin) struct Routed {
+pub(in crate::admin) struct RoutingStats {
     /// How many routes the node has.
     pub(in crate::admin) configured: usize,
     pub(in crate::admin) wrong_digests: u64,
@@ -22,10 +22,10 @@ pub(in crate::admin) struct Routed {
 }
 
 /// Requests and sent bytes of one result.
-pub(in crate::admin) type Result = (u64, u64);
+pub(in crate::admin) type ResultCounts = (u64, u64);
 
 /// Statistics of all routes together: group `routes`.
-pub(in crate::admin) const ROUTES: &[Stat<Routed>] = stats! {
+pub(in crate::admin) const ROUTES: &[Stat<RoutingStats>] = stats! {
     Gauge configured "" "Routes that the node has." |s| s.configured as u64;
     Counter wrong_digests "" "Files of mirrors that did not have the digest that their origin promised, and were discarded." |s| s.wrong_digests;
     Counter hashed_bytes "bytes" "Bytes of mirrors' files that were hashed and compared with their digests." |s| s.hashed_bytes;
@@ -33,7 +33,7 @@ pub(in crate::admin) const ROUTES: &[Stat<Routed>] = stats! {
 };
 
 /// Statistics for each result, such as a hit: group `routes`, then the statistic's name, then the result.
-pub(in crate::admin) const RESULT: &[Stat<Result>] = stats! {
+pub(in crate::admin) const RESULT: &[Stat<ResultCounts>] = stats! {
     Counter requests "" "Requests behind routes, by result: `hit`, `stale`, `revalidated`, `miss`, `joined` (answered by the request of another client), `bypass` (not cacheable) or `failed` (no origin answered)." |(requests, _)| *requests;
     Counter sent_bytes "bytes" "Bytes sent to their clients, headers included, by result." |(_, bytes)| *bytes;
 };
@@ -56,7 +56,7 @@ pub(in crate::admin) const ORIGIN_ERRORS: &[Stat<u64>] = stats! {
     Counter errors "" "Errors of the origin, by kind: `unreachable`, `timed_out`, `broken` (the response broke off or is malformed) or `5xx`." |count| *count;
 };
 
-impl Routed {
+impl RoutingStats {
     pub(super) fn take(node: &NodeState) -> Self {
         let served = node.served_stats();
         let proxy = node.proxied();
@@ -72,7 +72,7 @@ impl Routed {
     }
 
     /// Requests and sent bytes, by result.
-    pub(in crate::admin) fn results(&self) -> Vec<(String, Result)> {
+    pub(in crate::admin) fn results(&self) -> Vec<(String, ResultCounts)> {
         let RouteCounts { requests, sent_bytes, .. } = &self.served.total;
         let counts = requests.iter().copied().zip(sent_bytes.iter().copied());
         Served::ALL.into_iter().map(|how| how.name().to_owned()).zip(counts).collect()

@@ -32,9 +32,9 @@ use self::scan::{FolderScan, ScanReport};
 use self::source::{BundleSource, SourceError};
 use super::bundled::line_of;
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::listeners;
-use super::output::{Bar, harmless, print_json, print_line};
+use super::output::{TransferBar, harmless, print_json, print_line};
 use super::typed_path::typed_path;
 use crate::client::{Progress as _, authority_of};
 use crate::config::units::human_bytes;
@@ -45,7 +45,7 @@ const MAX_REPORT_BYTES: usize = 64 << 20;
 
 /// Arguments of `import`.
 #[derive(Debug, Args)]
-pub(super) struct Import {
+pub(super) struct ImportArgs {
     /// A bundle, or - for standard input; or a folder with a model, a Hugging Face cache or an OCI image layout
     #[arg(value_name = "FILE|FOLDER", value_parser = typed_path())]
     from: PathBuf,
@@ -69,14 +69,14 @@ pub(super) struct Import {
     token_file: Option<PathBuf>,
 }
 
-impl Import {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+impl ImportArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
         let mode = self.mode().map_err(|why| Failure::Error(why.into()))?;
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
         let name = self.from.display().to_string();
         let (source, ScanReport { left_out, warnings }) =
             self.open(mode, global.quiet || global.json).await?;
-        let bar = Arc::new(Bar::new(&name, global.quiet || global.json));
+        let bar = Arc::new(TransferBar::new(&name, global.quiet || global.json));
         if let Some(len) = source.len() {
             bar.total(len);
         }
@@ -150,7 +150,7 @@ impl Import {
             if !is_folder(&from) {
                 return Ok((archive::open(&from)?, ScanReport::default()));
             }
-            let mut scan = FolderScan::new(Bar::new("checking", quiet));
+            let mut scan = FolderScan::new(TransferBar::new("checking", quiet));
             let source = folder::open(&from, own_name, mode, &mut scan);
             let report = scan.finish();
             Ok((source?, report))
@@ -158,7 +158,7 @@ impl Import {
         Ok(opening.await??)
     }
 
-    fn target(&self, global: &Global, mode: ImportMode) -> String {
+    fn target(&self, global: &GlobalOptions, mode: ImportMode) -> String {
         let parameters = [
             ("host", authority_of(&global.url)),
             ("route", self.route.clone()),

@@ -10,7 +10,7 @@ use straightway_mirrors::record::{ArtifactRecord, RecordedFile, encoded_path, is
 use straightway_mirrors::{Algorithm, Digest, Hasher};
 
 use super::source::{BundleSource, READ_BYTES, SourceError, read_up_to, unreadable};
-use crate::cli::output::{Bar, harmless};
+use crate::cli::output::{TransferBar, harmless};
 use crate::client::Progress as _;
 
 /// Most files and folders that are listed. No bundle holds more.
@@ -29,7 +29,7 @@ pub(super) struct FoundFile {
 
 /// The state of the scan that finds and hashes the files of one folder.
 pub(super) struct FolderScan {
-    bar: Bar,
+    bar: TransferBar,
     entries: usize,
     /// The files hashed so far, by link target and expected digest, because the snapshots of a cache share their files.
     hashed: HashMap<(PathBuf, Option<Digest>), RecordedFile>,
@@ -48,7 +48,7 @@ pub(super) struct ScanReport {
 }
 
 impl FolderScan {
-    pub(super) fn new(bar: Bar) -> Self {
+    pub(super) fn new(bar: TransferBar) -> Self {
         Self {
             bar,
             entries: 0,

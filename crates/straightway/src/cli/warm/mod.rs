@@ -12,19 +12,19 @@ use straightway_artifacts::warm::{
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::failure::Failure;
-use super::global::Global;
+use super::global::GlobalOptions;
 use super::list_file::ListFiles;
 use super::listeners;
-use super::output::{Bar, harmless, print_error, print_json, print_line};
+use super::output::{TransferBar, harmless, print_error, print_json, print_line};
 use super::typed_path::typed_path;
 use crate::config::options::ConfigError;
 use crate::config::units::clean;
 use crate::shown::harmless_json;
-use crate::warm::{Remote, keep_time};
+use crate::warm::{HttpTransport, keep_time};
 
 /// Arguments of `warm`.
 #[derive(Debug, Args)]
-pub(super) struct Warm {
+pub(super) struct WarmArgs {
     #[arg(
         value_name = "WHAT",
         required_unless_present = "file",
@@ -69,13 +69,13 @@ pub(super) struct Warm {
 
 /// Shows the progress and the failures.
 struct Terminal<'a> {
-    global: &'a Global,
-    bar: Mutex<Bar>,
+    global: &'a GlobalOptions,
+    bar: Mutex<TransferBar>,
 }
 
-impl Warm {
-    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let client = Remote(listeners::data_to_read(global, self.token_file.as_ref())?);
+impl WarmArgs {
+    pub(super) async fn run(self, global: &GlobalOptions) -> Result<(), Failure> {
+        let client = HttpTransport(listeners::data_to_read(global, self.token_file.as_ref())?);
         let read = |text: &str| WarmTarget::read(clean(text), &client);
         let typed: Result<Vec<_>, _> = self.targets.iter().map(|text| read(text)).collect();
         let mut targets = typed.map_err(|message| ConfigError::Value { key: "warm", message })?;
@@ -84,12 +84,13 @@ impl Warm {
         targets.extend(lock.packages.into_iter().map(Box::new).map(WarmTarget::Locked));
         let options = self.options(&targets, &client)?;
         let keeping = match self.keep {
-            Some(time) => {
-                Some((Remote(listeners::admin(global, self.token_file.as_ref()).await?), time))
-            }
+            Some(time) => Some((
+                HttpTransport(listeners::admin(global, self.token_file.as_ref()).await?),
+                time,
+            )),
             None => None,
         };
-        let terminal = Terminal { global, bar: Bar::new("listing", global.quiet).into() };
+        let terminal = Terminal { global, bar: TransferBar::new("listing", global.quiet).into() };
         for text in &lock.warnings {
             terminal.warn(text);
         }
@@ -105,7 +106,7 @@ impl Warm {
         }
         // A keep says by itself which files were chosen.
         if let Some(choice) = warming.choice().filter(|_| keeping.is_none()) {
-            let admin = listeners::admin(global, self.token_file.as_ref()).await.map(Remote);
+            let admin = listeners::admin(global, self.token_file.as_ref()).await.map(HttpTransport);
             let is_noted = match admin {
                 Ok(admin) => admin.choose(&choice).await,
                 Err(_) => false,
@@ -124,7 +125,11 @@ impl Warm {
         if summary.is_success() { Ok(()) } else { Err(Failure::Printed) }
     }
 
-    fn options(&self, targets: &[WarmTarget], node: &Remote) -> Result<WarmOptions, ConfigError> {
+    fn options(
+        &self,
+        targets: &[WarmTarget],
+        node: &HttpTransport,
+    ) -> Result<WarmOptions, ConfigError> {
         let has_model = targets.iter().any(|target| matches!(target, WarmTarget::Model(_)));
         let has_image = targets.iter().any(|target| matches!(target, WarmTarget::Image(_)));
         let has_release = targets.iter().any(WarmTarget::is_python);
@@ -182,8 +187,8 @@ impl WarmObserver for Terminal<'_> {
         let mut bar = self.bar.lock();
         bar.finish();
         *bar = match bytes {
-            Some(bytes) => Bar::of_many(files, bytes, self.global.quiet),
-            None => Bar::new(&format!("{files} files"), self.global.quiet),
+            Some(bytes) => TransferBar::of_many(files, bytes, self.global.quiet),
+            None => TransferBar::new(&format!("{files} files"), self.global.quiet),
         };
     }
 
@@ -197,8 +202,8 @@ impl WarmObserver for Terminal<'_> {
 
     fn warn(&self, text: &str) {
         let line = match self.global {
-            Global { quiet: true, .. } => return,
-            Global { json: true, .. } => {
+            GlobalOptions { quiet: true, .. } => return,
+            GlobalOptions { json: true, .. } => {
                 harmless_json(&serde_json::json!({ "warning": text }).to_string())
             }
             _ => format!("warning: {}", harmless(text)),

@@ -8,7 +8,7 @@ use crate::config::encoding::NotText;
 
 /// One fault of a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Finding {
+pub(crate) struct ConfigFinding {
     /// Line, from 1.
     pub(crate) line: usize,
     /// Character in the line, from 1.
@@ -23,14 +23,14 @@ pub(crate) struct Finding {
     pub(crate) setting: Option<String>,
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for ConfigFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let warning = if self.is_warning { "warning: " } else { "" };
         write!(f, "{}:{}: {warning}{}", self.line, self.column, self.message)
     }
 }
 
-impl From<NotText> for Finding {
+impl From<NotText> for ConfigFinding {
     fn from(fault: NotText) -> Self {
         let message = fault.to_string();
         let NotText { line, column } = fault;
@@ -40,12 +40,12 @@ impl From<NotText> for Finding {
 
 /// The faults found so far in a text.
 #[derive(Debug)]
-pub(super) struct Findings<'a> {
+pub(super) struct ConfigFindings<'a> {
     text: &'a str,
-    all: Vec<Finding>,
+    all: Vec<ConfigFinding>,
 }
 
-impl<'a> Findings<'a> {
+impl<'a> ConfigFindings<'a> {
     pub(super) fn new(text: &'a str) -> Self {
         Self { text, all: Vec::new() }
     }
@@ -68,7 +68,7 @@ impl<'a> Findings<'a> {
     /// Assigns the faults at this place to a setting.
     pub(super) fn belong(&mut self, at: &Range<usize>, name: &str) {
         let place = self.place(at.start);
-        let here = |finding: &&mut Finding| (finding.line, finding.column) == place;
+        let here = |finding: &&mut ConfigFinding| (finding.line, finding.column) == place;
         self.all
             .iter_mut()
             .filter(here)
@@ -83,7 +83,7 @@ impl<'a> Findings<'a> {
         setting: Option<String>,
     ) {
         let (line, column) = self.place(at.start);
-        self.all.push(Finding { line, column, message, is_warning, setting });
+        self.all.push(ConfigFinding { line, column, message, is_warning, setting });
     }
 
     /// Number of faults that make the file unusable.
@@ -97,7 +97,7 @@ impl<'a> Findings<'a> {
     }
 
     /// All faults in the order of the text.
-    pub(super) fn finish(mut self) -> Vec<Finding> {
+    pub(super) fn finish(mut self) -> Vec<ConfigFinding> {
         self.all.sort_by_key(|finding| (finding.line, finding.column));
         self.all
     }

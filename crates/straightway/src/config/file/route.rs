@@ -14,7 +14,7 @@ use straightway_proxy::route::{NamePattern, NextOrigin, PathPattern};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::findings::Findings;
+use super::findings::ConfigFindings;
 use super::{keys, kind, note_missing, text, yes_or_no};
 use crate::config::settings::{FieldChanges, Network, QueryRule, RouteSettings};
 use crate::config::units::{duration, size};
@@ -23,7 +23,7 @@ use crate::config::values::{host_header, mirror_route};
 type Value<'a> = Spanned<DeValue<'a>>;
 
 /// Reads the value of a key into a route, or notes why it cannot be used.
-type Reader = fn(&mut RouteSettings, &Value<'_>, &mut Findings<'_>);
+type Reader = fn(&mut RouteSettings, &Value<'_>, &mut ConfigFindings<'_>);
 
 /// All keys of a route, in the order in which messages list them.
 const KEYS: &[(&str, Reader)] = &[
@@ -192,7 +192,7 @@ pub(super) fn read(
     table: &DeTable<'_>,
     at: &Range<usize>,
     node_keys: &[&str],
-    found: &mut Findings<'_>,
+    found: &mut ConfigFindings<'_>,
 ) -> RouteSettings {
     let mut route = RouteSettings::new(Vec::new());
     if let Some(name) = table.get("mirror") {
@@ -243,7 +243,7 @@ pub(super) fn read(
 }
 
 /// Notes a route without `origin`, `web` and `protocol`, and keys that do not fit the kind of the route.
-fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut Findings<'_>) {
+fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFindings<'_>) {
     let has_origin = table.contains_key("origin") || table.contains_key("mirror");
     if !has_origin && !table.contains_key("web") && !table.contains_key("protocol") {
         found.wrong(
@@ -272,7 +272,7 @@ fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut Findings<'_>) {
 }
 
 /// Notes the keys that have no effect without another one, or beside it.
-fn note_idle_keys(route: &RouteSettings, table: &DeTable<'_>, found: &mut Findings<'_>) {
+fn note_idle_keys(route: &RouteSettings, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
     let follows = route.follow_redirects || table.contains_key("mirror");
     let logs_in =
         route.request_headers.set.iter().any(|(name, _)| name == http::header::AUTHORIZATION);
@@ -288,7 +288,7 @@ fn note_idle_keys(route: &RouteSettings, table: &DeTable<'_>, found: &mut Findin
 }
 
 /// Notes the keys that have no effect in a route that stores nothing.
-fn note_storing_keys(table: &DeTable<'_>, found: &mut Findings<'_>) {
+fn note_storing_keys(table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
     for (key, _) in table {
         let name: &str = key.get_ref();
         if STORING_KEYS.contains(&name) {
@@ -305,7 +305,7 @@ fn cache(text: &str) -> Result<bool, String> {
     })
 }
 
-fn origins(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
+fn origins(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
     let origins = texts(value, found);
     if origins.is_empty() && value.get_ref().is_array() {
         found.wrong(&value.span(), "the list of origins is empty; add one");
@@ -321,7 +321,7 @@ fn origins(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_
     }
 }
 
-fn query(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
+fn query(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
     if value.get_ref().is_array() {
         route.query = QueryRule::Only(names(value, found));
         return;
@@ -335,7 +335,7 @@ fn query(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>)
     });
 }
 
-fn unkeyed_query(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
+fn unkeyed_query(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
     if !value.get_ref().is_array() {
         return assign(&mut route.unkeyed_query, value, found, |text| {
             let all = text.eq_ignore_ascii_case("all").then(|| vec!["*".to_owned()]);
@@ -353,7 +353,7 @@ fn unkeyed_query(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findi
     }
 }
 
-fn next_origin(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
+fn next_origin(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
     route.next_origin = NextOrigin::default();
     for (name, at) in texts(value, found) {
         match &*name.trim().to_ascii_lowercase() {
@@ -368,7 +368,7 @@ fn name_patterns(
     route: &RouteSettings,
     key: &str,
     value: &Value<'_>,
-    found: &mut Findings<'_>,
+    found: &mut ConfigFindings<'_>,
 ) -> Vec<NamePattern> {
     if route.mirror.is_none() {
         let why = format!(
@@ -387,7 +387,7 @@ fn name_patterns(
     texts.filter_map(|(text, at)| read(&text).map_err(|why| found.wrong(&at, why)).ok()).collect()
 }
 
-fn allow_clients(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
+fn allow_clients(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
     let networks = route.allow_clients.insert(Vec::new());
     let texts = texts(value, found);
     if texts.is_empty() && value.get_ref().is_array() {
@@ -406,7 +406,7 @@ fn allow_clients(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findi
     }
 }
 
-fn no_proxy(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
+fn no_proxy(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFindings<'_>) {
     let entries = route.no_proxy.insert(Vec::new());
     for (text, at) in texts(value, found) {
         for entry in text.split(',').filter(|entry| !entry.trim().is_empty()) {
@@ -422,7 +422,7 @@ fn no_proxy(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'
 pub(super) fn assign<T>(
     target: &mut T,
     value: &Value<'_>,
-    found: &mut Findings<'_>,
+    found: &mut ConfigFindings<'_>,
     read: impl Fn(&str) -> Result<T, String>,
 ) {
     let result = match text(value.get_ref()) {
@@ -436,7 +436,10 @@ pub(super) fn assign<T>(
 }
 
 /// One text or a list of them, each with its place.
-pub(super) fn texts(value: &Value<'_>, found: &mut Findings<'_>) -> Vec<(String, Range<usize>)> {
+pub(super) fn texts(
+    value: &Value<'_>,
+    found: &mut ConfigFindings<'_>,
+) -> Vec<(String, Range<usize>)> {
     let single = std::slice::from_ref(value);
     let values = value.get_ref().as_array().map_or(single, |list| list);
     let mut texts = Vec::new();
@@ -449,7 +452,7 @@ pub(super) fn texts(value: &Value<'_>, found: &mut Findings<'_>) -> Vec<(String,
     texts
 }
 
-fn names(value: &Value<'_>, found: &mut Findings<'_>) -> Vec<String> {
+fn names(value: &Value<'_>, found: &mut ConfigFindings<'_>) -> Vec<String> {
     texts(value, found).into_iter().map(|(name, _)| name).collect()
 }
 
@@ -514,7 +517,7 @@ fn patience(text: &str) -> Result<Duration, String> {
 }
 
 /// Reads `{ name = "value", other = false }`.
-fn fields(value: &Value<'_>, of_request: bool, found: &mut Findings<'_>) -> FieldChanges {
+fn fields(value: &Value<'_>, of_request: bool, found: &mut ConfigFindings<'_>) -> FieldChanges {
     let mut changes = FieldChanges::default();
     let Some(table) = value.get_ref().as_table() else {
         found.wrong(&value.span(), "write a table, such as { x-name = \"value\", x-other = false }; false removes a header");

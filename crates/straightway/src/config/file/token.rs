@@ -4,7 +4,7 @@ use std::path::Path;
 
 use toml::de::DeTable;
 
-use super::findings::Findings;
+use super::findings::ConfigFindings;
 use super::keys;
 use super::route::{assign, texts};
 use crate::config::settings::{Secret, TokenAccess, TokenSettings};
@@ -18,7 +18,7 @@ pub(super) fn read(
     table: &DeTable<'_>,
     at: &Range<usize>,
     node_keys: &[&str],
-    found: &mut Findings<'_>,
+    found: &mut ConfigFindings<'_>,
 ) -> TokenSettings {
     let mut token = TokenSettings::new(Secret::new(""), TokenAccess::Write);
     let faults = found.errors();

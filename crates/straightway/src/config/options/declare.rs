@@ -5,7 +5,7 @@ use super::ConfigError;
 
 /// When a changed value of a setting takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(super) enum TakesEffect {
     /// With the next reload.
     Live,
     /// With the next start.
@@ -16,7 +16,7 @@ pub(super) enum Effect {
 pub(in crate::config) struct Setting<Options, Settings> {
     /// The setting's name in the configuration file.
     pub(in crate::config) key: &'static str,
-    pub(super) effect: Effect,
+    pub(super) effect: TakesEffect,
     pub(super) texts: fn(&Options) -> &[String],
     pub(super) read: fn(&mut Settings, &str) -> Result<(), String>,
 }
@@ -37,13 +37,13 @@ pub(super) fn read<Options, Settings>(
 }
 
 /// The typed form of a setting: an `Option` for one that is given once, a `Vec` for one that may be repeated.
-pub(super) trait Typed: Sized {
+pub(super) trait SettingText: Sized {
     fn is_unset(&self) -> bool;
 
     fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error>;
 }
 
-impl Typed for Option<String> {
+impl SettingText for Option<String> {
     fn is_unset(&self) -> bool {
         self.is_none()
     }
@@ -53,7 +53,7 @@ impl Typed for Option<String> {
     }
 }
 
-impl Typed for Vec<String> {
+impl SettingText for Vec<String> {
     fn is_unset(&self) -> bool {
         self.is_empty()
     }
@@ -99,7 +99,7 @@ macro_rules! options {
             $(
                 #[arg(long)]
                 $(#[$meta])*
-                #[serde(deserialize_with = "Typed::deserialize", skip_serializing_if = "Typed::is_unset")]
+                #[serde(deserialize_with = "SettingText::deserialize", skip_serializing_if = "SettingText::is_unset")]
                 pub $name: $Form<String>,
             )*
             $(
@@ -114,7 +114,7 @@ macro_rules! options {
             /// All settings, in the order in which they are read.
             pub(in crate::config) const ALL: &[Setting<Self, $Settings>] = &[$(Setting {
                 key: stringify!($name),
-                effect: Effect::$effect,
+                effect: TakesEffect::$effect,
                 texts: |options| options.$name.as_slice(),
                 read: |$settings, $text| {
                     $read;

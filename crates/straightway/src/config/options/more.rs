@@ -7,7 +7,7 @@ use straightway_cluster::node::PeerName;
 use straightway_proxy::route::RouteTls;
 use straightway_proxy::route_tls;
 
-use super::declare::{Effect, Setting, Typed, options, read};
+use super::declare::{Setting, SettingText, TakesEffect, options, read};
 use super::mirror::add_mirror;
 use super::{ConfigError, RouteOptions, TokenOptions};
 use crate::config::pem;

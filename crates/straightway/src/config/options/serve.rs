@@ -7,7 +7,7 @@ use straightway_codec::OptimizerMode;
 use straightway_wire::Compression;
 
 use super::ConfigError;
-use super::declare::{Effect, Setting, Typed, options, read};
+use super::declare::{Setting, SettingText, TakesEffect, options, read};
 use crate::config::disks::disks;
 use crate::config::settings::{AccessLog, ClusterSettings, NodeSettings, TlsPaths};
 use crate::config::token_file;

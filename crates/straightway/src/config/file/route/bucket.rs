@@ -6,14 +6,18 @@ use toml::de::DeTable;
 
 use super::transport::read;
 use crate::config::bucket_key;
-use crate::config::file::findings::Findings;
+use crate::config::file::findings::ConfigFindings;
 use crate::config::settings::{HostHeader, OriginAddress, RouteSettings};
 use crate::config::values::{path, text_of};
 
 const MAX_REGION_BYTES: usize = 64;
 
 /// Reads `s3_region`, `s3_addressing` and the key in `credentials_file`, notes the keys that do not fit them, and completes the path.
-pub(super) fn check(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut Findings<'_>) {
+pub(super) fn check(
+    route: &mut RouteSettings,
+    table: &DeTable<'_>,
+    found: &mut ConfigFindings<'_>,
+) {
     let Some(at) = table.get("s3_region").map(toml::Spanned::span) else {
         if let Some(value) = table.get("s3_addressing") {
             found.wrong(&value.span(), "s3_addressing needs s3_region; add that, or leave it out");

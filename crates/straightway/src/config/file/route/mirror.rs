@@ -2,7 +2,7 @@
 use straightway_mirrors::XET_FROM;
 use toml::de::DeTable;
 
-use crate::config::file::findings::Findings;
+use crate::config::file::findings::ConfigFindings;
 use crate::config::settings::{HostHeader, RouteSettings};
 use crate::config::units::size;
 
@@ -19,7 +19,11 @@ const DECIDED_BY_PRESET: &[&str] = &[
 ];
 
 /// Notes the keys that do not fit a mirror, and completes its path.
-pub(super) fn check(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut Findings<'_>) {
+pub(super) fn check(
+    route: &mut RouteSettings,
+    table: &DeTable<'_>,
+    found: &mut ConfigFindings<'_>,
+) {
     let Some(about) = route.mirror.as_ref().map(|mirror| mirror.preset.about()) else { return };
     if !route.path.ends_with('/') {
         route.path.push('/');

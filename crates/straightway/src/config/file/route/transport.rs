@@ -7,7 +7,7 @@ use rustls_pki_types::ServerName;
 use straightway_proxy::route_tls;
 use toml::de::DeTable;
 
-use crate::config::file::findings::Findings;
+use crate::config::file::findings::ConfigFindings;
 use crate::config::pem;
 use crate::config::secret_text::Credentials;
 use crate::config::settings::{OriginAddress, RouteSettings};
@@ -28,7 +28,7 @@ pub(super) fn credentials(file: &str) -> Result<Option<HeaderValue>, String> {
 }
 
 /// Reads the keys of TLS, which only make sense together.
-pub(super) fn tls(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut Findings<'_>) {
+pub(super) fn tls(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
     let Some(first) = TLS_KEYS.iter().find_map(|key| table.get(*key)) else { return };
     let faults = found.errors();
     let certificates = |file: &str| {
@@ -68,7 +68,7 @@ pub(super) fn tls(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut Fi
 pub(super) fn read<T>(
     table: &DeTable<'_>,
     key: &str,
-    found: &mut Findings<'_>,
+    found: &mut ConfigFindings<'_>,
     read: impl Fn(&str) -> Result<T, String>,
 ) -> Option<T> {
     let value = table.get(key)?;
