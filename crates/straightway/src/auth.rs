@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 
 pub(crate) use self::changes::TokenChange;
 use self::paths::PathPrefixes;
-use crate::config::groups::Access;
+use crate::config::groups::AccessSettings;
 use crate::config::secret_text::node_token;
 use crate::config::settings::{Secret, TokenAccess, TokenSettings};
 use crate::config::token_file;
@@ -75,13 +75,13 @@ pub(crate) enum TokenRefusal {
 
 impl Tokens {
     /// The tokens that the settings name.
-    pub(crate) fn new(settings: &Access) -> Self {
+    pub(crate) fn new(settings: &AccessSettings) -> Self {
         let rules = Rules::new(settings);
         Self { guard_reads: AtomicBool::new(rules.guard_reads()), rules: RwLock::new(rules) }
     }
 
     /// Replaces all tokens and the list of private paths by those of the settings.
-    pub(crate) fn replace(&self, settings: &Access) {
+    pub(crate) fn replace(&self, settings: &AccessSettings) {
         let mut rules = Rules::new(settings);
         let mut current = self.rules.write();
         for token in rules.tokens.iter_mut().filter(|token| token.allows(GuardedAction::List("/")))
@@ -189,9 +189,9 @@ impl Tokens {
 }
 
 impl Rules {
-    fn new(settings: &Access) -> Self {
+    fn new(settings: &AccessSettings) -> Self {
         // `insecure` only decides whether settings are accepted.
-        let Access { tokens, private, insecure: _ } = settings;
+        let AccessSettings { tokens, private, insecure: _ } = settings;
         // Of `TOKEN=abc`, commands send `abc`, and a script that copies the file into a header sends all.
         let tokens = tokens.iter().flat_map(|token| {
             let secrets = token_file::tokens(&token.secret).flat_map(|whole| {
@@ -302,7 +302,7 @@ mod tests {
             token.paths.extend(path.parse());
             token
         };
-        let mut settings = Access::default();
+        let mut settings = AccessSettings::default();
         settings.private.extend("/a/".parse());
         settings.tokens = vec![
             token("s3cret", "", TokenAccess::Admin),
@@ -403,9 +403,9 @@ mod tests {
 
     #[test]
     fn a_feed_outlasts_a_rotation_only_with_the_new_token() {
-        let access = |lines: &str| Access {
+        let access = |lines: &str| AccessSettings {
             tokens: vec![TokenSettings::new(Secret::new(lines), TokenAccess::Read)],
-            ..Access::default()
+            ..AccessSettings::default()
         };
         let tokens = Tokens::new(&access("old\nnew"));
         assert_eq!(tokens.secrets_named("read"), ["old", "new"].map(Secret::new), "for signatures");
@@ -418,7 +418,7 @@ mod tests {
 
     #[test]
     fn without_tokens_everything_is_allowed() {
-        let tokens = Tokens::new(&Access::default());
+        let tokens = Tokens::new(&AccessSettings::default());
         assert!(!tokens.exist() && !tokens.guard_reads());
         for act in [
             GuardedAction::Read("/a"),

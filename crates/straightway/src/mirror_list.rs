@@ -104,7 +104,7 @@ mod tests {
     fn clients_are_given_a_host_that_the_route_takes() {
         let preset = straightway_mirrors::named("github").expect("a preset");
         let mut route = RouteSettings::for_mirror(preset, Vec::new()).expect("a route");
-        let tokens = Tokens::new(&crate::config::groups::Access::default());
+        let tokens = Tokens::new(&crate::config::groups::AccessSettings::default());
         for (host, authority, expected) in [
             ("", "[::1]:80", "[::1]:80"),
             ("", "[::1]", "[::1]"),

@@ -20,7 +20,9 @@ use straightway_cluster::Cluster;
 use crate::access_log::AccessLogger;
 use crate::auth::Tokens;
 use crate::certificate::ServedCertificate;
-use crate::config::groups::{Limits, Listeners, Requests, Routing, Settings};
+use crate::config::groups::{
+    ConnectionLimits, ListenerSettings, RequestSettings, RoutingSettings, Settings,
+};
 use crate::config::settings::{MoreSettings, NodeSettings, RouteSettings};
 use crate::counters::{HttpStats, ServedStats, ThreadCounters};
 use crate::deliveries::PendingDeliveries;
@@ -56,11 +58,11 @@ pub struct NodeState {
     pages: ArcSwap<Vec<String>>,
     /// Whether there are such pages.
     has_pages: AtomicBool,
-    limits: ArcSwap<Limits>,
+    limits: ArcSwap<ConnectionLimits>,
     /// Connections that the data listeners may have open.
     pub(crate) slots: ConnectionSlots,
-    pub(crate) listeners: Listeners,
-    pub(crate) requests: Requests,
+    pub(crate) listeners: ListenerSettings,
+    pub(crate) requests: RequestSettings,
     /// Handles requests for objects.
     pub(crate) objects: Objects,
     /// What is not evicted.
@@ -181,7 +183,7 @@ impl NodeState {
     }
 
     /// Answers requests for the node's own objects as these settings say.
-    pub(crate) fn set_protocols(&self, routing: &Routing) {
+    pub(crate) fn set_protocols(&self, routing: &RoutingSettings) {
         let protocols = ProtocolTable::new(routing).map(Arc::new);
         let has_protocols = protocols.is_some();
         self.protocols.store(protocols);
@@ -226,12 +228,12 @@ impl NodeState {
     }
 
     /// The limits in force.
-    pub(crate) fn limits(&self) -> Limits {
+    pub(crate) fn limits(&self) -> ConnectionLimits {
         **self.limits.load()
     }
 
     /// Changes the limits, also for open connections.
-    pub(crate) fn set_limits(&self, limits: Limits) {
+    pub(crate) fn set_limits(&self, limits: ConnectionLimits) {
         self.limits.store(Arc::new(limits));
         self.slots.set_limit(limits.max_connections);
     }

@@ -56,7 +56,7 @@ pub(crate) struct Storage {
 /// Opens each disk with the settings of the start.
 #[derive(Debug)]
 struct Opener {
-    files: groups::Storage,
+    files: groups::StorageSettings,
     is_member: bool,
     zero_copy: ZeroCopyConfig,
     observer: Arc<dyn Observer>,
@@ -72,7 +72,7 @@ pub(crate) struct KeepRoom {
 
 impl Opener {
     /// `sizes` has the size for a disk that has none of its own.
-    fn builder(&self, disk: &DiskSettings, sizes: &groups::Storage) -> CacheBuilder {
+    fn builder(&self, disk: &DiskSettings, sizes: &groups::StorageSettings) -> CacheBuilder {
         let files = &self.files;
         let mut builder = Disk::builder(&disk.path)
             .block_size(files.block_size)
@@ -104,7 +104,7 @@ impl Opener {
 /// Opening and closing.
 impl Storage {
     /// A builder for the first cache file that the settings name, with its block size.
-    pub(crate) fn builder(files: &groups::Storage) -> CacheBuilder {
+    pub(crate) fn builder(files: &groups::StorageSettings) -> CacheBuilder {
         Disk::builder(&files.path).block_size(files.block_size)
     }
 
@@ -142,7 +142,10 @@ impl Storage {
     }
 
     /// Begins to use the disks of `files` that are not in use, and forgets the absent ones that it does not name.
-    pub(crate) async fn add_disks(&self, files: &groups::Storage) -> Result<(), CacheError> {
+    pub(crate) async fn add_disks(
+        &self,
+        files: &groups::StorageSettings,
+    ) -> Result<(), CacheError> {
         for disk in &files.disks {
             self.disks.add(self.opener.builder(disk, files)).await?;
         }
@@ -151,7 +154,7 @@ impl Storage {
     }
 
     /// Makes up for the purges in the data folder of the last run, which lay beside another first disk.
-    async fn replace_data_folder(&self, files: &groups::Storage) -> Result<(), CacheError> {
+    async fn replace_data_folder(&self, files: &groups::StorageSettings) -> Result<(), CacheError> {
         tracing::warn!(
             "the default --data-dir has changed with the first disk, so all responses are stale; name one that outlasts the disks"
         );

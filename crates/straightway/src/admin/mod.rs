@@ -52,7 +52,7 @@ use self::api::ListenerScope;
 use self::history::StatsHistory;
 use self::limits::{BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS, PAUSE};
 use self::pulse::{Pulse, outlived};
-pub(crate) use self::starting::Starting;
+pub(crate) use self::starting::StartupAdmin;
 use crate::deliveries::set_reset_on_close;
 use crate::state::NodeState;
 

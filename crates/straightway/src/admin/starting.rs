@@ -22,12 +22,12 @@ use crate::http::problem::Problem;
 
 /// The admin server of a node that is still starting. It answers until it is dropped or [`Self::end`] is called.
 #[derive(Debug)]
-pub(crate) struct Starting {
+pub(crate) struct StartupAdmin {
     stop: watch::Sender<bool>,
     task: JoinHandle<TcpListener>,
 }
 
-impl Starting {
+impl StartupAdmin {
     /// Begins to answer.
     pub(crate) fn begin(listener: TcpListener) -> Self {
         let (stop, stopped) = watch::channel(false);
@@ -112,7 +112,7 @@ mod tests {
     async fn a_node_that_starts_lives_and_is_not_ready() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a listener");
         let address = listener.local_addr().expect("bound");
-        let starting = Starting::begin(listener);
+        let starting = StartupAdmin::begin(listener);
         // A connection without a request does not delay the start.
         let silent = TcpStream::connect(address).await.expect("it accepts");
         let live = ask(address, "/health/live").await;

@@ -22,7 +22,7 @@ use crate::config::idle;
 use crate::config::listing;
 use crate::config::options::{ConfigError, MoreOptions};
 use crate::config::settings::RouteSettings;
-use crate::config::sources::Sources;
+use crate::config::sources::ConfigSources;
 use crate::config::units::human_bytes;
 use crate::node::{self, Ready};
 use crate::server::inherited::InheritedSockets;
@@ -66,7 +66,7 @@ impl ServeArgs {
         if let Some(file) = global.ca_file.as_ref().filter(|_| is_typed("ca_file")) {
             self.more.origin_ca_file = Some(file.to_string_lossy().into_owned());
         }
-        let sources = Sources { file: self.config, options: self.options.0, more: self.more };
+        let sources = ConfigSources { file: self.config, options: self.options.0, more: self.more };
         let loaded = sources.read()?;
         if self.print_config {
             let text = listing::of(&loaded.options, &loaded.more_options).map_err(|error| {

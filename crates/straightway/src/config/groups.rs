@@ -1,7 +1,7 @@
 //! The settings as the program uses them, grouped by subject.
 //!
 //! The public [`NodeSettings`] and [`MoreSettings`] are converted here, once. The conversion names every field, so a new one does not
-//! compile until it has a group. A reload replaces [`Live`] and no other group.
+//! compile until it has a group. A reload replaces [`LiveSettings`] and no other group.
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,19 +23,19 @@ use crate::feed::FeedLimits;
 /// All checked settings of a node. The fields of the groups are documented in [`NodeSettings`] and [`MoreSettings`].
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    pub(crate) listeners: Listeners,
-    pub(crate) requests: Requests,
-    pub(crate) storage: Storage,
-    pub(crate) events: Events,
+    pub(crate) listeners: ListenerSettings,
+    pub(crate) requests: RequestSettings,
+    pub(crate) storage: StorageSettings,
+    pub(crate) events: EventSettings,
     /// The cluster that the node is a member of.
     pub(crate) cluster: Option<ClusterSettings>,
     pub(crate) peers: PeerSettings,
-    pub(crate) live: Live,
+    pub(crate) live: LiveSettings,
 }
 
 /// Where the node listens, and how it takes connections.
 #[derive(Debug, Clone)]
-pub(crate) struct Listeners {
+pub(crate) struct ListenerSettings {
     pub(crate) data: Vec<SocketAddr>,
     /// Data listeners without TLS.
     pub(crate) plain: Vec<SocketAddr>,
@@ -50,7 +50,7 @@ pub(crate) struct Listeners {
 
 /// How requests are read and admitted.
 #[derive(Debug, Clone)]
-pub(crate) struct Requests {
+pub(crate) struct RequestSettings {
     pub(crate) hosts: Vec<ServedHost>,
     pub(crate) public_url: Option<PublicUrl>,
     pub(crate) keep_headers: KeptHeaders,
@@ -60,7 +60,7 @@ pub(crate) struct Requests {
 
 /// The disks and the data folder.
 #[derive(Debug, Clone)]
-pub(crate) struct Storage {
+pub(crate) struct StorageSettings {
     /// The first cache file or block device.
     pub(crate) path: PathBuf,
     /// All cache files and block devices.
@@ -83,7 +83,7 @@ pub(crate) struct Storage {
 
 /// The feed of events and the log.
 #[derive(Debug, Clone)]
-pub(crate) struct Events {
+pub(crate) struct EventSettings {
     pub(crate) node_name: Option<String>,
     pub(crate) feed: FeedLimits,
     pub(crate) optimizer: OptimizerMode,
@@ -92,12 +92,12 @@ pub(crate) struct Events {
 
 /// The settings that a reload applies. `node/reload.rs` takes this apart without `..`, so it cannot forget a field.
 #[derive(Debug, Clone)]
-pub(crate) struct Live {
-    pub(crate) access: Access,
+pub(crate) struct LiveSettings {
+    pub(crate) access: AccessSettings,
     /// Origins of the web pages that may talk to the node.
     pub(crate) pages: Vec<String>,
-    pub(crate) routing: Routing,
-    pub(crate) limits: Limits,
+    pub(crate) routing: RoutingSettings,
+    pub(crate) limits: ConnectionLimits,
     pub(crate) certificate: Option<TlsPaths>,
     pub(crate) zero_copy: ZeroCopyConfig,
     pub(crate) memory: Option<u64>,
@@ -107,7 +107,7 @@ pub(crate) struct Live {
 
 /// Which clients may read and change what.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Access {
+pub(crate) struct AccessSettings {
     /// All tokens, including the one that may do everything.
     pub(crate) tokens: Vec<TokenSettings>,
     pub(crate) private: Vec<PathPrefix>,
@@ -116,7 +116,7 @@ pub(crate) struct Access {
 
 /// Which requests go to origins, and how the others are answered.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Routing {
+pub(crate) struct RoutingSettings {
     pub(crate) routes: Vec<RouteSettings>,
     pub(crate) web: bool,
     pub(crate) protocol: Option<Protocol>,
@@ -125,7 +125,7 @@ pub(crate) struct Routing {
 
 /// How long each state of a connection may last, and how many connections there may be.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
+pub(crate) struct ConnectionLimits {
     pub(crate) header_timeout: Duration,
     pub(crate) idle_timeout: Duration,
     pub(crate) send_timeout: Duration,
@@ -252,7 +252,7 @@ impl Settings {
             disks.push(DiskSettings { path: cache.clone(), size: None });
         }
         Self {
-            listeners: Listeners {
+            listeners: ListenerSettings {
                 data: listen,
                 plain: listen_plain,
                 admin,
@@ -262,8 +262,14 @@ impl Settings {
                 http1_only,
                 proxy_protocol,
             },
-            requests: Requests { hosts, public_url, keep_headers, trust_proxy, client_limits },
-            storage: Storage {
+            requests: RequestSettings {
+                hosts,
+                public_url,
+                keep_headers,
+                trust_proxy,
+                client_limits,
+            },
+            storage: StorageSettings {
                 path: cache,
                 disks,
                 size: (!keep_size).then_some(size),
@@ -279,14 +285,14 @@ impl Settings {
                 scrub_rate,
                 data_dir,
             },
-            events: Events { node_name, feed, optimizer, json_log },
+            events: EventSettings { node_name, feed, optimizer, json_log },
             cluster,
             peers,
-            live: Live {
-                access: Access { tokens, private, insecure },
+            live: LiveSettings {
+                access: AccessSettings { tokens, private, insecure },
                 pages,
-                routing: Routing { routes, web, protocol, allow_clients },
-                limits: Limits {
+                routing: RoutingSettings { routes, web, protocol, allow_clients },
+                limits: ConnectionLimits {
                     header_timeout,
                     idle_timeout,
                     send_timeout,
@@ -303,7 +309,7 @@ impl Settings {
     }
 }
 
-impl Routing {
+impl RoutingSettings {
     /// Whether any requests go to an origin.
     pub(crate) fn has_origins(&self) -> bool {
         self.routes.iter().any(|route| !route.origins.is_empty())

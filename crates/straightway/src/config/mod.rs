@@ -7,7 +7,7 @@
 //! 1. Add a field to [`settings::MoreSettings`], the public form. `MoreSettings::default()` is how a node behaves without it.
 //! 2. Declare the setting in `options/more.rs`, with the default in its help.
 //! 3. Put it into a group of the private `Settings` in `groups.rs`, where the node reads it. If a reload can apply it, that group is
-//!    `Live`. The compiler then asks for it in `node/reload.rs`, and a test compares the group with the declaration.
+//!    `LiveSettings`. The compiler then asks for it in `node/reload.rs`, and a test compares the group with the declaration.
 //! 4. Describe it in `docs/reference/settings.md`, and name it in the same group of `cli/help.rs`.
 //!
 //! Options hold text, not values: `--print-config` shows it as typed, and a reload reads files that it names again. `file` reads the

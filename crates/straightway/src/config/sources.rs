@@ -13,7 +13,7 @@ use super::{token_file, values};
 
 /// Flags and variables as typed, and the configuration file.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Sources {
+pub(crate) struct ConfigSources {
     /// The file of `--config`. `None`: the default file, if it exists.
     pub(crate) file: Option<PathBuf>,
     /// Flags and variables.
@@ -24,7 +24,7 @@ pub(crate) struct Sources {
 
 /// Settings that were read and checked.
 #[derive(Debug)]
-pub(crate) struct Loaded {
+pub(crate) struct LoadedConfig {
     pub(crate) settings: Settings,
     /// The settings as text, before they were checked.
     pub(crate) options: ServeOptions,
@@ -36,7 +36,7 @@ pub(crate) struct Loaded {
     pub(crate) findings: Vec<ConfigFinding>,
 }
 
-impl Sources {
+impl ConfigSources {
     /// The admin tokens that are in the files now, whatever faults the other settings have.
     pub(crate) fn admin_tokens(&self) -> Vec<TokenSettings> {
         let file = self.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
@@ -50,7 +50,7 @@ impl Sources {
     }
 
     /// Reads the file, and puts flags and variables over it.
-    pub(crate) fn read(&self) -> Result<Loaded, ConfigError> {
+    pub(crate) fn read(&self) -> Result<LoadedConfig, ConfigError> {
         let mut file = ConfigFile::read(self.file.as_deref())?;
         for replaced in [toml::Table::try_from(&self.options), toml::Table::try_from(&self.more)] {
             file.forgive(&replaced.unwrap_or_default());
@@ -77,11 +77,11 @@ impl Sources {
         if let Some(message) = settings.live.routing.missing_url() {
             return Err(ConfigError::Value { key: "mirror", message });
         }
-        Ok(Loaded { settings, options, more_options, path, findings })
+        Ok(LoadedConfig { settings, options, more_options, path, findings })
     }
 }
 
-impl Loaded {
+impl LoadedConfig {
     /// All settings as text, under the keys of the file.
     pub(crate) fn text(&self) -> toml::Table {
         as_table(&self.options, &self.more_options)

@@ -7,7 +7,7 @@ use http::{HeaderName, StatusCode};
 use super::digest::{self, AnnouncedDigests};
 use super::problem::Problem;
 use super::{cache_control, kept};
-use crate::config::groups::Requests;
+use crate::config::groups::RequestSettings;
 use crate::objects::fields::StoredFields;
 
 /// Tags of the object, comma-separated.
@@ -25,7 +25,7 @@ pub(super) struct UploadDescription {
 }
 
 impl UploadDescription {
-    pub(super) fn by(headers: &HeaderMap, settings: &Requests) -> Result<Self, Problem> {
+    pub(super) fn by(headers: &HeaderMap, settings: &RequestSettings) -> Result<Self, Problem> {
         // A PUT stores whole objects only (RFC 9110 §14.5).
         if headers.contains_key(CONTENT_RANGE) {
             return Err(bad_request("Content-Range has no meaning here; send the whole object"));

@@ -3,7 +3,7 @@ use std::error::Error;
 
 use super::error::NodeError;
 use crate::config::file::ConfigFile;
-use crate::config::groups::{Access, Listeners, Settings};
+use crate::config::groups::{AccessSettings, ListenerSettings, Settings};
 use crate::config::space;
 use crate::server::is_loopback;
 use crate::server::tls::LoadedCertificate;
@@ -53,7 +53,10 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
 }
 
 /// Refuses tokens and private paths that do not fit together, and listeners beyond loopback that no token protects.
-pub(super) fn check_exposure(listeners: &Listeners, access: &Access) -> Result<(), NodeError> {
+pub(super) fn check_exposure(
+    listeners: &ListenerSettings,
+    access: &AccessSettings,
+) -> Result<(), NodeError> {
     let has_token = !access.tokens.is_empty();
     if !has_token && !access.private.is_empty() {
         return Err(NodeError::Unreadable);
@@ -64,7 +67,7 @@ pub(super) fn check_exposure(listeners: &Listeners, access: &Access) -> Result<(
     if access.insecure || has_token {
         return Ok(());
     }
-    let Listeners { data, plain, admin, monitor, s3, .. } = listeners;
+    let ListenerSettings { data, plain, admin, monitor, s3, .. } = listeners;
     let mut addresses = data.iter().chain(plain).chain([admin]).chain(monitor).chain(s3);
     match addresses.find(|address| !is_loopback(address)) {
         Some(address) => Err(NodeError::Unprotected { address: *address }),

@@ -11,11 +11,11 @@ use tokio::task::spawn_blocking;
 
 use super::checks::check_exposure;
 use crate::auth::TokenChange;
-use crate::config::groups::{self, Listeners, Live, Settings};
+use crate::config::groups::{self, ListenerSettings, LiveSettings, Settings};
 use crate::config::named_files::NamedFile;
 use crate::config::options;
 use crate::config::settings::{DiskSettings, TokenSettings};
-use crate::config::sources::Sources;
+use crate::config::sources::ConfigSources;
 use crate::server::tls::{LoadedCertificate, RenewableCertificate};
 use crate::state::NodeState;
 use crate::state::reload::{ReloadError, ReloadOutcome, ReloadReport};
@@ -50,16 +50,16 @@ fn contents_of(text: &toml::Table) -> Contents {
 #[derive(Debug)]
 struct Reader {
     /// `None`: the node was started by a program that holds its settings.
-    sources: Option<Sources>,
+    sources: Option<ConfigSources>,
     certificate: Option<Arc<RenewableCertificate>>,
     /// The addresses on which the node listens. They do not change, even if the settings do.
-    listeners: Listeners,
+    listeners: ListenerSettings,
 }
 
 /// Settings that were read and checked, and are not in force yet.
 struct Checked {
-    live: Live,
-    files: groups::Storage,
+    live: LiveSettings,
+    files: groups::StorageSettings,
     text: toml::Table,
     contents: Contents,
     warnings: Vec<String>,
@@ -96,9 +96,9 @@ impl Reader {
 
 impl Reloader {
     pub(super) fn new(
-        origin: Option<(Sources, toml::Table)>,
+        origin: Option<(ConfigSources, toml::Table)>,
         certificate: Option<Arc<RenewableCertificate>>,
-        listeners: Listeners,
+        listeners: ListenerSettings,
         settings: &Settings,
     ) -> Self {
         let (sources, text) = origin.unzip();
@@ -169,7 +169,7 @@ impl Reloader {
     }
 
     /// Whether the disks in use stay as they are, and the first one, beside which the data folder lies by default.
-    fn only_adds_disks(&self, node: &NodeState, files: &groups::Storage) -> bool {
+    fn only_adds_disks(&self, node: &NodeState, files: &groups::StorageSettings) -> bool {
         let reports = node.storage.reports();
         let is_absent = |disk: &DiskSettings| {
             reports.iter().any(|report| report.path == disk.path && report.fault.is_some())
@@ -191,7 +191,7 @@ impl Reloader {
             changed.into_iter().partition(|name| self.needs_restart(name, node, &checked));
         let Checked { live, files: _, text, contents, warnings, renewed, tls } = checked;
         // No `..` here: a new live setting must not compile until it is applied. The certificate was read into `renewed`.
-        let Live {
+        let LiveSettings {
             access,
             pages,
             routing,

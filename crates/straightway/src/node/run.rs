@@ -9,7 +9,7 @@ use super::notify;
 use super::start::{LaunchOptions, Node, Ready};
 use crate::config::groups::Settings;
 use crate::config::settings::{MoreSettings, NodeSettings};
-use crate::config::sources::{Loaded, Sources};
+use crate::config::sources::{ConfigSources, LoadedConfig};
 use crate::server::drain::{SignalAction, SignalHandlers};
 use crate::server::inherited::InheritedSockets;
 
@@ -32,8 +32,8 @@ pub async fn run_with(
 
 /// As [`run`], with settings that SIGHUP has the node read again, and with sockets of a service manager.
 pub(crate) async fn run_from(
-    loaded: Loaded,
-    sources: Sources,
+    loaded: LoadedConfig,
+    sources: ConfigSources,
     inherited: InheritedSockets,
     ready: impl FnOnce(&Ready),
 ) -> Result<(), NodeError> {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 
 use super::error::NodeError;
-use crate::admin::Starting;
-use crate::config::groups::Listeners;
+use crate::admin::StartupAdmin;
+use crate::config::groups::ListenerSettings;
 use crate::server::inherited::InheritedSockets;
 use crate::server::listen;
 
@@ -28,7 +28,7 @@ impl ListeningSockets {
     /// Takes the sockets of a service manager. Their addresses replace those of the settings.
     pub(super) fn adopt(
         inherited: InheritedSockets,
-        settings: &mut Listeners,
+        settings: &mut ListenerSettings,
     ) -> Result<Self, NodeError> {
         let adopt = |socket| {
             TcpListener::from_std(socket).map_err(|source| NodeError::System {
@@ -53,7 +53,7 @@ impl ListeningSockets {
     }
 
     /// Opens the sockets that the settings name and that are not open yet.
-    pub(super) async fn open(mut self, settings: &Listeners) -> Result<Self, NodeError> {
+    pub(super) async fn open(mut self, settings: &ListenerSettings) -> Result<Self, NodeError> {
         for (sockets, addresses) in
             [(&mut self.data, &settings.data), (&mut self.plain, &settings.plain)]
         {
@@ -73,15 +73,15 @@ impl ListeningSockets {
 /// The admin listener and the monitoring listener, which answer health checks while the node starts.
 #[derive(Debug)]
 pub(super) struct EarlyListeners {
-    admin: Starting,
-    monitor: Option<Starting>,
+    admin: StartupAdmin,
+    monitor: Option<StartupAdmin>,
 }
 
 impl EarlyListeners {
     /// Begins to answer. `admin` is the socket of a service manager.
     pub(super) async fn begin(
         admin: Option<TcpListener>,
-        settings: &Listeners,
+        settings: &ListenerSettings,
     ) -> Result<Self, NodeError> {
         let admin = match admin {
             Some(admin) => admin,
@@ -91,7 +91,7 @@ impl EarlyListeners {
             Some(address) => Some(bind(address).await?),
             None => None,
         };
-        Ok(Self { admin: Starting::begin(admin), monitor: monitor.map(Starting::begin) })
+        Ok(Self { admin: StartupAdmin::begin(admin), monitor: monitor.map(StartupAdmin::begin) })
     }
 
     /// Returns the admin listener and the monitoring listener.

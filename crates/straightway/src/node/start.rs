@@ -25,9 +25,9 @@ use super::sockets::{EarlyListeners, ListeningSockets, local};
 use crate::access_log::AccessLogger;
 use crate::admin::AdminServer;
 use crate::artifacts::pulls::SavedTables;
-use crate::config::groups::{Listeners, Settings};
+use crate::config::groups::{ListenerSettings, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings};
-use crate::config::sources::Sources;
+use crate::config::sources::ConfigSources;
 use crate::feed::{Feed, FeedError};
 use crate::objects::CacheEvents;
 use crate::objects::cluster::{ClusterObserver, RaftLink, check_keeps, warn_of_member};
@@ -88,7 +88,7 @@ pub struct Node {
 #[derive(Debug, Default)]
 pub(super) struct LaunchOptions {
     /// The sources of the settings, and the settings as text.
-    pub(super) sources: Option<(Sources, toml::Table)>,
+    pub(super) sources: Option<(ConfigSources, toml::Table)>,
     pub(super) inherited: InheritedSockets,
 }
 
@@ -163,7 +163,7 @@ impl Node {
         let (reloads, requests) = ReloadHandle::new(typed.cloned());
         let data_now = data_addresses.clone();
         let plain_now = plain_addresses.clone();
-        let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
+        let bound = ListenerSettings { data: data_now, plain: plain_now, ..listeners.clone() };
         let addresses = NodeAddresses::new(typed, &bound, is_encrypted);
         let reloader = Reloader::new(sources, renewable, bound, &settings);
         let url = url(&data_addresses, is_encrypted);

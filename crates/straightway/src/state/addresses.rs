@@ -7,9 +7,9 @@ use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::config::groups::Listeners;
+use crate::config::groups::ListenerSettings;
 use crate::config::options::DEFAULT_FILE;
-use crate::config::sources::Sources;
+use crate::config::sources::ConfigSources;
 
 /// The data listeners of a running node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +21,11 @@ pub(crate) struct NodeAddresses {
 }
 
 impl NodeAddresses {
-    pub(crate) fn new(sources: Option<&Sources>, bound: &Listeners, is_encrypted: bool) -> Self {
+    pub(crate) fn new(
+        sources: Option<&ConfigSources>,
+        bound: &ListenerSettings,
+        is_encrypted: bool,
+    ) -> Self {
         let file =
             sources.map(|sources| sources.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE)));
         let config_id = file.and_then(config_id);

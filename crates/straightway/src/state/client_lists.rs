@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 
-use crate::config::groups::Routing;
+use crate::config::groups::RoutingSettings;
 use crate::config::settings::Network;
 
 /// The list of the node. Each route has its own, or a copy of this one.
@@ -19,7 +19,7 @@ pub(crate) struct ClientLists {
 
 impl ClientLists {
     /// To be called before the routes of these settings take requests.
-    pub(crate) fn replace(&self, routing: &Routing) {
+    pub(crate) fn replace(&self, routing: &RoutingSettings) {
         self.of_node.store(Arc::new(routing.allow_clients.clone()));
         let has_list = !routing.allow_clients.is_empty()
             || routing.routes.iter().any(|route| route.allow_clients.is_some());

@@ -2,7 +2,7 @@
 use percent_encoding::percent_decode_str;
 use straightway_proxy::route::PathPattern;
 
-use crate::config::groups::Routing;
+use crate::config::groups::RoutingSettings;
 use crate::config::settings::Protocol;
 
 /// How requests for a node's own objects are answered, by the beginning of their keys.
@@ -21,8 +21,8 @@ pub(crate) struct EnabledProtocols {
 
 impl ProtocolTable {
     /// `None`: nothing is switched on.
-    pub(crate) fn new(settings: &Routing) -> Option<Self> {
-        let Routing { routes, web, protocol, allow_clients: _ } = settings;
+    pub(crate) fn new(settings: &RoutingSettings) -> Option<Self> {
+        let RoutingSettings { routes, web, protocol, allow_clients: _ } = settings;
         let all = EnabledProtocols { web: *web, protocol: *protocol };
         let by_route = routes.iter().filter(|route| route.origins.is_empty()).map(|route| {
             let path = route.path.strip_prefix('/').unwrap_or(&route.path);
@@ -61,13 +61,14 @@ mod tests {
 
     #[test]
     fn the_first_matching_prefix_selects_the_protocols() {
-        let mut settings = Routing::default();
+        let mut settings = RoutingSettings::default();
         assert!(ProtocolTable::new(&settings).is_none());
         let mut route = RouteSettings::new(Vec::new());
         route.path = "/n%20x/".into();
         route.protocol = Some(Protocol::Nx);
         settings.routes.push(route);
-        let of = |settings: &Routing, key| ProtocolTable::new(settings).expect("some").of(key);
+        let of =
+            |settings: &RoutingSettings, key| ProtocolTable::new(settings).expect("some").of(key);
         let nx = EnabledProtocols { web: false, protocol: Some(Protocol::Nx) };
         assert_eq!(of(&settings, "n x/1"), nx);
         assert_eq!(of(&settings, "n"), EnabledProtocols::default());

@@ -9,8 +9,8 @@ use thiserror::Error;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use crate::auth::{GuardedAction, TokenChange, Tokens};
-use crate::config::groups::Access;
-use crate::config::sources::Sources;
+use crate::config::groups::AccessSettings;
+use crate::config::sources::ConfigSources;
 
 /// Reloads that may wait for the one that is under way.
 const WAITING: usize = 8;
@@ -52,13 +52,13 @@ pub(crate) type ReloadOutcome = Result<ReloadReport, ReloadError>;
 pub(crate) struct ReloadHandle {
     sender: mpsc::Sender<oneshot::Sender<ReloadOutcome>>,
     /// Locked while they are read, so that clients without a valid token occupy at most one thread.
-    sources: Option<Arc<Mutex<Sources>>>,
+    sources: Option<Arc<Mutex<ConfigSources>>>,
 }
 
 impl ReloadHandle {
     /// Creates the handle and the receiver of its requests.
     pub(crate) fn new(
-        sources: Option<Sources>,
+        sources: Option<ConfigSources>,
     ) -> (Self, mpsc::Receiver<oneshot::Sender<ReloadOutcome>>) {
         let (sender, requests) = mpsc::channel(WAITING);
         (Self { sender, sources: sources.map(Mutex::new).map(Arc::new) }, requests)
@@ -72,7 +72,10 @@ impl ReloadHandle {
         };
         let sources = sources.lock_owned().await;
         let read = tokio::task::spawn_blocking(move || sources.admin_tokens()).await;
-        let tokens = Tokens::new(&Access { tokens: read.unwrap_or_default(), ..Access::default() });
+        let tokens = Tokens::new(&AccessSettings {
+            tokens: read.unwrap_or_default(),
+            ..AccessSettings::default()
+        });
         tokens.exist() && tokens.judge(headers, GuardedAction::Manage).is_ok()
     }
 

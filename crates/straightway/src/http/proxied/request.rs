@@ -8,7 +8,7 @@ use http::{HeaderMap, Method, StatusCode, Uri};
 use straightway_caching::remove_hop_by_hop;
 use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Route};
 
-use crate::config::groups::Listeners;
+use crate::config::groups::ListenerSettings;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
 use crate::http::{host, tunnel};
@@ -66,7 +66,7 @@ pub(in crate::http) fn request(
         None
     };
     let host = host_of(&uri, &headers).to_owned();
-    let Listeners { data, plain, .. } = &exchange.node().listeners;
+    let ListenerSettings { data, plain, .. } = &exchange.node().listeners;
     let is_listener = |address| data.contains(&address) || plain.contains(&address);
     let client = ClientInfo {
         names_listener: method == Method::POST && host.parse().is_ok_and(is_listener),

@@ -64,7 +64,7 @@ pub(crate) async fn check_new(
 pub(crate) async fn check_keeps(
     cluster: &Cluster,
     storage: &Storage,
-    files: &groups::Storage,
+    files: &groups::StorageSettings,
 ) -> Result<(), ClusterError> {
     if files.format || !storage.keep_names().is_empty() {
         return Ok(());
