@@ -51,6 +51,7 @@ pages! {
     monitoring: "docs/guides/monitoring.md",
     private_mirror: "docs/guides/private-mirror.md",
     reverse_proxy: "docs/guides/reverse-proxy.md",
+    routine: "docs/guides/routine.md",
     artifacts: "docs/reference/artifacts.md",
     events: "docs/reference/events.md",
     http: "docs/reference/http.md",
