@@ -12,7 +12,7 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub(crate) struct BoundedTable<V, const MAX: usize> {
     hasher: RandomState,
-    /// Spares readers the hash and the lock, because most tables are empty most of the time.
+    /// Lets readers of an empty table skip the hash and the lock, because most tables are empty most of the time.
     is_empty: AtomicBool,
     entries: Mutex<Cache<u64, (V, Instant)>>,
 }
@@ -48,12 +48,12 @@ impl<V: Clone, const MAX: usize> BoundedTable<V, MAX> {
         self.is_empty.store(false, Ordering::Relaxed);
     }
 
-    /// Stands for a key in [`Self::touch`].
+    /// The hash of a key, for [`Self::touch`].
     pub(crate) fn hash_of(&self, key: impl Hash) -> u64 {
         self.hasher.hash_one(key)
     }
 
-    /// Counts as a use of the value, which then outlasts unused ones.
+    /// Marks the value with this hash as used, so that it outlasts unused values.
     pub(crate) fn touch(&self, hash: u64) {
         self.entries.lock().get(&hash);
     }

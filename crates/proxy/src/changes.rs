@@ -1,12 +1,12 @@
-//! [`ChangeCounter`]: tells those who remember a result that one of its inputs has changed.
+//! [`ChangeCounter`]: detects that an input of a remembered result has changed.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The number of changes of something. Clones share it.
+/// Counts the changes to some shared state. Clones share the count.
 #[derive(Debug, Clone, Default)]
 pub struct ChangeCounter(Arc<AtomicU64>);
 
-/// A [`ChangeCounter`] as it was at one moment. It has to be taken before the thing is read.
+/// A [`ChangeCounter`] as it was at one moment. It has to be taken before the watched state is read.
 #[derive(Debug, Clone)]
 pub struct ChangeWatch {
     counter: ChangeCounter,
@@ -14,12 +14,12 @@ pub struct ChangeWatch {
 }
 
 impl ChangeCounter {
-    /// To be called after a change, and before anybody is told of it.
+    /// Counts a change. Call it after making the change, and before acknowledging it.
     pub fn bump(&self) {
         self.0.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// The changes so far.
+    /// The number of changes so far.
     pub fn count(&self) -> u64 {
         self.0.load(Ordering::Acquire)
     }
@@ -31,7 +31,7 @@ impl ChangeCounter {
 }
 
 impl ChangeWatch {
-    /// Takes no lock, and writes to no shared memory.
+    /// Whether no change was counted since the watch began. Takes no lock, and writes to no shared memory.
     pub(crate) fn is_unchanged(&self) -> bool {
         self.counter.count() == self.seen
     }

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use crc_fast::{CrcAlgorithm, Digest};
 use http::HeaderValue;
 
-/// Most checksums in a field, which then has 36 KiB. Members accept heads of 64 KiB.
+/// Maximum number of checksums in a field, which then has 36 KiB. Members accept heads of 64 KiB.
 const MAX_SUMS_IN_FIELD: usize = 4096;
 
-/// The checksum of a slice, while its bytes pass.
+/// The running CRC-32C of a slice.
 pub(crate) struct SliceSum(Box<Digest>);
 
-/// The checksums of a range of a body that has its digest.
+/// The checksums of a range of a body whose digest has been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RightSums {
     pub(crate) bytes: Range<u64>,
-    /// Never 0.
+    /// The length of a slice in bytes. Never 0.
     slice_len: u64,
     /// Bytes that one checksum covers: a slice, or several whose checksums are [folded](fold). Never 0.
     group_len: u64,
@@ -50,7 +50,7 @@ impl SliceSum {
 }
 
 impl RightSums {
-    /// From the checksum of each slice in `bytes`.
+    /// Creates the list from the checksum of each slice in `bytes`.
     pub(crate) fn new(bytes: Range<u64>, slice_len: u64, sums: Arc<[u32]>) -> Self {
         Self { bytes, slice_len: slice_len.max(1), group_len: slice_len.max(1), sums }
     }

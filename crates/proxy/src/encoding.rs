@@ -2,7 +2,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-/// The place at which a file is no longer text.
+/// The position of the first invalid character in a text file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotText {
     /// Line, from 1.

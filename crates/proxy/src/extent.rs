@@ -19,7 +19,7 @@ pub(crate) struct UnaskedPart;
 
 /// A `Content-Range` in bytes, however it is spelled.
 struct StatedRange {
-    /// Not empty.
+    /// The stated range, which is never empty.
     bytes: Range<u64>,
     total: Option<u64>,
 }
@@ -81,7 +81,8 @@ pub(crate) fn settle(
     Ok((len.is_none() && !is_recoded).then_some(stated_len))
 }
 
-/// The range of a settled 206. `None`: the response is none, or does not say reliably where in which length its bytes lie.
+/// The range of a 206 that has passed `settle`. `None` for another status, or if the range or the total length is
+/// unreliable.
 pub(crate) fn part_of(status: StatusCode, fields: &HeaderMap) -> Option<ContentRange> {
     if status != StatusCode::PARTIAL_CONTENT {
         return None;
@@ -107,7 +108,8 @@ pub(crate) fn may_be_range(asked: &HeaderValue, status: StatusCode, fields: &Hea
 }
 
 impl StatedRange {
-    /// `implies_bytes`: the unit may be missing. Otherwise such a range counts something else, such as the rows of a table.
+    /// Parses the `Content-Range` of a response. `implies_bytes`: the unit may be missing. Otherwise such a range
+    /// counts something else, such as the rows of a table.
     fn of(fields: &HeaderMap, implies_bytes: bool) -> Option<Self> {
         let value = fields.get(CONTENT_RANGE)?;
         let text = after(value.as_bytes(), "bytes")

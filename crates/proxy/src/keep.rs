@@ -26,7 +26,7 @@ pub struct KeepablePath {
     route: Arc<Route>,
     host: String,
     uri: Uri,
-    /// Set behind a mirror.
+    /// The resource that the path names, if its route is a mirror.
     located: Option<Box<Located>>,
 }
 
@@ -42,7 +42,7 @@ pub enum RefetchError {
 }
 
 impl KeepablePath {
-    /// `None`: no route stores the responses for it.
+    /// Resolves a host and a path. `None` if no route stores responses for them.
     pub fn new(routes: &Routes, host: &str, path: &str) -> Option<Self> {
         let uri: Uri = path.parse().ok().filter(|_| path.starts_with('/'))?;
         let route = routes.choose(host, uri.path()).ok()??.clone();
@@ -55,24 +55,24 @@ impl KeepablePath {
         Some(Self { route, host: host.to_owned(), uri, located })
     }
 
-    /// A path below that of a mirror. `None`: the mirror does not store its responses.
+    /// Resolves a path relative to a mirror's route. `None`: the mirror does not store its responses.
     pub fn below(route: &Arc<Route>, path: &str) -> Option<Self> {
         let uri: Uri = format!("{}{path}", route.settings.path).parse().ok()?;
         let Routed::Cached(located) = route.locate(&uri, "") else { return None };
         Some(Self { route: route.clone(), host: String::new(), uri, located: Some(located) })
     }
 
-    /// The route that serves it.
+    /// The route that serves the path.
     pub fn route(&self) -> &Arc<Route> {
         &self.route
     }
 
-    /// The model, image or package that it belongs to, as its mirror names that.
+    /// The mirror's name for the model, image or package that the path belongs to.
     pub fn repository(&self) -> Option<String> {
         Some(self.route.preset()?.subject(&self.located.as_ref()?.place)?.repository)
     }
 
-    /// The key of its response, and the beginning of those of its names, forms and slices.
+    /// The path's stem: the key of its response, which is also the prefix of the keys of its names, forms and slices.
     pub fn stem(&self) -> String {
         let Some(located) = &self.located else { return self.route.key(&self.host, &self.uri) };
         match located.target.key.split_once('?') {
@@ -84,7 +84,7 @@ impl KeepablePath {
         }
     }
 
-    /// The key of its body, if that lies under its digest. `digest` is needed unless the path has it.
+    /// The key of the path's body, if that is stored under its digest. `digest` is needed unless the path has it.
     pub fn blob(&self, digest: Option<&str>) -> Option<String> {
         let located =
             self.located.as_ref().filter(|located| located.resource.form == Form::Blob)?;
@@ -92,19 +92,19 @@ impl KeepablePath {
         (digest.algorithm() == Algorithm::Sha256).then(|| format!("{}#{digest}", located.root))
     }
 
-    /// Whether it describes files, as an index or a list does.
+    /// Whether the path's response describes files, as an index or a list does.
     pub fn is_document(&self) -> bool {
         self.located
             .as_ref()
             .is_some_and(|located| matches!(located.resource.form, Form::Document(_)))
     }
 
-    /// Whether its route never asks the origin.
+    /// Whether the path's route never asks the origin.
     pub fn is_offline(&self) -> bool {
         self.route.settings.offline
     }
 
-    /// Whether it names a file by a branch or a tag.
+    /// Whether the path names a file by a branch or a tag.
     pub fn is_pointer(&self) -> bool {
         let resource = self.located.as_ref().map(|located| &located.resource);
         resource.is_some_and(|resource| {

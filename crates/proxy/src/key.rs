@@ -14,7 +14,7 @@
 pub(crate) const SCHEMES: [&str; 3] = ["file://", "http://", "https://"];
 /// What follows the root of a service in the key of a blob.
 pub(crate) const BLOB_START: &str = "#sha256:";
-/// The hexadecimal digits of a number, of a keyed hash and of a digest.
+/// The number of hexadecimal digits of a number in a key. The next two constants are for a keyed hash and a digest.
 const NUMBER_DIGITS: usize = 16;
 const HASH_DIGITS: usize = 32;
 const DIGEST_DIGITS: usize = 64;
@@ -23,30 +23,30 @@ const DIGEST_DIGITS: usize = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResponseKey<'a> {
-    /// All up to the first `#`. For a blob, that is the root of its service.
+    /// The key up to the first `#`. For a blob, that is the root of its service.
     pub url: &'a str,
-    /// All before the form. A name and its body have the same one.
+    /// The key up to its form. A name and its body have the same stem.
     pub stem: &'a str,
-    /// What the response is to its mirror.
+    /// The form in which a mirror stores the response.
     pub form: KeyForm,
-    /// `sha256:HEX`, if it is a blob.
+    /// The digest as `sha256:HEX`, if the key is a blob's.
     pub digest: Option<&'a str>,
-    /// Set if it is one of several responses that `Vary` tells apart.
+    /// The variant's parts of the key, if the response is one of several that `Vary` tells apart.
     pub variant: Option<VariantKey<'a>>,
-    /// All but the part for a slice: the key of the response's head.
+    /// The key of the response's head, which is this key without the slice's suffix.
     pub head: &'a str,
-    /// The number that all slices of one body have, if it is such a slice.
+    /// The number that all slices of one body share. `None` unless the key is a slice's.
     pub sliced_body: Option<u64>,
 }
 
-/// What a key leads to.
+/// The kind of object that a key names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyForm {
-    /// A head that opens a body.
+    /// A head without a body, which maps a URL to a separately stored body.
     Name,
-    /// Such a body, beside its names.
+    /// A body that names refer to, stored under their URL.
     Body,
-    /// Such a body, under its digest.
+    /// A body that names refer to, stored under its digest.
     Blob,
     /// A head with its body.
     Whole,
@@ -57,14 +57,14 @@ pub enum KeyForm {
 pub struct VariantKey<'a> {
     /// The key of the list of all variants.
     pub list: &'a str,
-    /// The number of that list, which each member chooses itself.
+    /// The number of the list of variants, which each member chooses itself.
     pub number: u64,
-    /// The hash of the fields that select it.
+    /// The hash of the fields that select the variant.
     pub selector: &'a str,
 }
 
 impl<'a> ResponseKey<'a> {
-    /// Any text is a key. A part that fits no pattern belongs to its stem.
+    /// Splits a key into its parts, and never fails. A part that fits no pattern belongs to its stem.
     pub fn parse(key: &'a str) -> Self {
         let slice = numbered_end(key, '.');
         let head = slice.map_or(key, |(head, ..)| head);
@@ -112,22 +112,22 @@ impl<'a> ResponseKey<'a> {
         hash_start.and_then(|start| with_form.get(..start)).unwrap_or(with_form)
     }
 
-    /// The stem by which a keep covers it, which for a blob has the digest.
+    /// The stem by which a keep covers this key. For a blob, it includes the digest.
     pub fn kept_stem(&self) -> &'a str {
         if self.form == KeyForm::Blob { self.head } else { self.stem }
     }
 
-    /// Whether it is a slice of a body.
+    /// Whether the key names a slice of a body.
     pub fn is_slice(&self) -> bool {
         self.sliced_body.is_some()
     }
 
-    /// Whether a request for its URL finds it. It finds a body that lies beside names only through one of those.
+    /// Whether a request for the URL finds this key directly. A [`KeyForm::Body`] is found only through a name.
     pub fn opens_path(&self) -> bool {
         self.form != KeyForm::Body
     }
 
-    /// Whether a digest has taken the place of the end of its URL, which is then unknown.
+    /// Whether a digest has taken the place of the end of the key's URL, which is then unknown.
     pub fn is_shortened(&self) -> bool {
         self.stem[self.url.len()..]
             .split('#')
@@ -135,7 +135,7 @@ impl<'a> ResponseKey<'a> {
     }
 }
 
-/// What precedes the last part of a key, the number with which that part begins, and the digits behind the separator.
+/// Splits a key that ends with `#NUMBER`, `separator` and digits into its start, the number and those digits.
 fn numbered_end(key: &str, separator: char) -> Option<(&str, u64, &str)> {
     let (start, part) = key.rsplit_once('#')?;
     let (number, rest) = part.split_at_checked(NUMBER_DIGITS)?;

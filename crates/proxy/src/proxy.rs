@@ -52,12 +52,12 @@ use crate::store::responses::ResponseStore;
 use crate::upstream::counters::OriginStats;
 use crate::upstream::{BucketPage, OriginClient, OriginError, RequestBody};
 
-/// The origins of a node, and their stored responses.
+/// A node's caching reverse proxy: its routes, mirrors and stored responses.
 #[derive(Debug)]
 pub struct Proxy {
     /// The routes that new requests take.
     pub routes: ArcSwap<Routes>,
-    /// Held while they are replaced.
+    /// Held while the routes are replaced.
     routing: parking_lot::Mutex<()>,
     xet: XetService,
     mirrors: Arc<MirrorService>,
@@ -122,9 +122,9 @@ impl Proxy {
         self.cache.record_source().map(|source| source.mirror_keys(routes)).unwrap_or_default()
     }
 
-    /// Answers a `GET` or `HEAD` without a body, if this thread remembers a fresh response to it. `None`: the request needs
-    /// [`Self::get`], which finds the same response and remembers it.
-    /// That of a mirror has a second part, for [`Self::count_pull`] and [`Self::stored_body`].
+    /// Answers a `GET` or `HEAD` without a body, if this thread remembers a fresh response to it. `None`: the request
+    /// needs [`Self::get`], which finds the same response and remembers it. A mirror's hit has a second part, for
+    /// [`Self::count_pull`] and [`Self::stored_body`].
     pub fn find_hot(
         &self,
         request: &Parts,
@@ -137,12 +137,13 @@ impl Proxy {
         Some((hit, Some(of_mirror)))
     }
 
-    /// To be called for each hit of a mirror that is sent, with the client's address.
+    /// Counts a mirror's hit as a pull by this client, if it is one. Call it for each such hit that is sent.
     pub fn count_pull(&self, hit: &MirrorHit, address: Option<IpAddr>) {
         self.mirrors.count_pull(hit, address);
     }
 
-    /// The body for a range of the object of a [`HotHit`]. `None`: that of a mirror has none, or a reload has changed its route.
+    /// The body for a range of the object of a [`HotHit`]. `None`: a mirror's hit has no request that could resume it,
+    /// or a reload has changed its route.
     pub fn stored_body(
         &self,
         request: Arc<ProxyRequest>,
@@ -185,7 +186,8 @@ impl Proxy {
         }
     }
 
-    /// Names the lack of a majority, where the stored responses would otherwise stand in for an origin that does not answer.
+    /// Replaces an origin's failure by [`ProxyError::NoMajority`] if stored responses could have stood in, had this
+    /// member been current.
     fn explained(&self, request: &ProxyRequest, error: ProxyError) -> ProxyError {
         use OriginError::{Broken, Offline, OwnModel, TimedOut, Unreachable};
         if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error
@@ -262,7 +264,7 @@ impl Proxy {
         self.cache.records.get_or_init(|| source);
     }
 
-    /// The way to the stored files for one import or export.
+    /// A handle that stores and reads files for one import or export.
     pub fn holders(&self) -> ResponseHolders {
         ResponseHolders::new(&self.mirrors)
     }
@@ -277,7 +279,7 @@ impl Proxy {
         MirrorSite::find((&self.mirrors, &self.routes.load_full()), operator, kind, path)
     }
 
-    /// What this `GET` would get now.
+    /// Predicts how this `GET` would be answered now.
     pub async fn explain(&self, request: &Arc<ProxyRequest>) -> RequestFinding {
         RequestExplainer::new(&self.mirrors).explain(request).await
     }
@@ -417,7 +419,8 @@ impl Proxy {
         crate::origin::outages::judge(&self.routes.load(), totals);
     }
 
-    /// To be called before a purge: responses under way that it covers are not stored. Whether the key has variants.
+    /// Keeps the responses in flight that a purge covers from being stored. Call it before the purge. Returns whether
+    /// the key has variants.
     pub async fn before_purge(&self, what: &Purge) -> bool {
         self.bodies().in_flight.outdate(what);
         match what {
@@ -426,8 +429,8 @@ impl Proxy {
         }
     }
 
-    /// To be called after a purge, because a request to the origin may have started from a response that was found in between. If the key
-    /// had variants, no request finds them any more; they are removed, and counted.
+    /// Outdates the fetches that began during a purge. Call it after the purge. If the key had variants (`varied`),
+    /// removes them and returns their number.
     pub async fn after_purge(&self, what: &Purge, varied: bool) -> u64 {
         self.bodies().in_flight.outdate(what);
         match what {
@@ -436,7 +439,7 @@ impl Proxy {
         }
     }
 
-    /// To be called after a soft purge, so that no later request joins a fetch from before it.
+    /// Keeps later requests from joining a fetch that began before a soft purge. Call it after that purge.
     pub fn after_soft_purge(&self, what: &Purge) {
         self.bodies().in_flight.outdate(what);
     }

@@ -9,7 +9,7 @@ use crate::route::has_host_characters;
 /// Longest prefix, and longest host with its port. Each link of a page repeats them.
 const MAX_PART_BYTES: usize = 260;
 
-/// A scheme, a host and a prefix. It is shown without a slash at its end.
+/// The address by which clients reach a node: a scheme, a host and a prefix. It is shown without a slash at its end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublicUrl {
     is_https: bool,
@@ -41,13 +41,13 @@ impl PublicUrl {
             .then(|| Self { prefix: prefix.to_owned(), ..self.clone() })
     }
 
-    /// The root of its host.
+    /// The same address without its path prefix.
     #[must_use]
     pub fn without_prefix(&self) -> Self {
         Self { prefix: String::new(), ..self.clone() }
     }
 
-    /// What stands before a path of the node. A path that begins with the prefix does not get it twice.
+    /// The address to put before a path of the node. A path that begins with the prefix does not get it twice.
     #[must_use]
     pub fn before(&self, path: &str) -> Self {
         if self.strip_prefix(path).is_some() { self.without_prefix() } else { self.clone() }
@@ -68,7 +68,7 @@ impl PublicUrl {
         &self.authority
     }
 
-    /// A path without a slash at its end. It is empty at the root.
+    /// The path prefix, without a slash at its end. It is empty at the root.
     pub fn prefix(&self) -> &str {
         &self.prefix
     }

@@ -11,17 +11,17 @@ use straightway_caching::range::{self, Decision};
 /// The kind of response to send.
 #[derive(Debug)]
 pub enum ReadPlan {
-    /// 200.
+    /// 200 with the whole body.
     Whole,
     /// 206 with these bytes.
     Single(Range<u64>),
     /// 206 with several ranges, and the multipart boundary, which the caller fills in.
     Multi(Vec<Range<u64>>, String),
-    /// 304.
+    /// 304 Not Modified.
     NotModified,
-    /// 412.
+    /// 412 Precondition Failed.
     Failed,
-    /// 416.
+    /// 416 Range Not Satisfiable.
     Unsatisfiable,
 }
 

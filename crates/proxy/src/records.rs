@@ -12,7 +12,7 @@ use crate::route::{MirrorKeys, Route};
 
 /// The artifacts of a node or its cluster, for all logins together. The proxy decides what a client may see of them.
 pub trait RecordSource: std::fmt::Debug + Send + Sync {
-    /// For each of all routes that is a mirror, how it has to make its keys.
+    /// The key prefixes that each route must use, in the order of `routes`. `None` for a route that is no mirror.
     fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>>;
 
     /// Watches for the next change of a record or an own name. `None`: this member lacks changes. Does not wait.
@@ -56,23 +56,23 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
 /// The responses that a login may no longer read.
 #[derive(Debug, Hash, Serialize, Deserialize)]
 pub struct Revocation {
-    /// Their keys begin with one of these.
+    /// The key of a revoked response begins with one of these prefixes.
     pub prefixes: Vec<String>,
-    /// They end with one of these.
+    /// The key of a revoked response also ends with one of these suffixes.
     pub ends: Vec<String>,
 }
 
 /// The records of one repository at one moment.
 #[derive(Debug, Default)]
 pub struct RepositoryRecords {
-    /// Differs after each change.
+    /// A number that changes whenever the records do.
     pub generation: u64,
-    /// At all mirrors.
+    /// The recorded versions, at all mirrors.
     pub versions: Vec<StoredRecord>,
 }
 
 impl RepositoryRecords {
-    /// Those of the mirror whose keys begin with `root`.
+    /// The records of the mirror whose keys begin with `root`.
     pub fn at<'a>(&'a self, root: &'a str) -> impl Iterator<Item = &'a StoredRecord> {
         self.versions.iter().filter(move |record| record.root == root)
     }

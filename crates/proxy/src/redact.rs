@@ -3,7 +3,7 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 
-/// What stands in the place of a secret.
+/// The text that replaces a secret.
 const HIDDEN: &str = "REDACTED";
 /// A parameter is secret if its name contains one of these.
 const WORDS: [&str; 10] = [
@@ -18,7 +18,7 @@ const WORDS: [&str; 10] = [
     "hmac",
     "jwt",
 ];
-/// Or if its name is one of these.
+/// A parameter is also secret if its name equals one of these.
 const NAMES: [&str; 10] =
     ["sig", "sign", "key", "auth", "authkey", "code", "pwd", "md5", "hdnts", "verify"];
 /// Folders and files of a conda channel.

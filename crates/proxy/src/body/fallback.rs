@@ -23,9 +23,9 @@ use crate::shared::collapse::hints::UrlHint;
 use crate::store::stored_response::SlicedBody;
 use crate::upstream::{OriginBody, OriginError, no_body};
 
-/// Most times that a body is resumed at the same offset.
+/// Maximum number of times that a body is resumed at the same offset.
 const MAX_ATTEMPTS: u32 = 3;
-/// Most times that all ways are tried while servers with other tags answer.
+/// Maximum number of rounds through all kinds of request while the responses differ only in their `ETag`.
 const MAX_ROUNDS: usize = 3;
 /// The pauses between requests while the origin is unavailable: enough for a restart, and less than clients wait for a byte.
 const PAUSES_MS: [u64; 6] = [100, 400, 700, 1300, 2500, 3000];
@@ -43,7 +43,7 @@ const VOLATILE: [&str; 9] = [
     "via",
 ];
 
-/// The way to the rest of one version of a response.
+/// Requests the rest of one version of a response from the origin, after the first source was lost.
 #[derive(Debug, Clone)]
 pub(crate) struct Fallback {
     pub(crate) bodies: Arc<BodyService>,
@@ -55,22 +55,23 @@ pub(crate) struct Fallback {
     attempts: (u64, u32),
 }
 
-/// A body of the origin that holds the wanted byte.
+/// A new response body from the origin that contains the next byte that a reader needs.
 #[derive(Debug)]
 pub(crate) struct Continuation {
     pub(crate) body: OriginBody,
-    /// The offset of its first byte. The bytes before the wanted one are to be skipped.
+    /// The offset of the body's first byte. The bytes before the wanted one are to be skipped.
     pub(crate) start: u64,
-    /// Whether its bytes may be stored and given to other clients.
+    /// Whether the bytes may be stored and given to other clients.
     pub(crate) is_shareable: bool,
-    /// Whether its head fits the first one: by a validator, even a weak one, or else by all fields that both have.
+    /// Whether the new head matches the original one: by a validator, even a weak one, or else by all fields that both
+    /// have.
     pub(crate) has_same_head: bool,
 }
 
 /// What a reader does while the origin is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnOutage {
-    /// It has no other source.
+    /// Retry after a pause, because the reader has no other source.
     Wait,
     GiveUp,
 }
@@ -78,9 +79,9 @@ pub(crate) enum OnOutage {
 /// How the origin is asked, from the cheapest way to the surest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
-    /// For the missing bytes.
+    /// Request only the missing bytes.
     Rest,
-    /// For the client's own range. A balancer may choose the server, and with it the tag, by the range.
+    /// Request the client's own range. A load balancer may choose the server, and so the `ETag`, by the range.
     AsSent,
     Whole,
 }
@@ -100,7 +101,7 @@ impl Fallback {
         self.len
     }
 
-    /// Begins to check the whole body. `None`: no digest is promised.
+    /// A new hasher that checks the whole body. `None` if the origin promised no digest.
     pub(crate) fn hasher(&self) -> Option<Box<Hasher>> {
         self.request.hasher(self.head.headers(), self.len)
     }
@@ -180,7 +181,7 @@ impl Fallback {
         self.ask(self.fields(Way::Rest, wanted), via).await
     }
 
-    /// These bytes, if the member that has owned the response before this one still has them.
+    /// Requests a range from the members that owned the response earlier. `None` if none has it in this version.
     pub(crate) async fn take_over(&self, wanted: &Range<u64>) -> Option<OriginResponse> {
         let asked = self.bodies.origins.ask_former_owners(&self.request, false, || {
             self.request.to_origin(Method::GET, self.fields(Way::Rest, wanted), no_body())
@@ -291,8 +292,9 @@ impl Fallback {
         is_same.then_some(bytes)
     }
 
-    /// Whether bytes that another member has stored may continue this body. A name without proof of its digest opens only a head with
-    /// its own witness, and must not reach the slices behind another head through that one.
+    /// Whether bytes that another member has stored with these fields may continue this body. The two heads must have
+    /// the same witness (the origin's `ETag` or length), or a name with an unproven digest could read another file's
+    /// slices.
     pub(crate) fn has_witness_in(&self, fields: &HeaderMap) -> bool {
         witnesses_agree(self.head.headers(), fields)
     }
@@ -303,7 +305,8 @@ impl Fallback {
             && self.has_witness_in(body.head.headers())
     }
 
-    /// For a response that has passed [`Self::bytes_in`], which compares the validators.
+    /// Whether the fields of a new response match the original head. The response must have passed [`Self::bytes_in`],
+    /// which compares the validators.
     fn has_same_head(&self, new: &HeaderMap) -> bool {
         let known = self.head.headers();
         let mut shared = known

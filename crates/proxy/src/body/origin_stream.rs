@@ -31,7 +31,8 @@ use crate::upstream::{BodyReader, OriginBody, OriginError};
 
 /// How long a slow response is left unread while another one is asked for.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Equal bytes that show two responses to be the same, although they have no validator and their fields differ.
+/// The number of bytes that must match before two responses without a validator, and with different fields, count as
+/// the same.
 const MIN_COMPARED_BYTES: u64 = 1024;
 
 /// A body, or a range of it, as the origin sends it.
@@ -42,23 +43,25 @@ const MIN_COMPARED_BYTES: u64 = 1024;
 pub(crate) struct OriginStream {
     pub(crate) bodies: Arc<BodyService>,
     request: Arc<ProxyRequest>,
-    /// `None`: the response cannot be asked for again.
+    /// Requests the rest after a break. `None` if the request cannot be repeated.
     fallback: Option<Fallback>,
-    /// Whether its bytes are for the store, and so for all clients.
+    /// Whether the bytes are for the store, and so for all clients.
     is_shared: bool,
     body: BodyReader,
-    /// The member that sends `body`.
+    /// The ID of the member that sends `body`. `None` for the origin.
     owner: Option<u64>,
     progress: BodyProgress,
-    /// Bytes at the start of `body` that lie before the next one.
+    /// The number of bytes to discard from `body` before the next wanted byte.
     skip: u64,
-    /// Has hashed all bytes so far. `None`: no digest is promised for them, or it was right.
+    /// The hash of all bytes so far. `None` if no digest is promised, or it has been verified.
     hasher: Option<Box<BackgroundHasher<Hasher>>>,
-    /// Set if the first response came from a member that has verified these bytes.
+    /// Checks the bytes against the sender's checksums. Set if the first response came from a member that has verified
+    /// them.
     sums: Option<Box<SumCheck>>,
     /// Whether another response has continued the first one.
     has_resumed: bool,
-    /// For a whole body that is stored on the word of `sums`. It is needed after all if the origin has to complete the body.
+    /// An unused hasher for a whole body that is checked by `sums`. It is needed if the origin has to complete the
+    /// body.
     spare_hasher: Option<Box<Hasher>>,
     /// Notified if the response is so slow that another one should take its place.
     repeat: Option<Arc<Notify>>,
@@ -87,7 +90,7 @@ impl OriginStream {
         }
     }
 
-    /// A whole body for the store.
+    /// Creates a stream of a whole body that will be stored.
     pub(crate) fn whole(fallback: Fallback, mut response: OriginResponse) -> Self {
         let hasher = fallback.hasher();
         let end = fallback.complete_len().unwrap_or(u64::MAX);
@@ -100,7 +103,8 @@ impl OriginStream {
         }
     }
 
-    /// Bytes for the store, with the first of which the response begins. Their fill checks the digest.
+    /// Creates a stream of a range that will be stored in slices. The response must begin with that range. The fill
+    /// checks the digest.
     pub(crate) fn slices(fallback: Fallback, response: OriginResponse, bytes: Range<u64>) -> Self {
         let from = (fallback.bodies.clone(), fallback.request.clone());
         let sums = response
@@ -111,7 +115,7 @@ impl OriginStream {
         Self { fallback: Some(fallback), is_shared: true, owner: response.owner, sums, ..stream }
     }
 
-    /// A response that is for one client alone.
+    /// Creates a stream of a response that goes to one client and is not stored.
     pub(crate) fn passing(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
@@ -162,7 +166,8 @@ impl OriginStream {
         Self { fallback: Some(Fallback::new(bodies, request, Arc::new(version), len)), ..stream }
     }
 
-    /// The rest of what a client has begun to read elsewhere. With a `hasher`, the origin's body is hashed from its start.
+    /// Requests the rest of a body that a client began to read from another source. With a `hasher`, the origin's body
+    /// is hashed from its start.
     pub(crate) async fn taking_over(
         fallback: Fallback,
         progress: BodyProgress,
@@ -196,7 +201,7 @@ impl OriginStream {
         self.repeat = Some(signal);
     }
 
-    /// Whether it is known to have no more bytes. If not, it may still end without any.
+    /// Whether the body is known to have no more bytes. After `false`, the next read may still find the end.
     pub(crate) fn is_at_end(&self) -> bool {
         if self.progress.has_known_end() {
             self.progress.left() == 0
@@ -262,7 +267,8 @@ impl OriginStream {
         }
     }
 
-    /// Polls the response for at most so many bytes, and goes on with another one if it fails. `None`: the body is complete.
+    /// Reads from the response with `poll`, which gets the number of bytes left, and resumes with a new response after
+    /// a failure. `None` if the body is complete.
     async fn pull<T>(
         &mut self,
         mut poll: impl FnMut(&mut BodyReader, &mut Context<'_>, u64) -> Polled<T>,
@@ -315,7 +321,8 @@ impl OriginStream {
             .map_err(|new| if new.is_final() { new } else { error })
     }
 
-    /// Goes on with a new response, once that has reached the same byte of the same version. A `hasher` takes the place of its own.
+    /// Switches to a new response, once it has reached the same byte of the same version. `hasher`, if given, replaces
+    /// the stream's hasher.
     async fn resume(
         &mut self,
         hasher: Option<Box<Hasher>>,
@@ -386,10 +393,10 @@ impl OriginStream {
     }
 }
 
-/// What a body has next. `None`: it has ended.
+/// The result of polling a body. `None` means that the body has ended.
 type Polled<T> = Poll<Result<Option<T>, OriginError>>;
 
-/// Shows the next `len` bytes of a body to `on_chunk` and `hasher`. Returns whether it had as many.
+/// Feeds the next `len` bytes of a body to `on_chunk` and `hasher`. Returns `false` if the body ends early or fails.
 async fn consume(
     body: &mut BodyReader,
     mut len: u64,

@@ -8,8 +8,8 @@ pub(crate) fn new_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc64Nvme)
 }
 
-/// The same for a body with a digest. It has one right version, so this only has to find damage, as the checksums of slices do. Each
-/// client of a download pays for it, and it takes less than half the time.
+/// A faster checksum for a body with a digest. Such a body has only one right version, so the checksum only has to
+/// detect damage. Every client of a download computes it, in less than half the time of [`new_checksum`].
 pub(crate) fn new_damage_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc32Iscsi)
 }
@@ -21,7 +21,8 @@ pub(crate) struct BodyProgress {
     pub(crate) start: u64,
     /// The bytes that are still to be read. Ends with [`u64::MAX`] if the length is unknown.
     pub(crate) rest: Range<u64>,
-    /// Of all bytes so far, if they are not verified yet, or no validator can tell whether another response continues them.
+    /// The checksum of all bytes so far, if they are not verified yet, or no validator can tell whether another
+    /// response continues them.
     pub(crate) checksum: Option<Box<Digest>>,
 }
 
@@ -30,7 +31,7 @@ impl BodyProgress {
         Self { start: range.start, rest: range, checksum: None }
     }
 
-    /// To be called before the first byte.
+    /// Starts a checksum of the bytes read. Call it before the first byte.
     pub(crate) fn keep_checksum(&mut self, new: fn() -> Digest) {
         self.checksum = Some(Box::new(new()));
     }

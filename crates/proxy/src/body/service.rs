@@ -1,4 +1,4 @@
-//! [`BodyService`]: what bodies need on their way from an origin to the store and to clients.
+//! [`BodyService`]: the shared state for moving bodies from an origin to the store and to clients.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -26,7 +26,7 @@ use crate::store::responses::ResponseStore;
 use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
 
-/// Most bodies with a wrong uploaded checksum that are remembered.
+/// Maximum number of bodies with a wrong uploaded checksum that are remembered.
 const MAX_TOLERATED: usize = 4096;
 
 /// The layer between the cache and the origins. It moves bytes, and does not decide which response answers a request.
@@ -41,17 +41,17 @@ pub(crate) struct BodyService {
     pub(crate) memory: MemoryBudget,
     pub(crate) background: BackgroundTasks,
     too_large: TooLarge,
-    /// When the log last named a store that was dropped.
+    /// When the last warning about a response that could not be stored was logged.
     pub(super) dropped_store: Mutex<Option<Instant>>,
     wrong_digests: AtomicU64,
     hashed_bytes: AtomicU64,
-    /// The keys and digests of bodies that were delivered without their uploaded checksum.
+    /// The keys and digests of bodies that were delivered although they did not match their publisher's checksum.
     tolerated: BoundedTable<(), MAX_TOLERATED>,
 }
 
 impl BodyService {
-    /// Whether another member may have the only copy of a response, so that a request asks them before it fails. Their own questions
-    /// have `only-if-cached`, and go no further.
+    /// Whether a request should ask the other members before it fails, because one may have the only copy. A member's
+    /// `only-if-cached` request is never sent on.
     pub(crate) fn may_ask_holders(&self, request: &ProxyRequest) -> bool {
         let Some(members) = &self.origins.members else { return false };
         (request.route.settings.offline
@@ -96,7 +96,8 @@ impl BodyService {
         }
     }
 
-    /// The limit that the operator has set for the bodies of a route.
+    /// The maximum body length in bytes that the operator has set for the route or the node. `None` if the default
+    /// applies.
     pub(crate) fn own_limit(&self, route: &Route) -> Option<u64> {
         let of_node = || (!self.store.has_default_limit()).then(|| self.store.max_object());
         route.settings.max_object.or_else(of_node)
@@ -111,7 +112,7 @@ impl BodyService {
         }
     }
 
-    /// The verdict on the body for a request, of which `hasher` has had all bytes. A wrong one is logged and counted.
+    /// Checks the digest of a body after `hasher` has seen all its bytes. A mismatch is logged and counted.
     pub(crate) fn verify(
         &self,
         request: &ProxyRequest,
@@ -156,7 +157,7 @@ impl BodyService {
         }
     }
 
-    /// Whether that has happened lately.
+    /// Whether clients may recently have received wrong bytes of this request's body.
     pub(crate) fn had_wrong_bytes(&self, request: &ProxyRequest) -> bool {
         request.names_of_body().any(|name| self.hints.has(&name, UrlHint::WrongDigest))
     }
@@ -183,8 +184,9 @@ impl BodyService {
         }
     }
 
-    /// The turn to store less than a whole response under a kept key, for a fetch that has `seen` a response there or none. `None`: a
-    /// success has come since, or that cannot be told now.
+    /// Locks a kept key, so that a fetch may store an error or a head without slices there. `seen` is when the response
+    /// that the fetch found was received. `None` if another successful response has been stored since, or the disk
+    /// fails.
     pub(crate) async fn turn_unless_overtaken(
         &self,
         request: &ProxyRequest,
@@ -200,7 +202,7 @@ impl BodyService {
         (!is_overtaken).then_some(turn)
     }
 
-    /// The bytes that [`Self::verify`] has judged.
+    /// The total length in bytes of the bodies that [`Self::verify`] has checked.
     pub(crate) fn hashed_bytes(&self) -> u64 {
         self.hashed_bytes.load(Ordering::Relaxed)
     }

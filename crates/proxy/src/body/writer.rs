@@ -41,13 +41,15 @@ const MAX_UNCERTAIN_BYTES: u64 = 1 << 20;
 /// have to read from the disk.
 const BURST_BYTES: u64 = 256 * 1024;
 
-/// Up to this length, another member hashes a whole body in less time than its request takes. So it gets no checksum.
+/// A whole body up to this length gets no checksum, because another member can hash it in less time than its request
+/// takes.
 const MAX_UNSUMMED_BYTES: u64 = 16 * 1024;
 
-/// The log names one dropped store in this time, because a disk that fails drops all of them.
+/// The minimum time between warnings about responses that could not be stored, because a failing disk affects all of
+/// them.
 const WARNING_PAUSE: Duration = Duration::from_secs(1);
 
-/// Logs that a response which may be stored is not.
+/// Logs that a cacheable response could not be stored.
 pub(crate) fn warn_of_dropped_store(
     bodies: &BodyService,
     request: &ProxyRequest,
@@ -64,7 +66,7 @@ pub(crate) fn warn_of_dropped_store(
     }
 }
 
-/// A body that is about to arrive.
+/// Receives one body from the origin, and passes it to the cache and to its readers.
 pub(crate) struct BodyWriter {
     shared: Arc<SharedBody>,
     publisher: Publisher,
@@ -72,7 +74,7 @@ pub(crate) struct BodyWriter {
     writer: TimedWriter,
     guard: LeaderGuard,
     fallback: Fallback,
-    /// Held until the body is stored.
+    /// The body's share of the memory budget, held until the body is stored.
     memory: OwnedSemaphorePermit,
     seen: Option<Timestamp>,
 }
@@ -105,7 +107,8 @@ impl BodyWriter {
         Self { shared, publisher, following, writer, guard, fallback, memory, seen: None }
     }
 
-    /// Says when the response was received that the fetch has seen under the key. An error replaces no other one that is kept.
+    /// Sets the receive time of the stored response that the fetch found. Under a kept key, an error may replace only
+    /// that response.
     pub(crate) fn replacing(self, seen: Option<Timestamp>) -> Self {
         Self { seen, ..self }
     }
@@ -142,7 +145,7 @@ impl BodyWriter {
         (rest, tokio::spawn(boxed::in_place(|| self.run(transfer, u64::MAX, false))))
     }
 
-    /// Stores at most `left` bytes.
+    /// Receives the body and stores it, unless it is longer than `left` bytes.
     async fn run(self, mut upstream: Transfer, left: u64, is_for_client: bool) {
         let Self { shared, publisher, following, writer, guard, fallback, mut memory, seen } = self;
         let Fallback { bodies, request, .. } = &fallback;
@@ -225,7 +228,8 @@ fn keep_readable(following: &Following, arrival: Arc<Arrival>) -> impl Future<Ou
     }
 }
 
-/// Likewise for the written part of a body that outgrows the cache, while its transfer goes on. Never returns.
+/// Pins, for the readers that are behind, the written part of a body that outgrows the cache, while its transfer goes
+/// on. Never returns.
 async fn keep_refused_readable(following: &Following, arrival: &Arrival) {
     if !arrival.is_stored().await {
         let pinned = following.pin_parts();
@@ -247,7 +251,7 @@ async fn unread(arrival: &Arrival) {
 
 /// The result of one read from the origin.
 struct Received {
-    /// The bytes of the buffer that it went into. They end with the new ones.
+    /// The filled part of the read buffer, which ends with the new bytes.
     buffer: Bytes,
     /// Offset of the new bytes in `buffer`.
     from: usize,
@@ -266,17 +270,17 @@ impl From<Received> for Bytes {
 
 /// Reads one object from a stream: a whole body, or a slice.
 struct Transfer {
-    /// `None`: it has gone on to the next slice.
+    /// The source of the bytes. `None` after it was handed on for the next slice.
     stream: Option<OriginStream>,
-    /// Bytes that are missing, if that is known.
+    /// The number of bytes still to read, if it is known.
     left: Option<u64>,
     /// Bytes that were read.
     read: u64,
     /// The buffer that is partly filled.
     buffer: Option<BodyBuffer>,
-    /// Those of the disk that gets the body.
+    /// The source of buffers that suit the disk which stores the body.
     buffers: BodyBuffers,
-    /// Takes the stream behind a slice.
+    /// Receives the stream after the last byte of a slice. `None` for a whole body.
     rest: Option<oneshot::Sender<OriginStream>>,
 }
 
@@ -320,7 +324,7 @@ impl Transfer {
 
 impl Upstream<Received> for Transfer {
     type Error = OriginError;
-    /// The stream checks it.
+    /// `false`, because [`OriginStream`] checks the digest.
     const HAS_DIGEST: bool = false;
 
     async fn next(&mut self, _at: u64) -> Result<Option<Received>, OriginError> {
@@ -334,19 +338,19 @@ impl Upstream<Received> for Transfer {
     }
 }
 
-/// The cache, as long as it takes the body.
+/// The sink that writes an arriving body to the cache.
 struct Storing<'a> {
     writer: Option<TimedWriter>,
-    /// Bytes that it may still take.
+    /// The number of bytes that may still be written before the body is too long.
     left: u64,
     guard: &'a LeaderGuard,
     fallback: &'a Fallback,
     own_key: &'a str,
     seen: Option<Timestamp>,
-    /// Only for a body with a digest.
+    /// The running checksum. Set only for a body with a digest.
     sum: Option<SliceSum>,
     kind: SummedObject,
-    /// The memory of a body of unknown length, as long as it covers only the first bytes.
+    /// The memory permit of a body of unknown length, while that permit covers only the first bytes.
     first_memory: Option<&'a mut OwnedSemaphorePermit>,
     /// The bytes of the buffer that is not full yet.
     last: Bytes,
@@ -434,7 +438,8 @@ impl Sink<Received> for Storing<'_> {
     }
 }
 
-/// Under a kept key, an error yields to a success that has come since, and no eviction would free the slices of the former response.
+/// Commits a response under a kept key. An error does not replace a success that was stored since the lookup. The
+/// former response's slices are removed, because no eviction would free them.
 async fn finish_kept(
     writer: TimedWriter,
     own_key: &str,

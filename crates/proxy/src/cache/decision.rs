@@ -19,7 +19,8 @@ pub(crate) enum LookupDecision {
 }
 
 impl LookupDecision {
-    /// `revalidate` is called with a stale response that is served meanwhile.
+    /// Decides by the caching rules whether the found response answers the request. `revalidate` is called with a stale
+    /// response that is served meanwhile.
     pub(crate) fn of(
         request: &ProxyRequest,
         found: &LookupCandidate,

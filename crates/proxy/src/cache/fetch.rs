@@ -50,7 +50,7 @@ pub(crate) struct OriginFetch {
     plan: FetchPlan,
     /// The response that the node has for the request, and may not use without the origin.
     stale: Option<CachedResponse>,
-    /// When the response that the lookup has found was received. That identifies it, also after a renewal.
+    /// The receive time of the response that the lookup found. It identifies that response, even after a revalidation.
     seen: Option<Timestamp>,
     why: Forward,
     /// The place in the in-flight table. A fetch that no client may join takes one only if it has something to store.
@@ -58,28 +58,29 @@ pub(crate) struct OriginFetch {
     /// The number of purges before the lookup.
     purges: u64,
     is_for_client: bool,
-    /// The change that was taken back after an error. It is remembered if the request succeeds without it.
+    /// The change to the request that was undone after an error. It is remembered as a hint if the request then
+    /// succeeds.
     blamed: Option<UrlHint>,
-    /// Why the response was not stored after which the request is repeated.
+    /// Why the previous response was not stored, if the request is being repeated.
     refused: Option<Reason>,
     /// What the last answer means for the stale response.
     verdict: AnswerVerdict,
     pub(crate) extensions: Extensions,
-    /// Whether the client has waited for another one in vain.
+    /// Whether the client has already waited for another client's fetch without getting a response.
     pub(crate) has_waited: bool,
     pub(crate) owner: OwnerRole,
     /// Whether the last response is that of a former owner.
     has_taken_over: bool,
 }
 
-/// The part of the member that owns the response, if that is another one.
+/// How a fetch uses the member that owns the response, if that is another member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OwnerRole {
-    /// It is asked first if the response may be shared, and this member keeps a copy.
+    /// The owner is asked first if the response may be shared, and this member keeps a copy.
     Supplies,
-    /// It has sent the response, which is only copied if it is small.
+    /// The owner has sent the response, which is only copied if it is small.
     Relays,
-    /// It has just failed this request, so the origin is asked.
+    /// The owner has just failed this request, so the origin is asked.
     Failed,
 }
 
@@ -112,7 +113,7 @@ impl OriginFetch {
         }
     }
 
-    /// The same fetch, for all clients that follow it.
+    /// Makes this fetch the leader, whose response other clients may wait for.
     pub(crate) fn leading(self, guard: LeaderGuard) -> Self {
         Self { guard: Some(guard), ..self }
     }
@@ -171,7 +172,8 @@ impl OriginFetch {
         }
     }
 
-    /// Whether a refusal removes the stored response. A stored refusal opens nothing, and that of a public file may be about the range.
+    /// Whether the origin's refusal removes the stored response. A stored 403 stays, because it grants no access. So
+    /// does a public file if the node changed the range, which may have caused the refusal.
     fn ends_access(&self) -> bool {
         self.stale.as_ref().is_none_or(|stale| stale.head.status() != StatusCode::FORBIDDEN)
             && (self.request.is_personal() || !self.plan.changes_range(&self.request))
@@ -263,7 +265,8 @@ impl OriginFetch {
         }
     }
 
-    /// The origin has confirmed the stale response. Other clients learn of it only if the message could have been stored itself.
+    /// Handles the origin's confirmation of the stale response. Other clients learn of it only if the message could
+    /// have been stored itself.
     async fn revalidated(&mut self, stale: CachedResponse, response: OriginResponse) -> FetchStep {
         let status = self.status(response.head.status);
         let may_extend = response.may_extend(&self.request, &stale.head);
@@ -433,7 +436,8 @@ impl OriginFetch {
         Some(writer.replacing(self.seen))
     }
 
-    /// The right to store a response. `None`: a purge may cover it, or another client stores the same one.
+    /// Takes the right to store a response, in the in-flight table. `None`: a purge may cover it, or another client
+    /// stores the same one.
     fn claim(&mut self, head: &Stored) -> Option<&LeaderGuard> {
         if self.guard.is_none() {
             let request = &self.request;
@@ -482,7 +486,7 @@ impl OriginFetch {
         FetchStep::Repeat(FetchPlan::AS_SENT)
     }
 
-    /// No response has come.
+    /// Handles a request that got no response: serves the stale response, repeats the request unchanged, or fails.
     fn failed(&mut self, error: OriginError) -> Result<FetchStep, ProxyError> {
         let error = Arc::new(error);
         if let Some(step) = self.serve_stale(Some(&error)) {

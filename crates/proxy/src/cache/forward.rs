@@ -80,7 +80,8 @@ impl HttpCache {
         fetch.answer_with(response).await
     }
 
-    /// Removes what a response invalidates. Returns by how much that has raised the number of purges on this node.
+    /// Removes the stored responses that a response invalidates. Returns by how much this raised the node's purge
+    /// counter.
     async fn invalidate_after(
         &self,
         routes: &Routes,

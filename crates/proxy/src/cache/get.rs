@@ -30,7 +30,7 @@ use crate::upstream::OriginError;
 
 /// How long a client waits for the heads of other clients' responses. A long poll looks like a slow origin until then.
 const MAX_WAIT: Duration = Duration::from_secs(5);
-/// Most fetches of other clients that a client waits for in vain.
+/// Maximum number of other clients' fetches that a client waits for without getting a response.
 const MAX_WAITS: u32 = 3;
 
 type Answer = Result<ProxyResponse, ProxyError>;
@@ -39,12 +39,12 @@ type Answer = Result<ProxyResponse, ProxyError>;
 struct Miss {
     cache: Arc<HttpCache>,
     request: Arc<ProxyRequest>,
-    /// For the first request to the origin.
+    /// The extensions for the first request to the origin.
     extensions: Extensions,
-    /// The fetches of other clients that it has waited for.
+    /// The number of other clients' fetches that this request has waited for.
     waits: u32,
     deadline: Instant,
-    /// Whether it waits for no other client any more.
+    /// Whether the request has stopped waiting for other clients' fetches.
     is_alone: bool,
     owner: OwnerRole,
 }

@@ -7,7 +7,8 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use parking_lot::Mutex;
 
-/// Longest body that is kept at once. Up to this length, the request to the owner costs more than the bytes do.
+/// The maximum length of a relayed body that is copied on the first request. Up to this length, the request to the
+/// owner costs more than the bytes do.
 pub(crate) const SMALL_BYTES: u64 = 16 * 1024;
 /// The heat from which the next request makes a copy. Many responses are asked for twice and never again.
 const HOT: f64 = 2.0;
@@ -24,7 +25,8 @@ pub(crate) struct RelayHeat {
     periods: Mutex<Periods>,
 }
 
-/// A key is forgotten after a whole period without a request.
+/// The heat of each key in the current and the previous period. A key is forgotten after a whole period without a
+/// request.
 #[derive(Debug, Default)]
 struct Periods {
     current: HashMap<u64, f64>,
@@ -34,7 +36,7 @@ struct Periods {
 }
 
 impl RelayHeat {
-    /// For a cache with this capacity.
+    /// Creates an empty table for a cache of this capacity.
     pub(crate) fn new(capacity_bytes: u64) -> Self {
         let period_bytes = capacity_bytes / PERIODS_PER_CAPACITY;
         Self { hasher: RandomState::new(), period_bytes, periods: Mutex::default() }
@@ -52,12 +54,13 @@ impl RelayHeat {
         self.warm(key, complete_len.map_or(0.0, share), len);
     }
 
-    /// Whether a copy of a body would push out so many responses of this member that only a herd is worth it.
+    /// Whether a copy of a body would push out so many responses of this member that only many simultaneous requests
+    /// justify it.
     pub(crate) fn is_large(&self, len: u64) -> bool {
         len > self.period_bytes
     }
 
-    /// Takes back the request for a [large](Self::is_large) body, whose transfer has ended.
+    /// Subtracts the heat of one request for a [large](Self::is_large) body, once its transfer has ended.
     pub(crate) fn note_end(&self, key: &str) {
         self.warm(key, -1.0, 0);
     }

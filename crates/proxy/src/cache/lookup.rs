@@ -15,7 +15,7 @@ use crate::store::find::StoreLookup;
 use crate::store::responses::{ResponseStore, now};
 use crate::store::variants::VariantList;
 
-/// What the node has for a request.
+/// The result of looking for a request's response, in the cache and in flight.
 #[derive(Debug)]
 pub(crate) struct LookupCandidate {
     /// The response that fits the request, fresh or not.
@@ -130,7 +130,7 @@ impl HttpCache {
     }
 }
 
-/// A cache that fails has nothing, and the origin answers.
+/// Looks a request up in the store. A failure counts as a miss, so that the origin answers.
 async fn find_stored(store: &ResponseStore, request: &ProxyRequest) -> StoreLookup {
     store.find(request).await.unwrap_or_else(|error| {
         tracing::debug!(key = request.key(), %error, "the cache cannot be read");

@@ -25,7 +25,8 @@ pub(crate) struct FetchPlan {
 enum RangePlan {
     /// The client's range, or none.
     AsSent,
-    /// This range, to store the response in slices. It is the client's own if that needs the length to be found.
+    /// A range that lets the response be stored in slices. It is the client's own range if the body's length is needed
+    /// to locate it.
     Slice(HeaderValue),
     /// No range, although the client has one.
     Whole,
@@ -36,7 +37,7 @@ enum Conditions {
     AsSent,
     /// The validators of the stale response take the place of the client's.
     Revalidate,
-    /// None, so that the response has a body for all clients.
+    /// No conditions are sent, so that the response has a body for all clients.
     Removed,
 }
 
@@ -45,7 +46,8 @@ impl FetchPlan {
     pub(crate) const AS_SENT: Self =
         Self { range: RangePlan::AsSent, conditions: Conditions::AsSent, is_shareable: false };
 
-    /// `for_others`: the client's own conditions are left out even if nothing is stored.
+    /// Plans the changes to a request. `for_others`: the client's own conditions are left out even if nothing is
+    /// stored.
     pub(crate) fn new(
         cache: &HttpCache,
         request: &ProxyRequest,
@@ -122,7 +124,7 @@ impl FetchPlan {
         Self { conditions: Conditions::AsSent, ..self.clone() }
     }
 
-    /// Makes the changes.
+    /// Applies the planned range and conditions to the fields of the outgoing request.
     pub(crate) fn apply(
         &self,
         fields: &mut HeaderMap,

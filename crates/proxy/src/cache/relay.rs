@@ -41,7 +41,8 @@ impl HttpCache {
             && (request.is_warming() || !self.heat.note_request(request.key(), range.is_none()))
     }
 
-    /// Copies hot bytes for a reader whose request may store none.
+    /// Reads a hot response in the background, so that this member stores a copy. Used when the client's own request
+    /// may not store it.
     pub(super) fn copy_in_background(self: &Arc<Self>, request: Arc<ProxyRequest>) {
         let cache = self.clone();
         self.bodies.background.spawn(async move {
@@ -54,7 +55,8 @@ impl HttpCache {
         });
     }
 
-    /// Answers from the owner. `None`: there is no other owner, or it has failed. `purges`: as they were before the lookup.
+    /// Answers from the owner. `None`: there is no other owner, or it has failed. `purges` is the purge count before
+    /// the lookup.
     pub(crate) async fn relay(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,

@@ -21,7 +21,8 @@ use crate::request::stripe::{STRIPED, StripeRole, Stripes};
 use crate::shared::sharing::{CachedBody, Grant};
 use crate::store::responses::now;
 
-/// A response cannot answer the request after all. Nothing has been sent, so the origin can.
+/// The error when a cached response cannot answer a request after all. Nothing has been sent yet, so the origin can
+/// still answer.
 #[derive(Debug)]
 pub(crate) struct UnusableResponse;
 
@@ -36,7 +37,7 @@ struct Responder<'a> {
     stripes: Option<Stripes>,
 }
 
-/// Answers a request from a response that it may have.
+/// Answers a request from a cached response that the rules of sharing have granted to it.
 pub(crate) async fn respond(
     cache: &Arc<HttpCache>,
     request: &Arc<ProxyRequest>,
@@ -240,7 +241,8 @@ impl Responder<'_> {
         opened.await.ok_or(UnusableResponse)
     }
 
-    /// A reader that has found its first bytes. Until the head is sent, the client can get another response in place of a cut one.
+    /// Opens a reader for a range, and checks that its first bytes are available. Until the head is sent, the client
+    /// can get another response in place of a cut one.
     async fn open(&mut self, range: Range<u64>) -> Result<DeliveryReader, UnusableResponse> {
         let body = self.grant.body().clone();
         if let CachedBody::Arriving(arriving) = &body {

@@ -28,16 +28,16 @@ pub struct ProxyResponse {
     pub head: Response<()>,
     /// The bytes to send.
     pub body: ProxyBody,
-    /// How it came about.
+    /// Whether the response was a hit, and if not, why.
     pub result: CacheResult,
 }
 
 /// The bytes of a [`ProxyResponse`].
 #[derive(Debug)]
 pub enum ProxyBody {
-    /// None.
+    /// No body.
     Empty,
-    /// None, because no range lies inside a body of this length. The server explains the 416.
+    /// No body, because no range lies inside a body of this length. The server explains the 416.
     Unsatisfiable(u64),
     /// A range of an object in the cache, which the server can send without a copy.
     Stored(StoredBody),
@@ -55,23 +55,23 @@ pub struct StoredBody {
     /// The bytes to send.
     pub range: Range<u64>,
     pub(crate) bodies: Arc<BodyService>,
-    /// The request that it answers.
+    /// The request that this body answers.
     pub(crate) request: Arc<ProxyRequest>,
 }
 
-/// How a response came about.
+/// Whether a response was a hit, and if not, why.
 #[derive(Debug, Clone, Copy)]
 pub struct CacheResult {
-    /// For the client.
+    /// The `Cache-Status` for the client.
     pub status: CacheStatus,
-    /// For the operator.
+    /// The outcome that the operator sees in logs and metrics.
     pub served: Served,
-    /// Why it is not a fresh hit. `None`: it is one.
+    /// Why the response is not a fresh hit. `None` for a fresh hit.
     pub reason: Option<Reason>,
 }
 
 impl CacheResult {
-    /// A response that is not a fresh hit.
+    /// The result for a response that is not a fresh hit.
     pub(crate) fn new(status: CacheStatus, served: Served, reason: Reason) -> Self {
         let status = if reason.is_detail() { status.detail(reason.name()) } else { status };
         Self { status, served, reason: Some(reason) }
@@ -82,7 +82,7 @@ impl CacheResult {
         Self { status: CacheStatus::hit(head.freshness().ttl_seconds(now)), served, reason }
     }
 
-    /// A stale response stands in for an origin that failed.
+    /// The result for a stale response that stands in for an origin that failed.
     pub(crate) fn origin_error(head: &Stored, now: Timestamp) -> Self {
         Self::new(Self::hit(head, Served::Stale, now).status, Served::Stale, Reason::OriginError)
     }
@@ -134,7 +134,7 @@ impl ProxyResponse {
         Self::new(request, head, ProxyBody::Empty, result)
     }
 
-    /// Says that a hit was only one step of an answer that came about in another way.
+    /// Replaces the result and the `Cache-Status` of a hit that was only one step of an answer with another outcome.
     pub(crate) fn restate(&mut self, served: Served, reason: Reason) {
         self.result = CacheResult::new(self.result.status, served, reason);
         if let Entry::Occupied(mut lines) = self.head.headers_mut().entry(CACHE_STATUS)

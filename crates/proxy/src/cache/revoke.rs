@@ -1,4 +1,5 @@
-//! Ends the access of a login. Its responses go on all members and disks, or an outage would restore it.
+//! Ends the access of a login. Its responses are removed from all members and disks, because an outage would otherwise
+//! restore the access.
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -8,11 +9,11 @@ use crate::origin::membership::{ProxyCall, PurgeScope};
 use crate::origin::peers::Peers;
 use crate::records::Revocation;
 
-/// Most keys that are looked at below one prefix.
+/// Maximum number of keys that are looked at below one prefix.
 const MAX_KEYS: usize = 16 * 1024;
 /// Keys that are purged at a time.
 const AT_ONCE: usize = 32;
-/// How often a login that is refused again and again is revoked for the caches that are away.
+/// The minimum time between two records of the same revocation that are made only for absent members or disks.
 const BLIND_INTERVAL: Duration = Duration::from_mins(1);
 
 impl HttpCache {
@@ -25,7 +26,8 @@ impl HttpCache {
         Box::pin(self.store.remove(key)).await;
     }
 
-    /// An unknown login adds nothing to the ledger, unless a member or a disk is away that may have its keys.
+    /// Removes a login's responses on all members. An unknown login adds nothing to the ledger, unless a member or a
+    /// disk is away that may have its keys.
     pub(crate) async fn revoke(&self, keys: Revocation) {
         let has_found = self.revoke_here(&keys).await;
         let members = self.origins.members.as_ref();
@@ -40,7 +42,7 @@ impl HttpCache {
         }
     }
 
-    /// Returns whether this node had any of the keys.
+    /// Removes the revoked keys from this node, and records the revocation. Returns whether this node had any of them.
     pub(crate) async fn revoke_here(&self, revocation: &Revocation) -> bool {
         let store = &self.store;
         let mut keys = Vec::new();

@@ -25,13 +25,13 @@ pub(crate) struct HttpCache {
     pub(super) heat: RelayHeat,
     pub(super) checks: StripeChecks,
     pub(crate) range_ledgers: RangeLedgers,
-    /// The blocks that checked ranges may hold beyond one each, which are 32 MiB.
+    /// Permits for the blocks that checked ranges may buffer beyond one each, 32 MiB in total.
     pub(super) spare_blocks: Arc<Semaphore>,
     /// The last 1,024 kept models, images and URLs whose withdrawal is in the log.
     pub(super) withdrawn: Mutex<BoundedTable<(), 1024>>,
     /// The last revocations that have found no response here.
     pub(super) blind_revocations: BoundedTable<(), 4096>,
-    /// Weak, because it uses the proxy too.
+    /// The source of the records of artifacts. The reference is weak, because that source holds the proxy too.
     pub(crate) records: OnceLock<Weak<dyn RecordSource>>,
 }
 
@@ -56,8 +56,8 @@ impl HttpCache {
         self.records.get()?.upgrade()
     }
 
-    /// Removes the stored responses with a key, and keeps those in flight from being stored. Returns as how many purges that
-    /// counts in the in-flight table.
+    /// Removes the stored responses with a key, and keeps those in flight from being stored. Returns by how much this
+    /// raised the purge counter of the in-flight table.
     pub(crate) async fn invalidate(&self, key: &str) -> u64 {
         let what = Purge::Key(key.to_owned());
         self.bodies.in_flight.outdate(&what);

@@ -24,13 +24,13 @@ use crate::request::{ProxyRequest, WARMING};
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::stored_response::StoredResponse;
 
-/// The value of the field of [`QUESTION`](super::QUESTION) with which an `OPTIONS` asks for a [`CheckReport`].
+/// The value of the [`QUESTION`](super::QUESTION) header with which an `OPTIONS` request asks for a [`CheckReport`].
 pub const CHECK: &str = "check";
 /// The field with which a check also asks for [`CheckReport::sizes`], which takes a call to each member.
 pub const WITH_SIZES: &str = "straightway-with-sizes";
 /// How long one check waits for stores under way.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long it may take in all. The commands give a node a minute.
+/// How long a check may take in all. The commands give a node a minute.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(45);
 const RETRY: Duration = Duration::from_millis(5);
 const ANY_STORED: HeaderValue = HeaderValue::from_static("only-if-cached, max-stale");
@@ -39,9 +39,9 @@ const ANY_STORED: HeaderValue = HeaderValue::from_static("only-if-cached, max-st
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CheckReport {
-    /// `None`: the response is missing, incomplete, or not known to be on the medium.
+    /// The stored response. `None` if it is missing, incomplete, or not known to be durable.
     pub stored: Option<CheckedResponse>,
-    /// Whether a keep covers its file, also if it is missing.
+    /// Whether a keep covers the requested file, even if the file is missing.
     pub is_kept: bool,
     /// The length of the largest body that the route stores.
     pub max_object: u64,
@@ -58,11 +58,12 @@ pub struct CheckReport {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CheckedResponse {
-    /// The length of its body, if it is stated.
+    /// The length of the body in bytes, if it is stated.
     pub len: Option<u64>,
-    /// Its `ETag`.
+    /// The response's `ETag`.
     pub etag: Option<String>,
-    /// Whether it is not served in an outage even if it is kept, because its origin wants to see each request.
+    /// Whether the response is not served in an outage even if it is kept, because its origin wants to see each
+    /// request.
     pub needs_origin: bool,
 }
 
@@ -74,7 +75,7 @@ pub struct CacheRoom {
     pub member: Option<String>,
     /// The most bytes that files can take together.
     pub bytes: u64,
-    /// Those of them that are kept.
+    /// The part of `bytes` that keeps take.
     pub kept_bytes: u64,
 }
 

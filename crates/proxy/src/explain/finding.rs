@@ -6,16 +6,16 @@ use crate::reason::Reason;
 use crate::reason::refusals::Refusal;
 use crate::reason::served::Served;
 
-/// What a `GET` would get now.
+/// A prediction of how the node would answer a `GET` now.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RequestFinding {
-    /// How it would be answered, if the origin answers as it did last time.
+    /// How the request would be answered, if the origin answers as it did last time.
     pub served: Served,
-    /// Why it would not be a fresh hit.
+    /// Why the request would not be a fresh hit.
     pub reason: Option<Reason>,
     /// The response that fits the request.
     pub stored: Option<StoredFacts>,
-    /// Its fields, if it is on this node.
+    /// The header fields of the stored response, if it is on this node.
     #[serde(skip)]
     pub(super) fields: HeaderMap,
     /// The fields by which the stored responses for the URL vary.
@@ -28,7 +28,7 @@ pub struct RequestFinding {
     pub owner: Option<OwnerFacts>,
     /// The length of the largest body that the route stores.
     pub max_object: u64,
-    /// The largest value that this limit could have without a larger cache.
+    /// The largest value that `max_object` could have without a larger cache.
     pub largest_possible: u64,
     /// Whether the response, or a slice of it, has probably been evicted.
     #[serde(default)]
@@ -49,37 +49,38 @@ impl RequestFinding {
     }
 }
 
-/// Another member of the cluster.
+/// The other member of the cluster that owns a response.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OwnerFacts {
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Whether the finding is that member's. If not, this member has a copy, or the owner gave no answer.
+    /// Whether the finding is the owner's. If not, this member has a copy, or the owner gave no answer.
     pub has_answered: bool,
 }
 
 /// A response in the cache, or on its way there.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StoredFacts {
-    /// Its status.
+    /// The response's status code.
     pub status: u16,
     /// The length of the body. `None`: it is not known yet.
     pub len: Option<u64>,
-    /// Its age in seconds.
+    /// The response's age in seconds.
     pub age_s: u64,
-    /// The age at which it becomes stale. `None`: it is one of the node's own objects, and does not expire.
+    /// The age in seconds at which the response becomes stale. `None`: it is one of the node's own objects, and does
+    /// not expire.
     pub lifetime_s: Option<u64>,
     /// The directive, field or setting that the lifetime comes from.
     pub lifetime_source: String,
-    /// Whether it may be used without the origin.
+    /// Whether the response may be used without the origin.
     pub is_fresh: bool,
-    /// Whether it is stale only because of a soft purge.
+    /// Whether the response is stale only because of a soft purge.
     pub is_soft_purged: bool,
-    /// Its `ETag`.
+    /// The response's `ETag`.
     pub etag: Option<String>,
-    /// Its `Last-Modified`.
+    /// The response's `Last-Modified`.
     pub last_modified: Option<String>,
-    /// Its `Cache-Control`.
+    /// The response's `Cache-Control`.
     pub cache_control: Option<String>,
     /// The digest that a mirror was promised for the body.
     pub digest: Option<String>,
@@ -90,8 +91,8 @@ pub struct StoredFacts {
 /// How much of a sliced body is stored.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct SliceCount {
-    /// The slices in the cache.
+    /// The number of slices in the cache.
     pub stored: u64,
-    /// Those of the whole body.
+    /// The number of slices of the whole body.
     pub total: u64,
 }

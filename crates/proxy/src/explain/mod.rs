@@ -27,7 +27,7 @@ use crate::request::ProxyRequest;
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::upstream::OriginError;
 
-/// Foresees the way of a request through the layers.
+/// Predicts how the proxy would answer a request, without asking an origin.
 pub(crate) struct RequestExplainer<'a> {
     mirrors: &'a Arc<MirrorService>,
     bodies: &'a BodyService,
@@ -38,7 +38,7 @@ impl<'a> RequestExplainer<'a> {
         Self { mirrors, bodies: &mirrors.bodies }
     }
 
-    /// What this `GET` would get now.
+    /// Predicts how this `GET` would be answered now.
     pub(crate) async fn explain(&self, request: &Arc<ProxyRequest>) -> RequestFinding {
         let Some(preset) = request.preset() else {
             if !request.route.settings.cache {
@@ -49,7 +49,7 @@ impl<'a> RequestExplainer<'a> {
         visit::explain(self.mirrors, request, preset).await
     }
 
-    /// One request of the cache. A member without a copy relays it, so the owner's finding counts.
+    /// Explains one request to the cache. A member without a copy relays it, so the owner's finding counts.
     async fn explain_step(&self, request: &ProxyRequest) -> RequestFinding {
         let local = self.explain_here(request).await;
         let Some((members, name)) = self
@@ -146,7 +146,8 @@ impl<'a> RequestExplainer<'a> {
         request.is_step() && are_all_failing(&request.route.settings, &servers)
     }
 
-    /// What keeps a usable response from answering the request's conditions and ranges.
+    /// The outcome and the reason if the found response cannot answer the request's conditions and ranges. `None` if it
+    /// can.
     fn obstacle_in(
         &self,
         request: &ProxyRequest,

@@ -17,7 +17,8 @@ pub const QUESTION: (&str, &str) = ("straightway-command", "explain");
 pub(super) const EXPLAIN: (&str, Duration) = (QUESTION.1, Duration::from_secs(3));
 const MAX_ANSWER_BYTES: usize = 256 * 1024;
 
-/// `None`: the owner does not answer, or wants a token. One that does not know the question counts as answering `null`.
+/// Sends a question about a request to the member that owns its response. `None`: the owner does not answer, or wants a
+/// token. One that does not know the question counts as answering `null`.
 pub(super) async fn ask<T: DeserializeOwned>(
     origins: &OriginService,
     members: &Peers,

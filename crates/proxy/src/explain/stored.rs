@@ -12,7 +12,7 @@ use crate::store::responses::ResponseStore;
 use crate::store::stored_response::StoredResponse;
 use crate::upstream::FOREVER;
 
-/// Most slices that are looked for: 512 GiB at their usual length.
+/// Maximum number of slices that are looked for: 512 GiB at their usual length.
 const MAX_SLICES: usize = 64 * 1024;
 
 pub(super) fn facts(
@@ -44,7 +44,7 @@ pub(super) fn facts(
     }
 }
 
-/// Whether the cache has evicted what it lacks of the response to a request.
+/// Whether the missing response to a request, or its missing slices, were probably evicted.
 pub(super) fn was_evicted(
     store: &ResponseStore,
     request: &ProxyRequest,
@@ -82,7 +82,8 @@ pub(super) fn is_of_earlier_settings(request: &ProxyRequest, head: &Stored) -> b
     anew.freshness().lifetime() != head.freshness().lifetime()
 }
 
-/// The node writes the lifetimes of some settings into the fields, so these are looked at first.
+/// Names the directive, field or setting that a response's lifetime comes from. Settings are checked first, because the
+/// node writes some of them into the fields.
 fn lifetime_source(request: &ProxyRequest, head: &Stored) -> &'static str {
     let settings = &request.route.settings;
     let policy = request.policy();

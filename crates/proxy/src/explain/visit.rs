@@ -22,7 +22,7 @@ struct DryVisit {
     mirrors: Arc<MirrorService>,
     /// The finding of the last name that is stored.
     name: Mutex<Option<RequestFinding>>,
-    /// That of the last step without a response.
+    /// The finding of the last step without a response.
     failure: Mutex<Option<RequestFinding>>,
 }
 
@@ -139,7 +139,8 @@ fn expected_head(finding: &RequestFinding) -> Response<()> {
     head
 }
 
-/// The client sees the bytes of the body, for as long as the name is fresh.
+/// Merges the findings for a mirror's name and for its body. The length and slices come from the body, and the
+/// freshness from the name.
 fn behind_name(name: Option<RequestFinding>, body: RequestFinding) -> RequestFinding {
     let Some(name) = name else { return body };
     let both = body.stored.clone().zip(name.stored.clone());

@@ -26,7 +26,7 @@ use crate::upstream::{Followed, FromBackup, OriginBody, OriginError, StatusClass
 
 type Answer = Result<Response<OriginBody>, OriginError>;
 
-/// One request of the cache.
+/// One request from the cache to a mirror's service.
 struct Ask<'a> {
     mirrors: &'a Arc<MirrorService>,
     request: &'a ProxyRequest,
@@ -274,7 +274,8 @@ impl Ask<'_> {
         Ok(self.entry().await?.link.as_ref().is_some_and(|link| self.request.is_target_of(link)))
     }
 
-    /// Decides what a successful response says about a file, and keeps a page from taking its place.
+    /// Derives a file's digest and validator from a successful response, and keeps a page, such as a login form, from
+    /// replacing the file.
     async fn examine_file(&self, followed: &Followed, kept: &mut HeaderMap) -> Result<(), Unread> {
         let Mirrored { located, step, credentials, .. } = self.mirrored;
         let stated = followed.own_fields().find_map(|fields| self.preset.promised_digest(fields));
@@ -389,7 +390,7 @@ impl Ask<'_> {
         Ok(())
     }
 
-    /// An empty body has no last byte that could be withheld.
+    /// Verifies the digest of an empty body at once, because it has no last byte that could be withheld.
     fn check_empty(&self, method: &Method, response: Response<OriginBody>) -> Answer {
         let is_empty = method == Method::GET && response.body().size_hint().exact() == Some(0);
         let hasher = is_empty.then(|| self.request.hasher(response.headers(), Some(0))).flatten();

@@ -20,7 +20,7 @@ use crate::upstream::{
 
 /// How long a probe may delay a request. Some clients give up after ten seconds.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
-/// After a probe that has failed so slowly, no request waits for another one.
+/// If a probe takes this long and finds no centre, later requests do not wait for a probe.
 const SLOW_PROBE: Duration = Duration::from_secs(1);
 
 /// As [`OriginClient::send`]. If a node answers, the route learns its public address before any link of the response is read.
@@ -116,7 +116,7 @@ async fn probe(
     route.has_centre()
 }
 
-/// `None`: the origin does not answer.
+/// Sends the probe, and returns the head of the response. `None` if the origin does not answer.
 async fn ask(
     client: &OriginClient,
     route: &Route,

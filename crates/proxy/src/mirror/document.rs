@@ -100,7 +100,7 @@ pub(super) fn rewriting(body: Delivery, rewriter: Rewriter) -> Delivery {
     Delivery::of_stream(chunks, None)
 }
 
-/// The tag for a body that the node has changed. It is weak, and holds the origin's.
+/// The `ETag` for a body that the node has changed. It is weak, and contains the origin's `ETag`.
 fn own_tag(of_origin: &HeaderValue) -> Option<HeaderValue> {
     format!("W/\"{}\"", percent_encode(of_origin.as_bytes(), IN_TAG)).try_into().ok()
 }

@@ -11,9 +11,10 @@ use tokio::time::timeout;
 use crate::error::ProxyError;
 use crate::reason::served::Served;
 
-/// The documents of most models are shorter. They need no permit, so a hub that stalls in long ones does not hold them up.
+/// The length up to which a document needs no permit. Most models' documents are shorter, so a hub that stalls in long
+/// ones does not delay them.
 const SHORT_BYTES: usize = 64 << 10;
-/// Longer documents that are read at a time, from each source.
+/// Maximum number of long documents that are read at a time from the hub, and again from the cache.
 const MAX_LONG: usize = 4;
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -23,12 +24,12 @@ pub enum DocumentError {
     /// The mirror has no response, or not all of it.
     #[error(transparent)]
     Proxy(#[from] ProxyError),
-    /// It is beyond the limit.
+    /// The document is longer than the limit.
     #[error(
         "the hub's description or list of this repository is too long; use ORG/MODEL@COMMIT, or read files by their keys"
     )]
     TooLong,
-    /// No permit came in time.
+    /// Too many other long documents were being read, and the wait timed out.
     #[error("too many clients list large repositories; try again")]
     Busy,
 }
@@ -36,7 +37,8 @@ pub enum DocumentError {
 #[derive(Debug)]
 pub(super) struct DocumentReader {
     from_hub: Semaphore,
-    /// Separate, so that a hub that stalls does not hold up stored lists.
+    /// Permits for long documents from the cache. They are separate, so that a hub that stalls does not hold up stored
+    /// lists.
     from_cache: Semaphore,
 }
 
@@ -45,7 +47,8 @@ impl DocumentReader {
         Self { from_hub: Semaphore::new(MAX_LONG), from_cache: Semaphore::new(MAX_LONG) }
     }
 
-    /// The permit ends with the call, so the caller must drop the bytes before it waits again.
+    /// Reads a document into memory. Its permit ends with the call, so the caller must drop the bytes before it waits
+    /// again.
     pub(super) async fn read(
         &self,
         served: Served,

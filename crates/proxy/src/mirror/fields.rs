@@ -96,7 +96,7 @@ pub(super) fn stale_seconds(policy: &Policy) -> u64 {
     policy.stale_if_error.as_secs().min(i32::MAX.unsigned_abs().into())
 }
 
-/// `None`: the response is not stored.
+/// Writes a lifetime into `Cache-Control`. `None` forbids storing the response.
 pub(super) fn set_lifetime(
     fields: &mut HeaderMap,
     policy: &Policy,
@@ -119,7 +119,8 @@ pub(super) fn set_lifetime(
     set(fields, CACHE_CONTROL, directives);
 }
 
-/// With the `Age` that counts against it.
+/// The lifetime of a service's response, and the `Age` in seconds that counts against it. `None` if the response must
+/// not be stored.
 fn lifetime(
     policy: &Policy,
     mirrored: &Mirrored,
@@ -165,7 +166,7 @@ fn lifetime(
     chosen.map(|chosen| (chosen, None))
 }
 
-/// Whether the query may be what opens the resource.
+/// Whether the query looks like a signature that grants access to the resource.
 pub(super) fn is_signed(located: &Located) -> bool {
     located.place.query.as_deref().is_some_and(looks_signed)
 }

@@ -57,7 +57,8 @@ impl MirrorService {
         Ok((files.map_or_else(|| head.map(|()| bytes), response_with), result))
     }
 
-    /// `None`: the request is not for the list of a recorded commit, or has a login at the hub.
+    /// The key under which the file list of a recorded commit is remembered. `None`: the request is not for the list of
+    /// a recorded commit, or has a login at the hub.
     async fn recorded_list_key(self: &Arc<Self>, client: &ProxyRequest) -> Option<u64> {
         if client.method != Method::GET || client.headers.contains_key(AUTHORIZATION) {
             return None;

@@ -53,8 +53,8 @@ pub(super) async fn carry(
     }
 }
 
-/// The fields at the end of a hub's redirect to its storage, if that states the digest and length of the stored name. The storage could only repeat
-/// what the name says of the file, so it need not be asked.
+/// The fields that a hub's storage would send, taken from the stored name if the hub's redirect states the same digest
+/// and length. This saves the request to the storage.
 pub(super) async fn confirmed(
     mirrors: &MirrorService,
     request: &ProxyRequest,
@@ -75,7 +75,7 @@ pub(super) async fn confirmed(
     Some(fields)
 }
 
-/// The fields of a name's response, with the former name in its place.
+/// Restores the fields of the former name that a name's response carries. `None` if it carries none.
 pub(super) fn restored(fields: &HeaderMap) -> Option<HeaderMap> {
     fields.get(FORMER)?;
     let retained = fields.iter().filter(|(field, _)| OF_RESPONSE.contains(field));

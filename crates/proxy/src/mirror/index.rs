@@ -22,7 +22,7 @@ use crate::upstream::{OriginError, StatusClass, advice_in};
 pub(super) enum Unread {
     /// The origin refuses the client with this status.
     Status(StatusCode),
-    /// It fails with this status, and these fields tell the client what to do.
+    /// The origin fails with this status, and these fields tell the client what to do.
     Outage(StatusCode, HeaderMap),
     Error(OriginError),
 }
@@ -42,7 +42,7 @@ impl From<ProxyError> for Unread {
     }
 }
 
-/// What the index says about the file of a request. The entry is empty if it says nothing.
+/// Looks up a requested file's link and digest in the index. The entry is empty if it says nothing.
 pub(super) async fn entry<'a>(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
@@ -94,13 +94,14 @@ pub(super) async fn entry<'a>(
 #[derive(Clone, Copy, PartialEq)]
 enum Source {
     Stored,
-    /// The stored one, after a revalidation.
+    /// The stored document, after a revalidation.
     Confirmed,
-    /// The origin's, because no revalidation has shown that the stored one is current.
+    /// A new copy from the origin, because no revalidation has shown that the stored one is current.
     Fetched,
 }
 
-/// Adds to `entry`. Returns where to search next, if the file may be newer than this document.
+/// Searches one document for the file, and adds the findings to `entry`. Returns where to search next, if the file may
+/// be newer than this document.
 async fn search(
     mirrors: &Arc<MirrorService>,
     client: &ProxyRequest,

@@ -54,7 +54,7 @@ pub(super) fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mir
     }
 }
 
-/// What may follow the URL in the keys of a step, from the `#` on.
+/// The suffixes that may follow the URL in the keys of a step, from the `#` on.
 pub(super) fn ends(
     mirrors: &MirrorService,
     client: &ProxyRequest,
@@ -109,8 +109,9 @@ pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> Strin
     mirrors.store.hashed_key(|secret| format!("{url}#body-{}", hash(secret, &[etag])))
 }
 
-/// Whom the origin sees. The route stands for its own credentials, so that a new password keeps what is stored. It also counts for a
-/// host that the client has named, whose URLs another route may have stored for its own clients.
+/// The identity that the origin sees, as input for a key's hash. `None` for an anonymous request. The route stands for
+/// its own credentials, so that a new password keeps what is stored. It also counts for a host that the client has
+/// named, whose URLs another route may have stored for its own clients.
 fn reader(client: &ProxyRequest, mirrored: &Mirrored) -> Option<Vec<u8>> {
     let settings = &client.route.settings;
     let route_counts = mirrored.located.elsewhere.is_some() || settings.has_own_keys();
@@ -121,7 +122,7 @@ fn reader(client: &ProxyRequest, mirrored: &Mirrored) -> Option<Vec<u8>> {
     }
 }
 
-/// All that the links of a rewritten document depend on.
+/// The settings and the address that the links of a rewritten document depend on, as one text for its key.
 fn links(client: &ProxyRequest, rewrite: Rewrite) -> String {
     let settings = &client.route.settings;
     let node = if rewrite.names_node() { client.node_url() } else { String::new() };
@@ -143,7 +144,7 @@ fn has_one_form(resource: &Resource) -> bool {
     resource.rewrite().is_none() && resource.accept == Resource::ANY
 }
 
-/// Keyed, so that a list of keys does not help to guess a password.
+/// Hashes parts of a cache key. The hash is keyed, so that a list of keys does not help to guess a password.
 pub(super) fn hash(secret: [u8; 16], parts: &[&[u8]]) -> String {
     let mut hasher = Sha256::new_with_prefix(secret);
     for part in parts {

@@ -31,7 +31,7 @@ const TOO_LONG_LIFETIME: Duration = Duration::from_hours(1);
 /// Longest body that is fetched only to be stored.
 const MAX_OWN_BODY_BYTES: usize = 64 << 20;
 
-/// One answer of a service.
+/// One answer of a service, from which a mirror decides what else to store for an outage.
 struct Lesson {
     mirrors: Arc<MirrorService>,
     preset: &'static dyn Preset,
@@ -48,7 +48,8 @@ struct Lesson {
 struct SameName(HeaderMap);
 
 impl MirrorService {
-    /// To be called with the head of each answer to a step, as the cache gets it. Only a refusal waits for its consequences.
+    /// Starts the background work that follows from an answer. Call it with the head of each answer to a step, as the
+    /// cache gets it. Only a refusal waits for its consequences.
     pub(super) async fn learn(
         self: &Arc<Self>,
         request: &ProxyRequest,
@@ -92,7 +93,7 @@ impl MirrorService {
         });
     }
 
-    /// Whether the node is still storing what `warm` has taught it about the URL of a step.
+    /// Whether background work that `warm` has caused for the request's URL is still running.
     pub(crate) fn is_learning_for_warm(&self, request: &ProxyRequest) -> bool {
         let url = request.mirrored.as_ref().map(|mirrored| &mirrored.located.target.key);
         url.is_some_and(|url| self.lessons.is_announced(url))
@@ -146,7 +147,7 @@ impl Lesson {
         reader(&self.mirrors, &self.request, &self.mirrored)
     }
 
-    /// How long a finding holds.
+    /// How long the result of a background request is remembered.
     fn lifetime(&self) -> Duration {
         self.request.policy().default_lifetime.unwrap_or_default()
     }

@@ -9,7 +9,7 @@ use tokio::sync::{OnceCell, Semaphore};
 use crate::bounded_table::BoundedTable;
 use crate::shared::background::BackgroundTasks;
 
-/// Results that are remembered. A forgotten one costs a request.
+/// Maximum number of results that are remembered. A forgotten one costs a request.
 const MAX_RESULTS: usize = 16 * 1024;
 /// Lists that are fetched at a time, and stored ones that are searched at a time. Each holds a page in memory.
 const MAX_LISTS: usize = 4;
@@ -19,7 +19,8 @@ type Attempt = Arc<OnceCell<(bool, Duration)>>;
 
 #[derive(Debug)]
 pub(super) struct Lessons {
-    /// Apart from the cache's tasks, so that a silent service does not crowd out revalidations.
+    /// The background tasks. They are separate from the cache's tasks, so that a silent service does not crowd out
+    /// revalidations.
     pub(super) tasks: BackgroundTasks,
     pub(super) fetches: Semaphore,
     pub(super) searches: Semaphore,
@@ -37,7 +38,8 @@ impl Default for Lessons {
 }
 
 impl Lessons {
-    /// The result of the attempt with this key that still holds or is under way, or else of this one.
+    /// Runs `attempt`, unless one with this key is running or its result is still valid. Returns whether the attempt
+    /// succeeded.
     pub(super) async fn once(
         &self,
         key: impl Hash,
@@ -58,7 +60,7 @@ impl Lessons {
         current.get_or_init(|| attempt).await.0
     }
 
-    /// Has the checks of a URL wait until the result is dropped.
+    /// Makes the checks of `warm` for a URL wait until the returned value is dropped.
     pub(super) fn announce(&self, url: &str) -> Arc<str> {
         let url = Arc::from(url);
         let mut awaited = self.awaited.lock();

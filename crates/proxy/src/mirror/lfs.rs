@@ -32,10 +32,11 @@ use crate::upstream::{
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// git asks for 100 objects at a time, in about 10 KB. The hub takes 1,000.
+/// The maximum length of a batch request. git asks for 100 objects at a time, in about 10 KB. The hub takes 1,000.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 const MAX_LINKS_BYTES: usize = 4 << 20;
-/// The answer repeats the repository's URL and the client's login for each object, so their product is limited too.
+/// The limit on the bytes that an answer repeats: the repository's URL and the client's login, times the number of
+/// objects.
 const MAX_REPEATED_BYTES: usize = 1 << 20;
 /// How long a client's batch waits for the service, without whose answer it can still get the stored objects.
 const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
@@ -43,7 +44,7 @@ const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
 const OF_REFUSAL: [&str; 5] =
     ["lfs-authenticate", "location", "www-authenticate", "x-error-code", "x-error-message"];
 
-/// The extension of a forwarded request whose client may not change the path. Only its body can show that it reads.
+/// Marks a forwarded request whose client has no right to write. Only the body shows whether a batch is a download.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadOnlyClient;
 
@@ -192,7 +193,8 @@ async fn ask(
     Ok(Response::from_parts(head, links))
 }
 
-/// Not an `async fn`, whose future the compiler cannot prove to be `Send` with a boxed error.
+/// Reads a body of at most `limit` bytes. This is not an `async fn`, whose future the compiler cannot prove to be
+/// `Send` with a boxed error.
 pub(super) fn read_all<B>(body: B, limit: usize) -> BoxFuture<'static, Result<Bytes, Cause>>
 where
     B: Body<Data = Bytes, Error: Into<Cause>> + Send + 'static,

@@ -13,7 +13,7 @@ const MAX_LINK_BYTES: usize = 4096;
 /// How long a link is used. A link stands for the right to read, which may be revoked.
 const LIFETIME: Duration = Duration::from_mins(1);
 
-/// The links are signed, so they are only kept in memory.
+/// The download links from recent Git LFS batches. They are signed, so they are only kept in memory.
 #[derive(Default)]
 pub(super) struct RecentLinks(BoundedTable<Arc<str>, MAX_LINKS>);
 
@@ -37,7 +37,8 @@ impl RecentLinks {
         }
     }
 
-    /// `renews_access`: the request revalidates the right to a stored file, which no link older than the route's `ttl` may do.
+    /// The remembered link to an object, unless it is too old. `renews_access`: the request revalidates the right to a
+    /// stored file, which no link older than the route's `ttl` may do.
     pub(super) fn link(
         &self,
         scope: LinkScope<'_>,

@@ -22,7 +22,8 @@ pub(super) enum MissingPages {
 }
 
 impl OwnReader<'_> {
-    /// The answer to a request, from the stored list or the record of its commit. That for a listed file is only its head.
+    /// The answer to a request, from the stored list or the record of its commit. For a listed file, the answer has
+    /// only a head.
     pub(super) async fn answer_from_list(self, request: &HubRequest) -> Option<Response<String>> {
         let commit = self.commit_of(request).await?;
         let mut search = ListSearch::new(request, &commit);
@@ -53,7 +54,8 @@ impl OwnReader<'_> {
         pinned.map(|pinned| pinned.revision).or(last)
     }
 
-    /// The same request for the commit that stands in without the service, in the spelling of its record. `last` is the service's last word on its branch.
+    /// Rewrites a request to the recorded commit that its revision stands for during an outage, spelled as in the
+    /// record. `last` is the commit that the service last reported for the branch.
     pub(super) async fn recorded_commit(
         self,
         request: &HubRequest,
@@ -88,7 +90,7 @@ impl OwnReader<'_> {
         Some(HubRequest { repository, revision, question: request.question.clone() })
     }
 
-    /// The newest stored word on where a branch or a tag points: its age in seconds, and the commit.
+    /// The commit that a branch or tag points to in the newest stored response, after that response's age in seconds.
     pub(super) async fn pointer(self, request: &HubRequest) -> Option<(u64, String)> {
         let mut found = Vec::new();
         for path in request.repository.pointer_paths(&request.revision) {
@@ -169,7 +171,7 @@ impl OwnReader<'_> {
         Ok(search.finish())
     }
 
-    /// The list of a commit never changes, so a stored page is not revalidated.
+    /// Gets one page of a commit's file list. The list of a commit never changes, so a stored page is not revalidated.
     async fn page(self, path: &str, missing: MissingPages) -> Option<ProxyResponse> {
         let path = self.locate(path)?;
         match self.known(&path, MirrorStep::Whole).await {

@@ -9,12 +9,12 @@ use crate::bounded_table::BoundedTable;
 use crate::route::Route;
 
 const MAX_SPANS: usize = 4096;
-/// Of the texts of one span.
+/// The maximum total length of the paths and the link in one span.
 const MAX_SPAN_BYTES: usize = 2048;
-/// The files of a commit never change, but the hub's cursors may.
+/// How long a span is used. The files of a commit never change, but the hub's cursors may.
 const LIFETIME: Duration = Duration::from_mins(5);
 
-/// The summary of one page. It assumes no order of the files.
+/// The range of paths on one page of a hub's file list. It assumes no order of the files.
 #[derive(Debug)]
 pub struct PageSpan {
     /// From the lowest path to the highest. `None`: the page has only folders.
@@ -28,7 +28,7 @@ pub struct PageSpan {
 pub struct PageSpans(BoundedTable<Arc<PageSpan>, MAX_SPANS>);
 
 impl PageSpans {
-    /// `None`: the page has to be read.
+    /// The remembered span of a page. `None` if the page has to be read.
     pub fn find(&self, route: &Route, target: &str) -> Option<Arc<PageSpan>> {
         let (span, age) = self.0.get((route.root(), target))?;
         (age < LIFETIME).then_some(span)

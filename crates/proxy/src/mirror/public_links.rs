@@ -101,7 +101,8 @@ struct PublicLinks {
 }
 
 impl PublicLinks {
-    /// A path stays a path, because Hugging Face's client follows only such redirects. `None`: the link leaves the route.
+    /// Maps a link to the client's public address. A path stays a path, because Hugging Face's client follows only such
+    /// redirects. `None`: the link leaves the route.
     fn map(&self, link: &str) -> Option<String> {
         let is_inside = |path: &str| {
             path.starts_with('/') && !path.starts_with("//") && path.starts_with(&self.path)

@@ -15,10 +15,11 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, Mirrored, parsed};
 use crate::route::{Located, Routed};
 
-/// Most keys that are looked at below one path.
+/// Maximum number of keys that are looked at below one path.
 const MAX_KEYS: usize = 4096;
 
-/// Its requests have the keys that those of a client with the same credentials would have. So it finds only what that client may read.
+/// Reads other paths of a mirror on a client's behalf. Its requests use the keys of that client's credentials, so it
+/// finds only responses that the client may read.
 #[derive(Clone, Copy)]
 pub(super) struct OwnReader<'a> {
     pub(super) mirrors: &'a Arc<MirrorService>,
@@ -53,7 +54,7 @@ impl OwnReader<'_> {
         [self].into_iter().chain(self.credentials.map(|_| self.anonymous())).collect()
     }
 
-    /// What a path below the mirror's stands for.
+    /// Resolves a path, relative to the mirror's route, to a cached resource on this reader's host.
     pub(super) fn locate(self, path: &str) -> Option<NodePath> {
         let preset = self.client.preset()?;
         let path = self.host.map_or_else(|| path.to_owned(), |host| preset.path_on(host, path));
@@ -68,7 +69,7 @@ impl OwnReader<'_> {
         Some(NodePath { at, located: located.into() })
     }
 
-    /// A request whose bytes this thread may read.
+    /// Builds a request to the cache. Its bytes are not memory-mapped, so this thread may read them.
     pub(super) fn request(
         self,
         path: &NodePath,
@@ -88,7 +89,7 @@ impl OwnReader<'_> {
         request
     }
 
-    /// `None`: the service fails.
+    /// Sends a request through the cache. `None` if it fails or the service is down.
     pub(super) async fn send(self, request: ProxyRequest) -> Option<ProxyResponse> {
         let getting = self.source.clone().get(self.mirrors.cache.clone(), Arc::new(request));
         Box::pin(getting).await.ok().filter(|response| !is_outage(response.head.status()))
@@ -123,7 +124,7 @@ impl OwnReader<'_> {
         None
     }
 
-    /// What follows the URL in the keys of this reader's responses of the same kind, from the `#` on.
+    /// The suffixes that follow the URL in the keys of this reader's responses of the same kind, from the `#` on.
     pub(super) fn key_ends(self, path: &NodePath, step: MirrorStep) -> Vec<String> {
         let located = path.located.clone();
         let credentials = self.credentials.cloned();

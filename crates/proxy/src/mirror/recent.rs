@@ -16,26 +16,28 @@ use tokio::time::Instant;
 use crate::DISK_TIMEOUT;
 use crate::bounded_table::BoundedTable;
 
-/// A result that has taken less is never used after a store or an eviction on this node.
+/// The time from which making a result counts as slow. A faster result is never reused after a store or an eviction on
+/// this node.
 const SLOW: Duration = Duration::from_millis(50);
 /// A slow result may lag for this many times as long as it has taken, up to [`MAX_LAG`].
 const LAG_FACTOR: u32 = 10;
 const MAX_LAG: Duration = Duration::from_secs(10);
-/// No result lasts longer, because a response may become too old to stand in for its service.
+/// The maximum time for which a result is reused, because a response may become too old to stand in for its service.
 const MAX_AGE: Duration = Duration::from_mins(1);
-/// A member does not see the stores and evictions of the others.
+/// The maximum time for which a cluster member reuses a result. It is short, because a member does not see the stores
+/// and evictions of the others.
 const MAX_AGE_ON_MEMBER: Duration = Duration::from_secs(1);
 /// Results of one kind that are made at a time. Each may hold a long page in memory.
 const AT_ONCE: usize = 4;
 /// The memory for the results of one kind.
 const MAX_BYTES: u64 = 32 << 20;
-/// That of a result without its texts: its fields, and its place in the table.
+/// The memory in bytes of a result without its texts: its fields, and its place in the table.
 const RESULT_BYTES: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct RecentAnswers {
     pub(super) tags: RecentResults<Arc<BTreeMap<String, String>>>,
-    /// `None`: the service's last page will do, or nothing is known.
+    /// Package pages that were made from records. `None`: the service's last page will do, or nothing is known.
     pub(super) pages: RecentResults<Option<Response<Bytes>>>,
     /// The versions of pages to which no kept file could be added. `false`: one was not tried, because it was not stored for the client.
     pub(super) whole_pages: BoundedTable<bool, 8192>,
@@ -43,11 +45,12 @@ pub(super) struct RecentAnswers {
 
 /// A result that can be remembered.
 pub(super) trait Weighed: Clone {
-    /// The memory of its texts, in bytes.
+    /// The memory of the result's texts, in bytes.
     fn text_bytes(&self) -> usize;
 }
 
-/// Stands for the responses on this node at one moment. A member also learns of each purge, but not of the stores and evictions of others.
+/// A version number of this node's stored responses, which changes whenever they do. A member also learns of each
+/// purge, but not of the stores and evictions of others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct StoredRevision {
     pub(super) cache: CacheRevision,
@@ -57,16 +60,17 @@ pub(super) struct StoredRevision {
 /// When a result may be used again. By default, never.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Reuse {
-    /// From before any stored response was read. `None`: the result is not remembered.
+    /// The revision from before any stored response was read. `None`: the result is not remembered.
     revision: Option<StoredRevision>,
-    /// How long the result lasts while that stays the same.
+    /// How long the result lasts while the revision stays the same.
     max_age: Duration,
     /// Whether a slow result may miss a store or an eviction for a few seconds.
     may_lag: bool,
 }
 
 impl Reuse {
-    /// `may_lag`: the result may miss a store or an eviction for a moment, as each one does that a member remembers.
+    /// Chooses how long a result is reused. `may_lag`: the result may briefly miss a store or an eviction. A member
+    /// reuses only such results.
     pub(super) fn new(revision: Option<StoredRevision>, is_member: bool, may_lag: bool) -> Self {
         let max_age = match (is_member, may_lag) {
             (false, _) => MAX_AGE,
@@ -76,7 +80,7 @@ impl Reuse {
         Self { revision, max_age, may_lag }
     }
 
-    /// The same, but a slow result may lag in any case.
+    /// Allows a result that was slow to make to briefly miss a store or an eviction.
     pub(super) fn lagging_if_slow(self) -> Self {
         Self { may_lag: true, ..self }
     }

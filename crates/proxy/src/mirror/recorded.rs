@@ -1,7 +1,7 @@
 //! [`RecordReader`]: the records of one repository, as one client may see them.
 //!
-//! A record opens nothing. It is shown only to a client for whom one of its files is stored, so it vanishes for a login that is refused,
-//! and for everybody after a purge.
+//! A record grants no access. It is shown only to a client for whom one of its files is stored, so it vanishes for a
+//! login that is refused, and for everybody after a purge.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -18,13 +18,13 @@ use crate::records::{RecordSource, RepositoryRecords};
 use crate::request::mirrored::MirrorStep;
 use crate::route::spelling;
 
-/// Most files of an imported artifact that are tried as a proof of access.
+/// Maximum number of files of an imported artifact that are tried as a proof of access.
 const MAX_WITNESSES: usize = 256;
 
 pub(super) struct RecordReader<'a> {
     pub(super) reader: OwnReader<'a>,
     pub(super) kind: RecordKind,
-    /// With the version that the request names.
+    /// The repository, with the version that the request names.
     pub(super) name: ArtifactName,
     pub(super) source: Arc<dyn RecordSource>,
     root: String,
@@ -32,7 +32,7 @@ pub(super) struct RecordReader<'a> {
 }
 
 impl<'a> RecordReader<'a> {
-    /// For the repository that a request is about, which may have no records.
+    /// Opens the records of the repository that a request is about, which may have no records.
     pub(super) async fn of(reader: OwnReader<'a>, place: &Place) -> Option<Self> {
         let preset = reader.client.preset()?;
         let source = reader.mirrors.cache.record_source()?;
@@ -66,7 +66,7 @@ impl<'a> RecordReader<'a> {
         self.records.at(&self.root).collect()
     }
 
-    /// Changes with each import, keep, purge and reload.
+    /// A key for remembered results, which changes with each import, keep, purge and reload.
     pub(super) fn state(&self) -> (&str, [u64; 3]) {
         let OwnReader { mirrors, client, .. } = self.reader;
         let purges = mirrors.bodies.in_flight.purges();
@@ -98,7 +98,7 @@ impl<'a> RecordReader<'a> {
         false
     }
 
-    /// What a path of a record stands for, on any host.
+    /// Resolves a path in a record to a cached resource, on any host.
     pub(super) fn locate(&self, path: &str) -> Option<NodePath> {
         self.reader.locate_anywhere(&spelling::path(path))
     }
@@ -141,7 +141,8 @@ impl<'a> RecordReader<'a> {
         matches!(response.head.status().as_u16(), 200 | 206 | 304 | 412 | 416).then_some(response)
     }
 
-    /// Where a recorded branch or tag leads without the service. `last` is where the service has last said that it does.
+    /// The version that a recorded branch or tag resolves to without the service. `last` is the version that the
+    /// service last reported.
     pub(super) async fn target(&self, tag: &str, last: Option<&str>) -> Option<String> {
         let newest = self.newest(tag)?;
         if self.targets(tag).all(|target| target.version == newest)

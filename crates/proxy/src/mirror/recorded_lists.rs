@@ -8,11 +8,11 @@ use quick_cache::unsync::Cache;
 use straightway_mirrors::{ListedFile, SortedFiles};
 use tokio::time::Instant;
 
-/// A shorter document is cheap enough to make for each request.
+/// The minimum length of a list that is remembered. A shorter document is cheap enough to make for each request.
 const MIN_DOCUMENT_BYTES: usize = 16 << 10;
-/// Enough for the 200,000 files that a bundle can have.
+/// The memory for all lists, which is enough for the 200,000 files that a bundle can have.
 const MAX_BYTES: u64 = 64 << 20;
-/// A key changes neither with an eviction nor with the end of an outage.
+/// How long a list is reused. It must expire, because neither an eviction nor the end of an outage changes its key.
 const LIFETIME: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl RecordedLists {
         }
     }
 
-    /// `state` has to change with each import, purge and reload.
+    /// Hashes `state` into the key of a list. `state` has to change with each import, purge and reload.
     pub(super) fn key(&self, state: impl Hash) -> u64 {
         self.hasher.hash_one(state)
     }

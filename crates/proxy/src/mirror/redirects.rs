@@ -16,7 +16,8 @@ const LIFETIME: Duration = Duration::from_mins(10);
 pub(super) struct BodyRedirects(BoundedTable<Arc<LastRedirect>, MAX_BODIES>);
 
 impl BodyRedirects {
-    /// `None`: the request is not for a body behind a name. Only the origin can then say what its URL stands for.
+    /// The remembered redirect that the requests for a body share. `None`: the request is not for a body behind a name.
+    /// Only the origin can then say what its URL stands for.
     pub(super) fn of_body(
         &self,
         request: &ProxyRequest,

@@ -13,7 +13,8 @@ const NO_REPOSITORY: &str =
     "this names a file or folder of a repository without an owner, and no stored repository";
 
 impl OwnReader<'_> {
-    /// `None`: the request names no alias of a model that this client may read.
+    /// Redirects a request for a model's alias to the model's name. `None`: the request names no alias of a model that
+    /// this client may read.
     pub(super) async fn redirect_of_alias(self, request: &HubRequest) -> Option<ProxyResponse> {
         let route = &self.client.route;
         let model = self.model_with_alias(request).await?;
@@ -35,7 +36,8 @@ impl OwnReader<'_> {
         Some(response)
     }
 
-    /// `HfFileSystem` first takes `gpt2/config.json` for a repository, and tries `gpt2` only after this 404.
+    /// A 404 for a request that mistakes a file of an ownerless model for a repository. `HfFileSystem` first takes
+    /// `gpt2/config.json` for a repository, and tries `gpt2` only after this 404.
     pub(super) async fn absence_of_entry(self, request: &HubRequest) -> Option<ProxyResponse> {
         let (shorter, entry) = request.without_owner()?;
         if !RecordReader::of_model(self, &request.repository).await?.all().is_empty() {

@@ -15,14 +15,16 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::MirrorStep;
 use crate::upstream::{FromBackup, OriginBody, StatusClass};
 
-/// The service's status in an answer that was turned into a 403. The cache and the members of all versions take that for a refusal.
+/// The header that carries the service's status in an answer that was turned into a 403. The cache and the members of
+/// all versions take that for a refusal.
 const SERVICE_STATUS: HeaderName = HeaderName::from_static("straightway-service-status");
 /// Entries of each table. A forgotten one delays the verdict until both logins have asked again.
 const MAX_ENTRIES: usize = 16 * 1024;
-/// Most stored responses that are noted for one URL.
+/// Maximum number of stored responses that are noted for one URL.
 const MAX_KEYS: usize = 8;
 
-/// Recent answers to logins. Their *scope* is a kept URL, or a repository if its hub says that it is unknown.
+/// Tracks which logins the service has recently denied or served. The *scope* of an answer is a kept URL, or a
+/// repository that its hub reports as unknown.
 #[derive(Debug, Default)]
 pub(super) struct DeniedLogins {
     /// By scope and login: when the first denial since its last success has arrived.

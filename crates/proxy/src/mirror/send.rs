@@ -30,7 +30,7 @@ impl Destination {
     }
 }
 
-/// The requests for one step.
+/// Sends the requests to a mirror's service that one request from the cache needs: logins, redirects and probes.
 pub(super) struct ServiceCall<'a> {
     mirrors: &'a Arc<MirrorService>,
     client: &'a OriginClient,
@@ -74,7 +74,8 @@ impl<'a> ServiceCall<'a> {
         redirect.send(self.client, &request.route, (&Method::GET, sent), ask).await
     }
 
-    /// Asks for the head that a `GET` would have. The answer is stored for clients that send one, so only a `GET` can refuse them.
+    /// Gets the head that a `GET` would have. A refusal of `HEAD` is checked with a `GET`, because the answer is stored
+    /// for clients that send `GET`.
     pub(super) async fn probe(
         &self,
         destination: &Destination,

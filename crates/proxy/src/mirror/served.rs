@@ -25,7 +25,8 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::parsed;
 use crate::route::IndexPage;
 
-/// Most families, and most indexes in one. A forgotten index is noted again when the next client gets it.
+/// Maximum number of families (groups of indexes that may list the same files). A forgotten index is noted again when
+/// the next client gets it.
 const MAX_FAMILIES: usize = 8192;
 const MAX_INDEXES: usize = 32;
 const MAX_VERSIONS: usize = 32 * 1024;
@@ -40,18 +41,19 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a client waits until the members have a note.
 const NOTE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Each set of credentials has its own indexes, because the service may show each something else.
+/// The versions of the indexes that clients have recently received. Each set of credentials has its own indexes,
+/// because the service may show each something else.
 #[derive(Debug, Default)]
 pub(crate) struct VersionTables {
-    /// By the version of an index and the path of a file.
+    /// The results of searches, by the version of an index and the path of a file.
     pub(super) findings: BoundedTable<IndexFinding, MAX_VERSIONS>,
     /// The signed links that were found in an index.
     pub(super) links: BoundedTable<(), MAX_FAMILIES>,
-    /// The files behind such links that the origin's index has listed again.
+    /// The files behind signed links that the origin's index has listed again.
     pub(super) confirmed: BoundedTable<(), MAX_FAMILIES>,
-    /// Those of the last version of an index.
+    /// The member files that the last version of each index lists.
     pub(super) members: BoundedTable<Arc<[IndexMember]>, MAX_INDEXES>,
-    /// The one that was served last comes first.
+    /// The indexes of each family, the most recently served first.
     families: BoundedTable<Vec<Arc<ServedIndex>>, MAX_FAMILIES>,
     family_changes: FamilyCounters,
     /// The hash of each index's validator, with its `since_ms`.
@@ -67,11 +69,11 @@ struct FamilyCounters(Box<[ChangeCounter]>);
 
 /// An index that a client has just got.
 pub(super) struct NotedIndex {
-    /// Whether its version is new to the clients of this member.
+    /// Whether the index's version is new to the clients of this member.
     pub(super) is_new: bool,
-    /// It is gone once the tables have forgotten it.
+    /// The index's entry, which is gone once the tables have dropped it.
     pub(super) index: Weak<ServedIndex>,
-    /// While they hold, it is the first of its families.
+    /// Watches on the index's families. While they are unchanged, it is the most recently served index in each.
     pub(super) watches: Vec<ChangeWatch>,
     /// The time after which the other members have to be told again. `None`: there are none.
     pub(super) next_note: Option<Duration>,
@@ -80,7 +82,7 @@ pub(super) struct NotedIndex {
 /// What a version of an index says about a file.
 #[derive(Debug, Clone)]
 pub(super) enum IndexFinding {
-    /// `query` is a hash of that of its link.
+    /// The index lists the file. `query` is a hash of the query in its link.
     Listed {
         digest: Option<String>,
         query: Option<[u8; 16]>,
@@ -97,17 +99,17 @@ pub(super) struct ServedIndex {
     pub(super) id: u64,
     /// When the node first saw this version.
     pub(super) since_ms: u64,
-    /// Whether it stood in for an origin that had failed.
+    /// Whether the index was served stale, because the origin had failed.
     pub(super) is_stale: bool,
-    /// The hash of its validator.
+    /// The hash of the index's validator.
     tag: Option<u64>,
     served: Mutex<Instant>,
-    /// The hashes of its entries in the tables of tags and of families.
+    /// The hashes of the index's entries in the tables of tags and of families.
     tag_entry: u64,
     family_entries: Box<[u64]>,
 }
 
-/// Says that a client has got an index.
+/// The message by which a member reports that a client has received an index.
 #[derive(Serialize, Deserialize)]
 pub(super) struct IndexNote {
     route: String,
@@ -148,12 +150,12 @@ impl IndexNote {
 }
 
 impl ServedIndex {
-    /// Whether a client may still be on its way to the files of this version.
+    /// Whether the index was served so recently that its client may still request the files of this version.
     pub(super) fn binds(&self) -> bool {
         self.age() < BINDING
     }
 
-    /// The time since a client has got it.
+    /// The time since a client last received the index.
     pub(super) fn age(&self) -> Duration {
         self.served.lock().elapsed()
     }
@@ -216,7 +218,8 @@ impl VersionTables {
         Some(Value::Null)
     }
 
-    /// Also returns [`ServedIndex::id`].
+    /// Enters a served index into this node's tables, and also returns its [`ServedIndex::id`]. `None` if the note is
+    /// invalid.
     fn apply(&self, note: &IndexNote) -> Option<(u64, NotedIndex)> {
         let page = Some(&note.page).filter(|page| page.target.len() <= MAX_TARGET_BYTES)?;
         let login = note.login.as_deref().map(HeaderValue::from_bytes).transpose().ok()?;

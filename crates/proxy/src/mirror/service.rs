@@ -59,7 +59,7 @@ impl MirrorService {
         }
     }
 
-    /// `None`: a disk does not answer.
+    /// The current revision of the stored responses. `None` if a disk does not answer.
     pub(super) fn stored_revision(&self) -> Option<StoredRevision> {
         Some(StoredRevision {
             cache: self.store.revision()?,
@@ -74,12 +74,13 @@ impl MirrorService {
         revision.filter(|_| !members.is_some_and(Peers::is_purge_spreading))
     }
 
-    /// To be called before any stored response is read for a result.
+    /// The rule for reusing a result that is about to be made. Call it before reading any stored response for that
+    /// result.
     pub(super) fn reuse(&self, may_lag: bool) -> Reuse {
         Reuse::new(self.settled_revision(), self.origins.members.is_some(), may_lag)
     }
 
-    /// The tasks that no client waits for, with those of the cache.
+    /// The number of running background tasks, including those of the cache.
     pub(crate) fn background_tasks(&self) -> usize {
         // Twice, because a task of one kind may start one of the other kind and end between two readings.
         let count = || self.bodies.background.running() + self.lessons.tasks.running();

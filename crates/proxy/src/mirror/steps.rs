@@ -13,7 +13,8 @@ use crate::request::mirrored::MirrorStep;
 
 type Answer = Result<ProxyResponse, ProxyError>;
 
-/// Answers all requests of a visit. `explain` runs visits too, so a request that went past it would reach an origin.
+/// The source that answers a mirror's requests for one client. All of them must go through it, or `explain` would reach
+/// an origin.
 #[derive(Clone)]
 pub(crate) enum StepSource {
     Cache,

@@ -32,11 +32,11 @@ use crate::request::{ClientInfo, ProxyRequest, looks_signed};
 use crate::route::{FileListing, IndexPage, LifetimeRule, Located, Routed, spelling};
 use crate::upstream::OriginError;
 
-/// How long a client waits for an index that it has got before, and for the members of a new one.
+/// How long a client waits for an index that it has got before, and for the member files of a new one.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
 /// Longest index that is read into memory, in bytes.
 const MAX_INDEX_BYTES: usize = 4 << 20;
-/// Members of a new index that are fetched at a time.
+/// Maximum number of member files of a new index that are fetched at a time.
 const MEMBER_FETCHES: usize = 4;
 
 type Answer = Result<ProxyResponse, ProxyError>;
@@ -206,7 +206,7 @@ impl MirrorService {
         holds
     }
 
-    /// What the indexes that such a client has got say about a file.
+    /// Looks a file up in the indexes that clients with the same credentials have received.
     async fn listing(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -244,7 +244,7 @@ impl MirrorService {
         })
     }
 
-    /// The listing of a file that an index has. `query` stands for that of its link.
+    /// Builds the listing of a file that was found in an index. `query` is the hash of the query in the index's link.
     fn listed(
         &self,
         client: &ProxyRequest,
@@ -367,7 +367,8 @@ impl MirrorService {
         Some(response)
     }
 
-    /// Fetches the members of a new index of which an earlier version is stored. In an outage, the earlier ones would be of no use.
+    /// Fetches the files that a new index names and of which an earlier version is stored. In an outage, the earlier
+    /// ones would be of no use.
     async fn renew_members(
         self: &Arc<Self>,
         client: &Arc<ProxyRequest>,
@@ -532,7 +533,7 @@ async fn collect(body: ProxyBody) -> Option<Vec<u8>> {
     Some(all)
 }
 
-/// Stands for a percent-encoded text of any length.
+/// A hash of 16 bytes of a text after percent-decoding.
 fn fingerprint(text: &str) -> [u8; 16] {
     let digest = Sha256::digest(percent_decode_str(text).collect::<Vec<_>>());
     std::array::from_fn(|at| digest[at])

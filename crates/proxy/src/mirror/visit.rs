@@ -51,11 +51,11 @@ const BY_DATE: [&str; 3] = ["if-match", "if-modified-since", "if-unmodified-sinc
 
 type Answer = Result<ProxyResponse, ProxyError>;
 
-/// A request for a resource that the mirror caches.
+/// One client's request for a resource that the mirror caches. It is answered in *steps*, each a request to the cache.
 pub(super) struct Visit<'a> {
     mirrors: &'a Arc<MirrorService>,
     client: &'a ProxyRequest,
-    /// With the client's credentials, and any step.
+    /// The resource and the client's credentials, as a template for each step.
     mirrored: Mirrored,
     source: StepSource,
 }
@@ -211,7 +211,7 @@ pub(crate) fn answer_without_origin(
 }
 
 impl<'a> Visit<'a> {
-    /// Also returns the one step that another member asks for.
+    /// Begins a visit. If another member sent the request, also returns the one step that it asks for.
     pub(super) fn new(
         mirrors: &'a Arc<MirrorService>,
         client: &'a ProxyRequest,
@@ -375,14 +375,15 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// For a name that leads to no body which names could share.
+    /// Requests the head and the body together, because the name identifies no body that could be shared.
     async fn without_shared_body(&self) -> Answer {
         let (_, mut whole) = self.get_in_time(MirrorStep::Whole, None).await?;
         AnswerBasis::forget(&mut whole);
         Ok(whole)
     }
 
-    /// The name with these fields may have answered a `HEAD`, so its version counts after the branch has moved.
+    /// The request for the body that a name identifies. It asks for that version even if the branch has moved, because
+    /// the name may have answered a `HEAD`.
     fn request_for_body(&self, mut name: BodyName, named: &HeaderMap) -> Arc<ProxyRequest> {
         let located = &self.mirrored.located;
         let preset = self.client.preset();
@@ -467,7 +468,8 @@ impl<'a> Visit<'a> {
         name_opens(named, body.head.headers()).then_some(body)
     }
 
-    /// In an outage, a name without its body gives way to the last one that has its body, for `HEAD` and `GET` alike.
+    /// Replaces a name whose body is missing by the former name, if that one's body is stored. Used in an outage, for
+    /// `HEAD` and `GET` alike.
     async fn take_complete_version(&self, named: &mut HeaderMap) {
         if let Some(former) = former::restored(named)
             && self.stored_body_of(named).await.is_none()

@@ -9,24 +9,24 @@ use serde_json::Value;
 /// Another member of the cluster.
 #[derive(Debug, Clone)]
 pub struct PeerMember {
-    /// Its number, which no other member ever gets.
+    /// The member's ID, which no other member ever gets.
     pub id: u64,
-    /// Its name, for operators.
+    /// The member's name, for operators.
     pub name: String,
-    /// The URL of its data listener.
+    /// The URL of the member's data listener.
     pub http: String,
-    /// The address of its cluster listener, if it is known.
+    /// The address of the member's cluster listener, if it is known.
     pub cluster_ip: Option<IpAddr>,
-    /// The index of the log entry by which it joined.
+    /// The index of the log entry by which the member joined.
     pub joined: u64,
 }
 
-/// What the text of a purge names.
+/// Whether the text of a purge is a key or a prefix.
 #[derive(Debug, Clone, Copy)]
 pub enum PurgeScope {
     /// One key.
     Key,
-    /// All keys that begin with it.
+    /// All keys that begin with the text.
     Prefix,
 }
 
@@ -36,17 +36,18 @@ pub enum PurgeScope {
 pub enum ProxyCall {
     /// Asks whether the member takes slices of striped bodies, and how many.
     Stripes,
-    /// Asks for the certificate of its data listener, which the program knows. The answer is a list of the bytes of its DER.
+    /// Asks for the certificate of the member's data listener, which the program knows. The answer is a list of the
+    /// bytes of its DER.
     Certificate,
-    /// Has it drop the kept responses of a login that has lost its access.
+    /// Makes the member drop the kept responses of a login that has lost its access.
     Revoke(Value),
-    /// Tells it of an index that a client has got.
+    /// Tells the member of an index that a client has got.
     Index(Value),
-    /// Exchanges what both know of the terms of a Xet file.
+    /// Exchanges the checksums of the terms of a Xet file.
     XetLedger(Value),
     /// Reads or sets the commit that a branch stays at for one reader.
     CommitPin(Value),
-    /// Tells it the checksums of unverified ranges that clients have got.
+    /// Tells the member the checksums of unverified ranges that clients have got.
     RangeSums(Value),
 }
 
@@ -84,7 +85,7 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn voter_sets(&self) -> [Vec<Option<u64>>; 2] {
         [self.others().iter().map(|member| Some(member.id)).chain([None]).collect(), Vec::new()]
     }
-    /// Whether a member does not answer.
+    /// Whether any member does not answer.
     fn lacks_member(&self) -> bool {
         false
     }
@@ -105,7 +106,8 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn proof_for(&self, member: u64) -> Option<String>;
     /// Whether another member may have a response with this key.
     fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool>;
-    /// Purges on all members. `false`: it failed and is worth repeating, which it is not once this member has stopped.
+    /// Purges on all members. Returns `false` if the purge failed and should be retried. A member that has stopped
+    /// returns `true`.
     fn purge<'a>(&'a self, scope: PurgeScope, key: &'a str) -> BoxFuture<'a, bool>;
     /// Makes the responses with a prefix stale on all members. `false`: the other members may not know of it.
     fn purge_softly<'a>(&'a self, _prefix: &'a str) -> BoxFuture<'a, bool> {

@@ -27,7 +27,7 @@ use crate::upstream::{MemberIdentity, OriginBody, OriginClient, RequestBody};
 
 /// Marks a request of another member, which is not sent to a third one. The value proves that the sender is a member.
 pub const FROM_MEMBER: HeaderName = HeaderName::from_static("straightway-member");
-/// Up to which entry of the log the member had applied purges before it looked for the response.
+/// The header with the log index up to which a member had applied purges before it looked for the response.
 const APPLIED: HeaderName = HeaderName::from_static("straightway-applied");
 /// Additional time for a member, which itself waits for the origin.
 const MARGIN: Duration = Duration::from_secs(5);
@@ -42,8 +42,8 @@ const CONNECTION_CHECK: Duration = Duration::from_millis(20);
 
 /// How long a client waits until the others have removed a response. Longer than the serve lease of a member that is cut off.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Most removals that continue after their requests were answered, each of one key. The cluster itself limits how many are
-/// proposed at a time.
+/// Maximum number of removals that continue after their requests were answered, each of one key. The cluster itself
+/// limits how many are proposed at a time.
 const MAX_REMOVALS: usize = 16 * 1024;
 /// Pause between two attempts to remove a response.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(5);
@@ -57,11 +57,13 @@ const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client waits while a member answers a question from its memory.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Most members that are asked for a response that one of them may have owned.
+/// Maximum number of members that are asked for a response that one of them may have owned.
 const MAX_FORMER_OWNERS: usize = 3;
-/// After this many misses in a row that no former owner has had, the responses have moved or the members have not changed.
+/// Former owners are no longer asked for each miss after they lacked this many responses in a row. The responses have
+/// then moved, or the members have not changed.
 const MAX_ASKED_IN_VAIN: u64 = 256;
-/// One of this many misses is still asked for then, because the others stand in for a member that is cut off without its knowledge.
+/// After [`MAX_ASKED_IN_VAIN`], former owners are still asked for one in this many misses, because they may have stood
+/// in while this member was cut off without knowing it.
 const ASKED_ONE_IN: u64 = 64;
 
 /// The answer to [`ProxyCall::Stripes`].
@@ -69,17 +71,17 @@ const ASKED_ONE_IN: u64 = 64;
 pub(crate) struct StripeOffer {
     /// The length of the member's slices.
     pub(crate) slice_len: u64,
-    /// The most bytes that its share of one body may take.
+    /// The most bytes that the member's share of one body may take.
     pub(crate) room_bytes: u64,
 }
 
-/// The cluster, as far as responses of origins are concerned.
+/// The proxy's view of its cluster: finds the owners of responses, calls other members and tracks purges.
 #[derive(Debug)]
 pub(crate) struct Peers {
     cluster: Arc<dyn Membership>,
-    /// The last purge that was applied here.
+    /// The log index of the last purge that was applied here.
     purged: AtomicU64,
-    /// When that was, in milliseconds since the Unix epoch.
+    /// When the last purge was applied, in milliseconds since the Unix epoch.
     purged_at_ms: AtomicU64,
     removals: Arc<Semaphore>,
     /// Misses since a former owner last had a response.
@@ -122,7 +124,7 @@ impl Peers {
         self.cluster.serves_without_majority()
     }
 
-    /// The member that owns the responses with this key, and the way to it; `None`: this one does.
+    /// The member that owns the responses with this key, and a route to it; `None`: this one does.
     pub(crate) fn owner(&self, key: &str, route: &RouteSettings) -> Option<(u64, Route)> {
         way_to(&self.cluster.keeper(key)?, route)
     }
@@ -139,12 +141,12 @@ impl Peers {
             || self.serves_without_majority()
     }
 
-    /// Whether a member does not answer.
+    /// Whether any member does not answer.
     pub(crate) fn lacks_member(&self) -> bool {
         self.cluster.lacks_member()
     }
 
-    /// The other members that answer, and the ways to them.
+    /// The other members that answer, and a route to each.
     pub(crate) fn others(&self, route: &RouteSettings) -> Vec<(u64, Route)> {
         self.cluster.others().iter().filter_map(|member| way_to(member, route)).collect()
     }
@@ -154,7 +156,7 @@ impl Peers {
         self.cluster.others().iter().map(|member| member.id).collect()
     }
 
-    /// `None`: the member does not answer in time, or does not know the call.
+    /// Calls a member. `None`: the member does not answer in time, or does not know the call.
     pub(crate) async fn ask(&self, member: u64, call: ProxyCall) -> Option<Value> {
         self.meet(member).await;
         self.cluster.ask(member, call, QUESTION_TIMEOUT).await
@@ -184,7 +186,7 @@ impl Peers {
         likely.filter_map(|(_, member)| way_to(&member, route)).collect()
     }
 
-    /// Makes a call of the other members that may hold replicas, and waits a moment for them.
+    /// Sends a call to the other members that may hold replicas, and waits a moment for them.
     pub(crate) async fn tell_holders(&self, call: ProxyCall) {
         let mut others = self.cluster.others();
         others.retain(|member| self.cluster.is_lasting(member.id));
@@ -232,7 +234,7 @@ impl Peers {
         self.cluster.keeper(key).map(|owner| owner.id)
     }
 
-    /// The name of another member that answers, and the way to it.
+    /// The name of another member that answers, and a route to it.
     pub(crate) fn name_and_way(&self, id: u64, route: &RouteSettings) -> Option<(String, Route)> {
         let member = self.cluster.others().into_iter().find(|member| member.id == id)?;
         let (_, way) = way_to(&member, route)?;

@@ -27,16 +27,17 @@ pub(crate) struct OriginResponse {
     pub(crate) head: response::Parts,
     pub(crate) body: OriginBody,
     pub(crate) times: Times,
-    /// The member that it came through.
+    /// The ID of the member that sent the response. `None` for an origin.
     pub(crate) owner: Option<u64>,
     /// Set if a member has sent only the head, because the body is striped.
     pub(crate) stripes: Option<Stripes>,
-    /// Set if a member sends bytes that it has verified.
+    /// The checksums of the bytes, if a member that has verified them sends them.
     pub(crate) sums: Option<Box<RightSums>>,
 }
 
 impl OriginResponse {
-    /// Every response of an origin or a member enters here.
+    /// Wraps a response, and takes out its hop-by-hop and internal fields. Every response of an origin or a member
+    /// passes here.
     pub(super) fn new(
         request: &ProxyRequest,
         response: http::Response<OriginBody>,
@@ -60,12 +61,13 @@ impl OriginResponse {
         Self { head, body, times: Times::new(requested, now()), owner, stripes, sums }
     }
 
-    /// Whether it came over a connection that the origin has signed in, so that it is for one client whatever it says.
+    /// Whether the response came over an authenticated connection. It is then for one client only, whatever its fields
+    /// say.
     pub(crate) fn is_signed_in(&self) -> bool {
         self.head.extensions.get::<SignedIn>().is_some()
     }
 
-    /// Whether the member that has sent it says that it is too large to be stored there.
+    /// Whether the sending member reports the response as too large to store there.
     pub(crate) fn is_too_large_for_sender(&self) -> bool {
         let status = self.head.headers.get_all(CACHE_STATUS).iter().next_back();
         let parameters = status.into_iter().flat_map(|line| split(line.as_bytes(), b';'));
@@ -74,7 +76,7 @@ impl OriginResponse {
             .any(|detail| detail == Reason::TooLarge.name().as_bytes())
     }
 
-    /// What it means for the response that is stored for the request.
+    /// The effect of this response on the one that is stored for the request.
     pub(crate) fn verdict(&self, request: &ProxyRequest) -> AnswerVerdict {
         AnswerVerdict::of(request, Ok((self.head.status, &self.head.extensions)))
     }

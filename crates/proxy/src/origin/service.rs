@@ -22,15 +22,15 @@ use crate::upstream::{
 
 /// Asks another member for a stored response of any age.
 const ANY_STORED: HeaderValue = HeaderValue::from_static("only-if-cached, max-stale=2147483647");
-/// The same for a fresh one.
+/// Asks another member for a stored response that is fresh.
 const FRESH_STORED: HeaderValue = HeaderValue::from_static("only-if-cached");
-/// How long it may take to answer that.
+/// How long a member may take to answer a request for a stored response.
 const STORED_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The lowest layer of the proxy. It knows no cache.
+/// The lowest layer of the proxy, which sends requests to origins and other members. It does not use the cache.
 #[derive(Debug)]
 pub(crate) struct OriginService {
-    /// One for each network thread.
+    /// One HTTP client for each network thread.
     clients: Box<[OriginClient]>,
     /// The cluster that this node is a member of.
     pub(crate) members: Option<Peers>,
@@ -41,7 +41,7 @@ pub(crate) struct OriginService {
 pub(crate) enum Via {
     /// To the member of the cluster that owns the response, if that is another one.
     Owner,
-    /// Likewise, and that member sends only the head of a striped body.
+    /// To the owner, which sends only the head of a striped body.
     OwnerOfHead,
     Origin,
 }

@@ -5,8 +5,8 @@ use straightway_caching::Failure;
 use crate::request::{ProxyRequest, looks_signed};
 use crate::upstream::{FromBackup, OriginError, StatusClass};
 
-/// What an answer that does not confirm the stored response means for it. It is the same for a client, a revalidation in the background
-/// and a slice.
+/// The effect on the stored response of an origin's answer that does not confirm it. It is the same for a client, a
+/// revalidation in the background and a slice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AnswerVerdict {
     /// The stored response stays, and stands in as far as the rules of caching allow.
@@ -20,7 +20,7 @@ pub(crate) enum AnswerVerdict {
 }
 
 impl AnswerVerdict {
-    /// `answer` has the status and the extensions of a response.
+    /// Judges an origin's answer to a request. `answer` has the status and the extensions of a response.
     pub(crate) fn of(
         request: &ProxyRequest,
         answer: Result<(StatusCode, &Extensions), &OriginError>,

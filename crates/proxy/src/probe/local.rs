@@ -18,14 +18,14 @@ use crate::route::{Owners, Route, Routes, place_of};
 
 use crate::store::responses::{ResponseStore, now};
 
-/// Most keys in one answer. They take about 200 bytes each.
+/// Maximum number of keys in one answer. They take about 200 bytes each.
 const MAX_KEYS: usize = 4_000_000;
 /// Longest document that is read.
 const MAX_DOCUMENT_BYTES: u64 = 8 << 20;
 /// An answer ends once its documents have this many bytes.
 const MAX_ANSWER_BYTES: usize = 4 << 20;
 
-/// This node's cache, with its routes as they were when it was made.
+/// Answers the inventory's questions about this node's cache, with a snapshot of the routes.
 #[derive(Debug, Clone)]
 pub struct LocalCache {
     pub(crate) mirrors: Arc<MirrorService>,
@@ -61,7 +61,7 @@ impl LocalCache {
         })
     }
 
-    /// The routes.
+    /// The snapshot of the routes that the answers use.
     pub fn routes(&self) -> &Routes {
         &self.routes
     }

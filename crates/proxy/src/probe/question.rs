@@ -8,7 +8,7 @@ use crate::mirror::pulls::{PullCount, PullCoverage};
 use crate::route::place_of;
 use crate::store::held::HeldSlices;
 
-/// Why there is no answer.
+/// Why a cache cannot answer a question of the inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InventoryError {
     /// The disk fails.
@@ -30,18 +30,18 @@ pub enum CacheQuestion {
     Keys {
         /// The name of the preset.
         kind: String,
-        /// As in a name.
+        /// The repository, spelled as in an artifact's name.
         repository: String,
-        /// Whether that is only the beginning of names.
+        /// Whether `repository` is only a prefix of the wanted names.
         is_beginning: bool,
-        /// How their keys begin. Empty: that is not known, so all keys are read.
+        /// The prefixes of the wanted keys. If empty, all keys are read.
         #[serde(default)]
         prefixes: Vec<String>,
         /// Whether only the names that are not kept are of interest. An answer may have other keys too.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_for_unkept_names: bool,
     },
-    /// The answer may end early, but has at least one entry.
+    /// Looks at these responses. The answer may end early, but has at least one entry.
     Probes(Vec<Probe>),
 }
 
@@ -49,17 +49,17 @@ pub enum CacheQuestion {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CacheAnswer {
-    /// To the question for keys.
+    /// The answer to [`CacheQuestion::Keys`].
     Keys {
-        /// Those that have any.
+        /// The selected repositories that have stored keys.
         repositories: Vec<HeldKeys>,
-        /// By repository and version.
+        /// The pull counts, by repository and version.
         pulls: Vec<(String, String, PullCount)>,
-        /// The times for which these are all pulls. Earlier releases do not tell.
+        /// The periods for which `pulls` is complete. Earlier releases do not send it.
         #[serde(default)]
         coverage: PullCoverage,
     },
-    /// In the order of the probes.
+    /// The result of each probe, in the order of the question.
     Probes(Vec<Probed>),
 }
 
@@ -68,40 +68,40 @@ pub enum CacheAnswer {
 pub struct HeldKeys {
     /// The host and the path of the mirror.
     pub route: String,
-    /// As the subject of its paths.
+    /// The repository's name, as the preset reads it from its paths.
     pub repository: String,
-    /// In no order.
+    /// The repository's keys, in no order.
     pub keys: Vec<StoredKey>,
 }
 
 /// The key of a name, of a document, or of a body that is no blob.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StoredKey {
-    /// All of it.
+    /// The whole key.
     pub key: String,
-    /// The bytes that stand for the mirror's path, or for the other server.
+    /// The length of the key's prefix that stands for the mirror's path, or for the other server.
     pub base: usize,
-    /// Whether its URL is on another server than the origin.
+    /// Whether the key's URL is on another server than the origin.
     pub is_elsewhere: bool,
 }
 
-/// A look at one response.
+/// A question about one stored response, which does not count as a use.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Probe {
     /// The head with this key.
     Head(String),
-    /// The same with its body.
+    /// The head and the body with this key.
     Document(String),
     /// How much of a body is stored. With an `etag`, `stem` is the URL of its name, and each cache completes the key with its own secret.
     Body {
-        /// Its key, or the URL of its name.
+        /// The body's key, or the URL of its name.
         stem: String,
-        /// That of its name.
+        /// The `ETag` in the body's name.
         etag: Option<String>,
-        /// Its expected length.
+        /// The body's expected length in bytes.
         len: Option<u64>,
-        /// Whether a name opens it.
+        /// Whether the body is reached through a name.
         is_named: bool,
     },
 }
@@ -112,16 +112,16 @@ pub enum Probe {
 pub struct Probed {
     /// Whether a response with the status 200 is stored.
     pub is_found: bool,
-    /// The length of its body, or of the one that a name stands for.
+    /// The length in bytes of the response's body, or of the body that a name refers to.
     pub len: Option<u64>,
-    /// Those of the body that are here.
+    /// The number of the body's bytes that this cache has.
     pub stored_bytes: u64,
-    /// Whether it is missing because of an eviction.
+    /// Whether the response, or a part of it, is missing because of an eviction.
     pub was_evicted: bool,
-    /// Not for a probe of a body.
+    /// The facts from the response's head, if the probe asked for them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub head: Option<Box<ProbedHead>>,
-    /// Set for a striped body, of which other members have further slices.
+    /// The slices in this cache. Set only for a striped body, of which other members have further slices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) slices: Option<Box<HeldSlices>>,
 }
@@ -130,24 +130,24 @@ pub struct Probed {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProbedHead {
-    /// When this cache has stored it.
+    /// When this cache stored the response, in Unix milliseconds.
     pub stored_ms: u64,
-    /// When its service has sent it, by its age.
+    /// When the service sent the response, in Unix milliseconds, computed from its age.
     pub sent_ms: u64,
-    /// Its `ETag`.
+    /// The response's `ETag`.
     pub etag: Option<String>,
-    /// The one that its service promises.
+    /// The digest that the service promises for the body.
     pub digest: Option<String>,
-    /// That of a hub's file.
+    /// The commit that the file belongs to, if it is from a hub.
     pub commit: Option<String>,
-    /// Its `Link`.
+    /// The response's `Link` field.
     pub link: Option<String>,
     /// The body, for [`Probe::Document`].
     pub text: Option<String>,
 }
 
 impl Probe {
-    /// More than its bytes in JSON, unless its key needs many escapes.
+    /// An upper estimate of the probe's length in JSON, unless its key needs many escapes.
     pub fn weight(&self) -> usize {
         80 + match self {
             Self::Head(key) | Self::Document(key) => key.len(),
@@ -186,12 +186,12 @@ impl Probed {
         Self { was_evicted, ..best }
     }
 
-    /// 0 without a head.
+    /// When the response was stored, in Unix milliseconds. 0 without a head.
     pub fn stored_ms(&self) -> u64 {
         self.head.as_ref().map_or(0, |head| head.stored_ms)
     }
 
-    /// 0 without a head.
+    /// When the service sent the response, in Unix milliseconds. 0 without a head.
     pub fn sent_ms(&self) -> u64 {
         self.head.as_ref().map_or(0, |head| head.sent_ms)
     }
@@ -208,12 +208,12 @@ impl StoredKey {
         ResponseKey::parse(&self.key).url
     }
 
-    /// What the keys of a name and of its body have in common.
+    /// The prefix that the keys of a name and of its body share.
     pub fn stem(&self) -> &str {
         ResponseKey::parse(&self.key).stem
     }
 
-    /// How the URLs of its service begin.
+    /// The prefix that all URLs of the key's service share.
     pub fn root(&self) -> &str {
         self.url().get(..self.base).unwrap_or_default()
     }
@@ -223,12 +223,12 @@ impl StoredKey {
         self.url().get(self.base..).unwrap_or_default()
     }
 
-    /// What a client asks for to get it.
+    /// The host, path and query by which a client requests this key's response.
     pub fn place(&self) -> Place {
         place_of(self.url(), self.base, self.is_elsewhere)
     }
 
-    /// What it leads to.
+    /// The kind of object that the key names.
     pub fn form(&self) -> KeyForm {
         ResponseKey::parse(&self.key).form
     }

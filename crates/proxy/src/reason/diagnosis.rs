@@ -10,7 +10,7 @@ use crate::route::OriginAddress;
 use crate::upstream::StatusClass;
 
 impl Reason {
-    /// For a request that went to the origin because of `why`, and whose response with this head is stored.
+    /// The reason for a request that went to the origin because of `why`, and whose response with this head is stored.
     pub(crate) fn of_fetched(request: &ProxyRequest, why: Forward, head: &Stored) -> Self {
         if !head.is_never_fresh() || why == Forward::Method {
             return Self::of_forward(why);
@@ -21,7 +21,7 @@ impl Reason {
         )
     }
 
-    /// For the result of a lookup alone.
+    /// The reason that follows from the lookup alone, whatever the origin answers.
     pub(crate) fn of_forward(why: Forward) -> Self {
         match why {
             Forward::UriMiss => Self::NotYetStored,
@@ -35,7 +35,7 @@ impl Reason {
         }
     }
 
-    /// For a request whose response the cache does not see.
+    /// The reason for a request whose response the cache does not see.
     pub(crate) fn of_pass(request: &ProxyRequest, why: Forward) -> Self {
         match why {
             Forward::Bypass if request.preset().is_some() => Self::PassedOn,
@@ -44,7 +44,7 @@ impl Reason {
         }
     }
 
-    /// For a response that the rules of caching do not allow to store.
+    /// The reason for a response that the rules of caching do not allow to store.
     pub(crate) fn of_refusal(
         request: &ProxyRequest,
         rule: NotStored,
@@ -79,7 +79,7 @@ impl Reason {
         }
     }
 
-    /// For a response that is of no use to the cache by its status, or by the method of its request.
+    /// The reason for a response that is of no use to the cache by its status, or by the method of its request.
     pub(crate) fn of_message(request: &ProxyRequest, status: StatusCode) -> Self {
         match status.as_u16() {
             // The answer of another member.
@@ -92,7 +92,7 @@ impl Reason {
         }
     }
 
-    /// For a response that must be revalidated before its first use.
+    /// The reason for a response that must be revalidated before its first use.
     fn of_never_fresh(request: &ProxyRequest, response: &ResponseHead<'_>) -> Self {
         let policy = request.policy();
         let directives = ResponseDirectives::of(response.headers, &policy.targeted);

@@ -16,7 +16,7 @@ macro_rules! reasons {
         }
 
         impl Reason {
-            /// All of them, in the order of their numbers.
+            /// All reasons, in the order of their numbers.
             pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
 
             /// The name in `Cache-Status`, in metrics and in the access log.
@@ -95,7 +95,8 @@ reasons! {
 }
 
 impl Reason {
-    /// Whether `Cache-Status` names it in `detail`. The others are the usual course of caching, which `fwd` describes.
+    /// Whether `Cache-Status` names this reason in `detail`. The others are the usual course of caching, which `fwd`
+    /// describes.
     pub fn is_detail(self) -> bool {
         !matches!(
             self,

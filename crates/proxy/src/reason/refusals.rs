@@ -7,21 +7,21 @@ use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::upstream::OriginError;
 
-/// Most refusals. They take less than 3 MiB.
+/// Maximum number of refusals. They take less than 3 MiB.
 const MAX_KEYS: usize = 3584;
 /// Longest [`Refusal::evidence`], and most bytes of all [`Refusal::credentials`].
 const MAX_TEXT_BYTES: usize = 160;
-/// Most names of credentials.
+/// Maximum number of names of credentials.
 const MAX_CREDENTIALS: usize = 4;
 
-/// A response that was not stored.
+/// The facts about a response that was not stored, for `explain`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Refusal {
-    /// Why not.
+    /// Why the response was not stored.
     pub reason: Reason,
-    /// Seconds since then.
+    /// The seconds since the response arrived.
     pub ago_s: u64,
-    /// `None`: no whole response came.
+    /// The response's status code. `None`: no whole response came.
     pub status: Option<u16>,
     /// The length of the body. For one without a stated length that outgrew the limit, a lower bound.
     pub len: Option<u64>,
@@ -29,11 +29,11 @@ pub struct Refusal {
     pub evidence: String,
     /// The names of the request's fields with credentials.
     pub credentials: Vec<String>,
-    /// Whether the routes were reloaded since.
+    /// Whether the routes were reloaded since the response arrived.
     pub is_outdated: bool,
 }
 
-/// The refusals by their keys, each with the number of the routes at its time.
+/// The latest unstored response for each key, with the version of the routing table at that time.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals(BoundedTable<(Refusal, u64), MAX_KEYS>);
 
@@ -72,7 +72,8 @@ impl Refusals {
         self.insert(request, Reason::OriginError, None, None, &error.to_string());
     }
 
-    /// To be called when a response is stored. Returns the reason against the last one, if the routes are still the same.
+    /// Removes the entry for a key whose response is now stored. Returns why the last one was not, unless the routes
+    /// have changed since.
     pub(crate) fn forget(&self, request: &ProxyRequest) -> Option<Reason> {
         let (refusal, routes) = self.0.remove(request.key())?;
         (routes == request.route.routes).then_some(refusal.reason)

@@ -14,7 +14,7 @@ pub enum Served {
     Revalidated,
     /// By the origin.
     Miss,
-    /// By the origin, together with other requests for the same.
+    /// By the origin, together with other requests for the same response.
     Joined,
     /// By the origin, without the cache: because of the method, or because the response must not be stored.
     Bypass,
@@ -23,7 +23,7 @@ pub enum Served {
 }
 
 impl Served {
-    /// All of them, in the order of their numbers.
+    /// All outcomes, in the order of their numbers.
     pub const ALL: [Self; 7] = [
         Self::Hit,
         Self::Stale,

@@ -4,15 +4,15 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use parking_lot::Mutex;
 
-/// Most responses that the log names.
+/// Maximum number of responses that the log names.
 const MAX_WARNINGS: usize = 1024;
 
-/// The `--size` of a cache for this many bytes, as it is typed. Twice as many leave room for other objects.
+/// The `--size` to recommend for storing this many bytes. It is twice as large, to leave room for other objects.
 pub fn size_to_hold(bytes: u64) -> String {
     format!("{}GiB", bytes.saturating_mul(2).div_ceil(1 << 30))
 }
 
-/// The responses that the log has named, by a hash of their keys.
+/// Warns once for each response that is too large for the cache.
 #[derive(Debug, Default)]
 pub(crate) struct TooLarge {
     hasher: RandomState,

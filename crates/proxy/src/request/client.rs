@@ -12,7 +12,7 @@ use crate::public_url::PublicUrl;
 pub struct ClientInfo {
     /// The client's address, as the socket, a trusted proxy or a member reports it.
     pub address: Option<IpAddr>,
-    /// Whether the client uses HTTPS, by the same report.
+    /// Whether the client uses HTTPS, as the socket, a trusted proxy or a member reports it.
     pub is_https: bool,
     /// The address by which the client reaches the node, if that is not the scheme and host of its request.
     pub public_url: Option<Arc<PublicUrl>>,
@@ -34,6 +34,6 @@ pub struct ClientInfo {
     /// lets no such download complete with a wrong byte, and answers 412 for a while after it has found one. It ignores the conditions
     /// of these ranges, except `If-Match`.
     pub checks_no_digest: bool,
-    /// Set if the node itself looks for a document whose links have a former path of the mirror: the place of that path among them.
+    /// An index into the mirror's former paths. Set if the node itself looks for a document whose links have that path.
     pub former_links: Option<u8>,
 }

@@ -9,10 +9,10 @@ use super::ProxyRequest;
 use super::mirrored::{DIGEST, MirrorStep};
 use crate::route::LifetimeRule;
 
-/// What a stored response is to a client that has got an index.
+/// How a stored response relates to the version of the index that the client has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IndexStanding {
-    /// It is of the client's version, and is served even if its lifetime is over.
+    /// The response is of the client's version, and is served even if its lifetime is over.
     Bound,
     /// The index has changed since this time, so the origin must confirm the response.
     Doubted(u64),
@@ -21,7 +21,7 @@ pub(crate) enum IndexStanding {
 }
 
 impl ProxyRequest {
-    /// `None`: the lifetime of the response decides.
+    /// Compares a stored response with the client's index. `None`: the lifetime of the response decides.
     pub(crate) fn standing_of(&self, head: &Stored) -> Option<IndexStanding> {
         let mirrored = self.mirrored.as_ref()?;
         let listing = mirrored.located.listing.as_ref()?;

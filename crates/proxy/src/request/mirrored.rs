@@ -8,20 +8,21 @@ use tokio::sync::OnceCell;
 
 use crate::route::Located;
 
-/// The digest that the origin promises for the body.
+/// The header with the digest that the origin promises for the body.
 pub(crate) const DIGEST: HeaderName = HeaderName::from_static("straightway-digest");
-/// The length of the body that a name stands for.
+/// The header with the length of the body that a name stands for.
 pub(crate) const LENGTH: HeaderName = HeaderName::from_static("straightway-length");
 /// On the head of a sliced body: the slices that were stored until this time, in milliseconds, have the promised digest together.
 ///
 /// On the head of a body in one object, and in a response to a member: the [`RightSums`](crate::checksums::RightSums). They share the
 /// field because earlier versions remove it, and would pass any other one on to clients.
 pub(crate) const VERIFIED: HeaderName = HeaderName::from_static("straightway-verified");
-/// What the origin's message called the bytes. A name has it if that message lacked the digest, and then opens only a body with the same
-/// value, or an imported one. A status of 200 alone proves nothing, because login pages have it too.
+/// The header with the origin's own identification of a body: its `ETag`, or else its length. A name has it if the
+/// origin's message lacked the digest, and then gives access only to a body with the same value, or an imported one. A
+/// 200 alone proves nothing, because login pages have it too.
 pub(crate) const WITNESS: HeaderName = HeaderName::from_static("straightway-witness");
-/// On a shared body from a bundle or a folder, which is open to all clients. The lack of a witness does not prove that: the first release
-/// with mirrors has stored none.
+/// Marks a shared body from a bundle or a folder, which is open to all clients. The lack of a witness does not prove
+/// that: the first release with mirrors has stored none.
 pub(crate) const IMPORTED: HeaderName = HeaderName::from_static("straightway-imported");
 /// On a name whose body was not stored when it was made: each field of the last name whose body was, as `NAME:VALUE`.
 pub(crate) const FORMER: HeaderName = HeaderName::from_static("straightway-former");
@@ -32,11 +33,11 @@ pub(crate) const COMPARED: HeaderName = HeaderName::from_static("straightway-com
 pub(crate) const ONLY_VERIFIED: HeaderName = HeaderName::from_static("straightway-only-verified");
 /// In a request to another member: the [`MirrorStep`].
 const STEP: HeaderName = HeaderName::from_static("straightway-step");
-/// In such a request: the `ETag` of the [`BodyName`].
+/// In a request to another member: the `ETag` of the [`BodyName`].
 const VERSION: HeaderName = HeaderName::from_static("straightway-version");
-/// In such a request: [`BodyName::versioned_path`].
+/// In a request to another member: [`BodyName::versioned_path`].
 const VERSIONED_PATH: HeaderName = HeaderName::from_static("straightway-versioned-path");
-/// In such a request: the [`FileListing`](crate::route::FileListing).
+/// In a request to another member: the [`FileListing`](crate::route::FileListing).
 const LISTING: HeaderName = HeaderName::from_static("straightway-listing");
 
 /// One request that a mirror makes of the cache, on behalf of a client.
@@ -50,14 +51,14 @@ pub(crate) struct Mirrored {
     pub(crate) listed: Arc<OnceCell<Entry>>,
 }
 
-/// What is asked for.
+/// The part of a resource that a mirror requests from the cache.
 #[derive(Debug, Clone)]
 pub(crate) enum MirrorStep {
     /// The head with its body.
     Whole,
     /// The head alone, which says that these credentials may read a certain body.
     Name,
-    /// That body, which other names may share.
+    /// The body that a name identifies, which other names may share.
     Body(BodyName),
 }
 
@@ -82,11 +83,11 @@ pub(crate) fn seems_imported(body: &HeaderMap) -> bool {
 /// Identifies a body. Only the origin's answer to a client's own credentials makes one, so a digest is no password.
 #[derive(Debug, Clone)]
 pub(crate) struct BodyName {
-    /// A strong one. It is made from the digest, if there is one.
+    /// The body's strong `ETag`. It is made from the digest, if there is one.
     pub(crate) etag: HeaderValue,
     pub(crate) digest: Option<Digest>,
     pub(crate) len: Option<u64>,
-    /// The path below the mirror's that leads to it after its branch has moved.
+    /// The path, relative to the mirror's route, that still leads to this body after its branch has moved.
     pub(crate) versioned_path: Option<String>,
 }
 
@@ -103,7 +104,7 @@ impl BodyName {
         Some(Self { etag, digest, len, versioned_path: None })
     }
 
-    /// Adds the fields with its digest and length.
+    /// Adds the fields with the body's digest and length.
     pub(crate) fn describe(&self, fields: &mut HeaderMap) {
         if let Some(digest) = &self.digest {
             set(fields, DIGEST, digest.to_string());
@@ -123,7 +124,7 @@ impl Mirrored {
         self.listed.get().is_some_and(|entry| entry.needs_login)
     }
 
-    /// Tells another member what is asked for.
+    /// Adds the fields that describe this step to a request for another member.
     pub(crate) fn tell_member(&self, fields: &mut HeaderMap) {
         let step = match &self.step {
             MirrorStep::Whole if self.located.resource.form == Form::Document(None) => "unchanged",
@@ -155,7 +156,7 @@ impl MirrorStep {
         }
     }
 
-    /// What another member has asked for. It may want a document without its rewriting.
+    /// Parses the step that another member asks for. That member may want a document without its rewriting.
     pub(crate) fn of_member(fields: &HeaderMap, located: &mut Located) -> Option<Self> {
         if let Some(Ok(listing)) =
             fields.get(LISTING).map(|value| serde_json::from_slice(value.as_bytes()))
@@ -190,7 +191,7 @@ pub(crate) fn set(fields: &mut HeaderMap, name: HeaderName, text: String) {
     }
 }
 
-/// The value of a field.
+/// Parses the value of a field. `None` if it is missing or invalid.
 pub(crate) fn parsed<T: std::str::FromStr>(fields: &HeaderMap, name: &HeaderName) -> Option<T> {
     fields.get(name)?.to_str().ok()?.parse().ok()
 }

@@ -39,14 +39,14 @@ pub(crate) static CONDITIONS: [HeaderName; 4] =
 const HARMLESS: [&str; 5] = ["accept", "accept-encoding", "accept-language", "user-agent", "via"];
 /// The field by which `warm` has a large body stored even in place of hot responses.
 pub const WARMING: &str = "straightway-warm";
-/// The value of that field by which a document of npm is stored for clients that name the node by any host.
+/// The value of [`WARMING`] by which a document of npm is stored for clients that name the node by any host.
 pub const FOR_ANY_HOST: &str = "any-host";
 /// Longest host with its port (RFC 1035 §2.3.4). Each link of a rewritten document repeats it.
 const MAX_HOST_BYTES: usize = 260;
 
 /// Answers the requests of a step in place of the servers of its route.
 pub(crate) trait Origin: std::fmt::Debug + Send + Sync {
-    /// Returns when the head of the response is here.
+    /// Sends a request. Returns when the head of the response is here.
     fn send(
         self: Arc<Self>,
         request: &ProxyRequest,
@@ -68,21 +68,21 @@ pub struct ProxyRequest {
     pub(crate) client: ClientInfo,
     /// Whether a signature may cover the range and the conditions, so that they must not be changed.
     pub(crate) is_signed: bool,
-    /// Those of all responses that this request has caused.
+    /// The cookies and rate limits from all responses that this request has caused.
     pub(crate) own_fields: OwnFields,
     /// Set if a mirror makes the request on behalf of a client.
     pub(crate) mirrored: Option<Box<Mirrored>>,
-    /// Only a member can give it one.
+    /// The request's role in reading a striped body. Only a member can set it.
     pub(crate) stripe: StripeRole,
-    /// Whether only stored and verified slices may answer it, because its reader does not check their bytes.
+    /// Whether only stored and verified slices may answer the request, because its reader does not check their bytes.
     pub(crate) needs_verified: bool,
     /// Whether a member reads the whole body before the download with this range completes, so that the range need not have it hashed.
     pub(crate) precedes_whole: bool,
-    /// `None`: the servers of the route are asked.
+    /// The mirror that answers this request's misses. `None`: the servers of the route are asked.
     origin: Option<Arc<dyn Origin>>,
-    /// Where the origin has redirected it to.
+    /// Where the origin has last redirected this request.
     pub(crate) redirect: LastRedirect,
-    /// Made on first use, because most hits do not need them.
+    /// The fields for the origin. They are made on first use, because most hits do not need them.
     upstream: OnceLock<UpstreamFields>,
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct OriginalTarget {
 #[derive(Debug)]
 struct UpstreamFields {
     forwarded: HeaderMap,
-    /// The same after the route's `request_headers`, if it has any.
+    /// The forwarded fields after the route's `request_headers`, if it has any.
     changed: Option<HeaderMap>,
 }
 
@@ -158,7 +158,7 @@ impl ProxyRequest {
         request
     }
 
-    /// The route that takes it.
+    /// The route that handles the request.
     pub fn route(&self) -> &Route {
         &self.route
     }
@@ -168,12 +168,13 @@ impl ProxyRequest {
         (self.original.host.to_str().unwrap_or_default(), self.original.path_and_query.as_str())
     }
 
-    /// The key of its responses in the cache.
+    /// The key of the request's responses in the cache.
     pub fn key(&self) -> &str {
         &self.target.key
     }
 
-    /// Whether it is a step of a login that holds for a connection, and so needs a [`LoginHandshake`](crate::LoginHandshake).
+    /// Whether the request is a step of a login that holds for a connection, and so needs a
+    /// [`LoginHandshake`](crate::LoginHandshake).
     pub fn signs_in(&self) -> bool {
         signs_in(&self.headers)
     }
@@ -247,21 +248,22 @@ impl ProxyRequest {
         }
     }
 
-    /// Whether the origin may accept it now and refuse it in a minute, because of a signature or a login. A response that has begun is
-    /// then worth more than further ranges. A mirror logs in and has URLs signed again by itself.
+    /// Whether the origin may accept the request now and refuse it in a minute, because of a signature or a login. A
+    /// response that has begun is then worth more than further ranges. A mirror logs in and has URLs signed again by
+    /// itself.
     pub(crate) fn may_expire(&self) -> bool {
         let query = self.target.path_and_query.query();
         !self.is_step()
             && (self.is_signed || self.head().has_credentials() || query.is_some_and(looks_signed))
     }
 
-    /// What answers it in place of the servers of its route.
+    /// The mirror that answers the request in place of its route's servers, if any.
     pub(crate) fn origin(&self) -> Option<Arc<dyn Origin>> {
         self.origin.clone()
     }
 
-    /// Whether the node has made it as one step towards a client's response. Its origin then behaves well: it has no long polls, states
-    /// every lifetime, and an error says nothing about the next response.
+    /// Whether a mirror has made this request as one step towards a client's response. Its origin then behaves well: it
+    /// has no long polls, states every lifetime, and an error says nothing about the next response.
     pub(crate) fn is_step(&self) -> bool {
         self.origin.is_some()
     }
@@ -275,7 +277,7 @@ impl ProxyRequest {
         })
     }
 
-    /// The preset of its route, if that is a mirror.
+    /// The preset of the request's route, if that is a mirror.
     pub(crate) fn preset(&self) -> Option<&'static dyn Preset> {
         self.route.settings.mirror.as_ref().map(|mirror| mirror.preset)
     }
@@ -324,7 +326,8 @@ impl ProxyRequest {
         format!("{}://{}", self.scheme(), host.unwrap_or("localhost").to_ascii_lowercase())
     }
 
-    /// Begins to check the whole body of a response with these fields. `None`: no mirror has been promised a digest for it.
+    /// A new hasher that checks the whole body of a response with these fields. `None` unless a mirror was promised a
+    /// digest for it.
     pub(crate) fn hasher(&self, fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
         // The digest in a name is that of another response's body.
         self.mirrored.as_ref().filter(|mirrored| !matches!(mirrored.step, MirrorStep::Name))?;
@@ -463,7 +466,7 @@ impl ProxyRequest {
         self.sent().get(RANGE).filter(|_| self.method == Method::GET)
     }
 
-    /// Whether it asks for all of a body.
+    /// Whether the request asks for all of a body.
     pub(crate) fn wants_whole(&self) -> bool {
         self.range().is_none_or(|range| range == "bytes=0-")
     }

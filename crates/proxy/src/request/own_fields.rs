@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 
 use crate::upstream::is_rate_limit;
 
-/// Most lines that are kept for one request.
+/// Maximum number of lines that are kept for one request.
 const MAX_LINES: usize = 64;
 
 /// The latest line for each cookie and rate limit. One request can cause several responses, such as a 304, a slice or an error, and an
@@ -24,7 +24,8 @@ impl OwnFields {
         add(&mut kept, &SET_COOKIE, new);
     }
 
-    /// Takes the rate limits out of such a response. Stored, they would be wrong for each later client.
+    /// Moves the rate limits out of a response that the client has caused. If stored, they would be wrong for every
+    /// later client.
     pub(crate) fn take_rate_limits(&self, response: &mut HeaderMap) {
         while let Some(field) = response.keys().find(|field| is_rate_limit(field)).cloned() {
             let mut kept = self.0.lock();

@@ -7,7 +7,7 @@ use super::ProxyRequest;
 use crate::route::Routed;
 
 impl ProxyRequest {
-    /// What stands before the node's paths in a text that is made for this client and never stored.
+    /// The address to put before the node's paths in a text that is made for this client and never stored.
     pub(crate) fn public_url(&self) -> String {
         self.client.public_url.as_ref().map_or_else(|| self.node_url(), ToString::to_string)
     }
@@ -29,7 +29,8 @@ impl ProxyRequest {
         })
     }
 
-    /// To change the links of a document, this thread needs all its bytes, and must not get them from the mapping.
+    /// Removes the range and turns off memory mapping if the document's links must be rewritten, because this thread
+    /// then reads all its bytes.
     pub(super) fn prepare_public_rewrite(&mut self) {
         if self.public_rewrite().is_some() {
             self.headers.remove(RANGE);

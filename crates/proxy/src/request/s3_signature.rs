@@ -29,7 +29,7 @@ pub(super) fn remove(route: &Route, method: &Method, uri: &mut Uri, fields: &mut
     }
 }
 
-/// `None`: the URL has no signature.
+/// Removes the parameters of an S3 signature from a URL. `None`: the URL has no signature.
 fn without_signature(uri: &Uri) -> Option<Uri> {
     let parameters = uri.query()?.split('&');
     let is_of_version_4 = |parameter: &str| begins_with(parameter.as_bytes(), "X-Amz-");

@@ -12,26 +12,26 @@ pub(crate) const OPTIONAL: HeaderName = HeaderName::from_static("straightway-opt
 /// The part that a request has in the reading of a striped body.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum StripeRole {
-    /// It wants the bytes, wherever they lie.
+    /// An ordinary request for bytes, on whichever members they are.
     #[default]
     None,
-    /// Its member reads a striped body by itself, and needs only the head.
+    /// The requesting member reads a striped body by itself, and needs only the head.
     TakesHead,
-    /// It wants bytes of one slice. `is_use`: finding the slice counts as a use when objects are evicted.
+    /// Requests bytes of one slice. `is_use`: finding the slice counts as a use when objects are evicted.
     Slice { index: u64, is_use: bool },
-    /// It asks which slices the member has.
+    /// Asks which slices the member has.
     Survey,
-    /// It also asks for the checksums of those that are not verified.
+    /// Asks which slices the member has, and for the checksums of the unverified ones.
     Checksums,
-    /// It asks for the checksums of the verified slices.
+    /// Asks for the checksums of the verified slices.
     RightSums,
-    /// It says that a client has got damaged bytes, which no member may complete.
+    /// Reports that a client has got damaged bytes, which no member may complete.
     Damaged,
-    /// It says that the member's slices with this number are right, as far as they were stored until this time.
+    /// Reports that the member's slices with this number are right, as far as they were stored until this time.
     Verified { number: u64, until_ms: u64 },
-    /// It has the member remove its slices, because the body does not have its digest.
+    /// Makes the member remove its slices, because the body does not have its digest.
     WrongDigest,
-    /// Likewise, because the origin sends another version or none.
+    /// Makes the member remove its slices, because the origin sends another version or none.
     Outdated,
 }
 
@@ -96,7 +96,7 @@ impl StripeRole {
         matches!(self, Self::Slice { .. })
     }
 
-    /// Whether it is about a member's slices, and wants none of their bytes.
+    /// Whether the request is about a member's slices, and wants none of their bytes.
     pub(crate) fn is_call(self) -> bool {
         !matches!(self, Self::None | Self::TakesHead | Self::Slice { .. })
     }

@@ -9,7 +9,7 @@ use super::hosts::has_host_characters;
 use super::settings::OriginAddress;
 
 impl OriginAddress {
-    /// The name under which its requests are counted: scheme, host and port, or the folder.
+    /// The name under which the requests to this origin are counted: scheme, host and port, or the folder.
     #[doc(hidden)]
     pub fn name_in_statistics(&self) -> String {
         match self {

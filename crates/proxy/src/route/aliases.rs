@@ -34,7 +34,7 @@ impl Route {
         names.iter().map(|name| format!("{route_path}{name}")).collect()
     }
 
-    /// Likewise for a request that is forwarded, such as an upload: the origin is sent its path as it is.
+    /// As [`Self::aliases`], for a request that is forwarded, such as an upload: the origin is sent its path as it is.
     pub fn aliases_as_forwarded(&self, uri: &Uri) -> Vec<String> {
         let route_path = &self.settings.path;
         let names = self.aliases_at_origin(uri.path().strip_prefix(route_path).unwrap_or_default());

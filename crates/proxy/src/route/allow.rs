@@ -12,11 +12,11 @@ use super::without_default_port;
 /// Why a route may ask a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// It is an origin of the route.
+    /// The server is an origin of the route.
     Origin,
-    /// `allow_hosts` names it.
+    /// `allow_hosts` names the server.
     Named,
-    /// It speaks HTTPS. Only its [public](is_public) addresses may be connected to.
+    /// The server speaks HTTPS. Only its [public](is_public) addresses may be connected to.
     Public,
 }
 
@@ -66,7 +66,7 @@ impl OriginAddress {
         url.path_and_query(target.path_and_query()?.clone()).build().ok()
     }
 
-    /// Whether it is the server with this scheme, host and port.
+    /// Whether this origin is the server with this scheme, host and port.
     pub(crate) fn is_at(&self, scheme: &Scheme, named: &Authority) -> bool {
         let named = without_default_port(named.as_str(), scheme.as_str());
         matches!(self, Self::Server { scheme: origin_scheme, authority, .. }

@@ -15,7 +15,7 @@ use super::{Route, spelling};
 /// The bytes that Signature Version 4 escapes. A request in this spelling reads the same to every server, also with a plus sign.
 const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const IN_PATH: &AsciiSet = &IN_QUERY.remove(b'/');
-/// The fields of a client that count, besides those that are meant for nodes.
+/// The fields of a client that are kept for a bucket, besides those that are meant for nodes.
 const KEPT_FIELDS: [&str; 12] = [
     "accept-encoding",
     "cache-control",
@@ -50,9 +50,9 @@ pub enum NoObject {
 /// The request for one page of the objects in a folder (`ListObjectsV2`).
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FolderQuery {
-    /// For the first origin.
+    /// The path and query for the first origin.
     pub(crate) target: PathAndQuery,
-    /// How the names of the objects begin.
+    /// The prefix of the objects' names.
     pub(crate) prefix: String,
 }
 
@@ -126,7 +126,7 @@ impl Route {
         Ok(FolderQuery { target: target.parse().map_err(|_| NoObject::Query)?, prefix })
     }
 
-    /// What follows the path of an origin and its slash.
+    /// The rest of a path after the base path of the origin at `index` and a slash.
     fn below<'a>(&self, index: usize, path: &'a str) -> Option<&'a str> {
         path.strip_prefix(self.places.get(index)?.base.trim_end_matches('/'))?.strip_prefix('/')
     }

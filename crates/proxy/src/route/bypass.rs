@@ -3,7 +3,7 @@ use http::Uri;
 
 use super::{Reach, Route};
 
-/// Most servers that the log names for one route.
+/// Maximum number of servers that the log names for one route.
 const MAX_WARNINGS: usize = 32;
 
 impl Route {

@@ -14,16 +14,16 @@ pub(crate) const MIRROR_URL: HeaderName = HeaderName::from_static("straightway-m
 /// How long the origin is not probed again.
 const FINDING_LIFETIME: Duration = Duration::from_mins(1);
 
-/// The two addresses of a centre's mirror. Both end with a slash.
+/// The two addresses of a *centre*: another node's mirror that is this mirror's origin. Both end with a slash.
 #[derive(Debug)]
 pub(crate) struct Centre {
     /// The origin that has answered the probe.
     pub(crate) origin: Uri,
-    /// How its links begin. The node never connects to this address.
+    /// The prefix of the centre's links. The node never connects to this address.
     pub(crate) public: Uri,
 }
 
-/// The knowledge of a route about its origin.
+/// The state of a route's probes of whether its origin is another node.
 #[derive(Debug, Default)]
 pub(super) struct OriginFinding {
     centre: Option<Centre>,
@@ -72,7 +72,7 @@ impl Route {
         }
     }
 
-    /// Takes its centre from the known public addresses, which are listed by origin.
+    /// Restores the route's centre from the known public addresses, which are listed by origin.
     pub(crate) fn restore_centre(&self, addresses: &BTreeMap<String, String>) {
         let mut centres = addresses.iter().filter_map(|(origin, public)| {
             Some(Centre { origin: origin.parse().ok()?, public: public.parse().ok()? })
@@ -85,7 +85,7 @@ impl Route {
         self.finding.lock().centre = centre;
     }
 
-    /// Ends the use of its centre, in whose place a service now answers.
+    /// Forgets and returns the route's centre, because an ordinary service now answers in its place.
     pub(crate) fn take_centre(&self) -> Option<Centre> {
         self.finding.lock().centre.take()
     }

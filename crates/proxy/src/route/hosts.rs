@@ -37,10 +37,10 @@ pub enum HostPattern {
 /// An entry of `allow_hosts`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AllowedHost {
-    /// `None`: that of the route's origin.
+    /// The allowed scheme. `None` means the scheme of the route's origin.
     pub(super) scheme: Option<Scheme>,
     pub(super) host: HostPattern,
-    /// `None`: that of the scheme.
+    /// The allowed port. `None` means the scheme's default port.
     pub(super) port: Option<u16>,
 }
 

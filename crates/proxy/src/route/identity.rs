@@ -33,12 +33,12 @@ impl Route {
         spelled.unwrap_or(located.target.key)
     }
 
-    /// Whether it is a mirror whose service takes the names of repositories in any case.
+    /// Whether the route is a mirror whose service takes the names of repositories in any case.
     pub fn ignores_case(&self) -> bool {
         self.settings.mirror.as_ref().is_some_and(|mirror| mirror.preset.ignores_case())
     }
 
-    /// How the keys of the pointers begin that a successful write to this path may have moved.
+    /// The key prefixes of the branches, tags and indexes that a successful write to this path may have changed.
     pub(crate) fn changed_by(&self, path: &str) -> Vec<String> {
         let (Some(mirror), Some(root)) = (&self.settings.mirror, self.root()) else {
             return Vec::new();

@@ -4,19 +4,19 @@ use std::borrow::Cow;
 use super::Route;
 use super::settings::HostHeader;
 
-/// What the keys of a mirror have in place of the two ends of its route.
+/// The origin and path that a mirror uses in its keys. They stay the same when the route's origin or path changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MirrorKeys {
-    /// How they begin, in place of the URL of its origin.
+    /// The prefix of the keys, in place of the origin's URL.
     pub root: String,
-    /// What stands for its host and path in the keys that no other route may use.
+    /// The text that stands for the route's host and path in the keys that no other route may use.
     pub path: String,
-    /// The other hosts and paths that it has had since. Documents with links may be stored for each.
+    /// The other hosts and paths that the route has had since. Documents with links may be stored for each.
     pub former_paths: Vec<String>,
 }
 
 impl Route {
-    /// How the keys begin that it makes for its origin.
+    /// The prefix of the keys that the route makes for its origin.
     pub fn root(&self) -> Option<String> {
         self.inherited_keys.as_ref().map(|keys| keys.root.clone()).or_else(|| self.origin_url())
     }
@@ -31,7 +31,7 @@ impl Route {
         self.inherited_keys.as_ref().map_or(&[], |keys| &keys.former_paths)
     }
 
-    /// The paths other than its present one with which the links of its kept documents may begin.
+    /// The route's former paths, with which the links in its kept documents may still begin.
     pub(crate) fn former_link_paths(&self) -> impl Iterator<Item = &str> {
         let with_hosts = self
             .inherited_keys
@@ -42,7 +42,7 @@ impl Route {
             .filter(|path| *path != self.settings.path)
     }
 
-    /// The URL of its origin, and its host and path.
+    /// The route's present origin URL, host and path, as [`MirrorKeys`].
     pub fn ends(&self) -> MirrorKeys {
         MirrorKeys {
             root: self.origin_url().unwrap_or_default(),
@@ -51,19 +51,20 @@ impl Route {
         }
     }
 
-    /// The URL at the origin that one of its keys stands for. Any other key stays as it is.
+    /// The URL at the origin that one of the route's keys stands for. Any other key stays as it is.
     pub(crate) fn url_of<'k>(&self, key: &'k str) -> Cow<'k, str> {
         let rest = self.inherited_keys.as_ref().and_then(|keys| key.strip_prefix(&keys.root));
         rest.map_or(key.into(), |rest| (self.origin_url().unwrap_or_default() + rest).into())
     }
 
-    /// The key for a URL at its origin, if that is not the URL itself.
+    /// The key for a URL at the route's origin, if that is not the URL itself.
     pub(super) fn inherited_key(&self, url: &str) -> Option<String> {
         let keys = self.inherited_keys.as_ref()?;
         Some(format!("{}{}", keys.root, url.strip_prefix(&self.origin_url()?)?))
     }
 
-    /// Keys that have the client's host stay as they are.
+    /// Returns `keys` if the route must use them in place of its own. A route whose keys contain the client's host
+    /// inherits none.
     pub(super) fn keys_to_inherit(&self, keys: Option<MirrorKeys>) -> Option<MirrorKeys> {
         keys.filter(|keys| *keys != self.ends() && self.settings.host_header != HostHeader::Client)
     }

@@ -18,7 +18,7 @@ impl Routes {
         mirrors.filter_map(|route| Some((route.settings.path.clone(), route.root()?))).collect()
     }
 
-    /// How the keys of the mirrors of a kind begin. None begins with another.
+    /// The key prefixes of all mirrors of a kind. No prefix begins with another.
     pub(crate) fn key_starts_of(&self, kind: &'static dyn Preset) -> Vec<String> {
         // Layers and packages may lie on any server.
         if !kind.is_hub() {
@@ -32,7 +32,7 @@ impl Routes {
 }
 
 impl Route {
-    /// The kind of service, if it is a mirror.
+    /// The kind of service, if the route is a mirror.
     pub fn preset(&self) -> Option<&'static dyn Preset> {
         self.settings.mirror.as_ref().map(|mirror| mirror.preset)
     }

@@ -1,7 +1,8 @@
 //! [`FileListing`]: what the index that a client has got says about the file that it asks for.
 use serde::{Deserialize, Serialize};
 
-/// Decides which stored response is of the client's version. Members of a cluster send it along as JSON.
+/// An index's statement about a file. Decides which stored response is of the client's version. Members of a cluster
+/// send it along as JSON.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct FileListing {
@@ -21,20 +22,20 @@ pub(crate) struct FileListing {
 pub(crate) enum LifetimeRule {
     #[default]
     Fresh,
-    /// It does not count if the response has the digest, because the client has only just got the index.
+    /// The lifetime is ignored if the response has the digest, because the client has only just got the index.
     Listed,
-    /// It does not count, because the node reads what a client has got.
+    /// The lifetime is ignored, because the node reads the version that a client has received.
     Stored,
-    /// It is over if the response was requested before this time.
+    /// The lifetime is over if the response was requested before this time.
     Since(u64),
 }
 
 /// How a client has asked for an index.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct IndexPage {
-    /// Its path at this node.
+    /// The index's path at this node.
     pub(crate) target: String,
-    /// Its path as the preset knows it.
+    /// The index's path as the preset knows it.
     pub(crate) path: String,
     pub(crate) accept: String,
 }

@@ -18,9 +18,9 @@ const DEFAULT_TTL: Duration = Duration::from_mins(1);
 /// What a mirror does with a path.
 pub(crate) enum Routed {
     Cached(Box<Located>),
-    /// It goes to the origin unchanged.
+    /// The request goes to the origin unchanged.
     Passed,
-    /// It names this host, which the mirror does not ask for it.
+    /// The path names this host, which the mirror may not ask.
     Refused(String),
 }
 
@@ -28,20 +28,20 @@ pub(crate) enum Routed {
 #[derive(Debug, Clone)]
 pub(crate) struct Located {
     pub(crate) resource: Resource,
-    /// In the one spelling that all clients share.
+    /// The resource's host, path and query, in the one spelling that all clients share.
     pub(crate) place: Place,
-    /// The origin gets the client's spelling, which a signature may cover. The key is the URL of `place`.
-    /// Those of the stored responses may continue with `#`.
+    /// The target at the origin, in the client's spelling, which a signature may cover. Its key is the URL of `place`,
+    /// to which the keys of stored responses may append parts after `#`.
     pub(crate) target: Target,
-    /// How the keys for the service begin. Its blobs are stored below that.
+    /// The prefix of the service's keys, below which its blobs are stored.
     pub(crate) root: String,
     /// The URL, if it is on a host that the client has named.
     pub(crate) elsewhere: Option<Uri>,
-    /// Whether that host is only asked for files that the origin's index links to.
+    /// Whether the host in `elsewhere` is only asked for files that the origin's index links to.
     pub(crate) needs_link: bool,
-    /// Set if the client spells it otherwise.
+    /// The client's spelling, if it differs from `place`.
     pub(crate) spelled: Option<Box<ClientSpelling>>,
-    /// Whether the origin may have it although it answers 404 to the client's spelling.
+    /// Whether the origin may have the resource although it answers 404 to the client's spelling.
     pub(crate) is_ambiguous: bool,
     pub(crate) listing: Option<Box<FileListing>>,
 }
@@ -59,12 +59,12 @@ impl Located {
         self.spelled.as_ref().map_or(&self.place.path, |spelled| &spelled.path)
     }
 
-    /// The URL that its key or its root stands for.
+    /// The URL that the resource's key or root stands for.
     pub(crate) fn url_of<'k>(&self, route: &Route, key: &'k str) -> Cow<'k, str> {
         if self.elsewhere.is_some() { key.into() } else { route.url_of(key) }
     }
 
-    /// Adds what an index says about it.
+    /// Attaches an index's statement about the resource. A signed link's query is replaced by its ID in the key.
     pub(crate) fn set_listing(&mut self, listing: FileListing) {
         if let Some((id, (url, _))) = listing.link_id.as_ref().zip(self.target.key.split_once('?'))
         {
@@ -108,7 +108,7 @@ impl RouteSettings {
         }
     }
 
-    /// The message for the operator, if it is a mirror that would have to ask a service whose URL is not given.
+    /// The message for the operator, if the route is a mirror that would have to ask a service whose URL is not given.
     #[doc(hidden)]
     pub fn missing_url(&self) -> Option<String> {
         let about =
@@ -185,7 +185,7 @@ impl Route {
         }
     }
 
-    /// What the target of a `GET` stands for, given the client's `Accept`.
+    /// Resolves the target of a `GET` to a resource of the mirror, given the client's `Accept`.
     pub(crate) fn locate(&self, uri: &Uri, accept: &str) -> Routed {
         let (Some(mirror), Some(OriginAddress::Server { authority, .. })) =
             (&self.settings.mirror, self.settings.origins.first())
@@ -379,7 +379,8 @@ impl Route {
         is_same.then_some(path)
     }
 
-    /// What follows the path of an origin in a URL. The scheme does not count, because a server behind a proxy may not know its own.
+    /// The rest of a URL after the base path of one of the origins. The scheme does not count, because a server behind
+    /// a proxy may not know its own.
     pub(super) fn below_origin<'a>(&self, url: &'a Uri) -> Option<&'a str> {
         let scheme = url.scheme()?;
         let target = url.path_and_query()?.as_str();

@@ -104,28 +104,28 @@ pub struct Routes {
 )]
 pub struct AmbiguousPath;
 
-/// Requests that are answered by an origin.
+/// A rule that sends the requests for a host and path to an origin.
 #[derive(Debug)]
 pub struct Route {
     /// The route's configuration.
     pub settings: RouteSettings,
     name: Arc<str>,
     id: RouteId,
-    /// The [`Routes::number`] of the routes that it is one of.
+    /// The [`Routes::number`] of the routing table that contains this route.
     pub(crate) routes: u64,
-    /// The path in each manner of [`reading::all`].
+    /// The route's path under each interpretation of [`reading::all`].
     readings: Vec<Vec<u8>>,
-    /// As many as there are origins, in their order.
+    /// The host and base path of each origin, in the order of the origins.
     places: Vec<Place>,
     /// How the keys begin: with scheme, origin and host, but without the host if that is the client's.
     key_start: String,
-    /// Set if a mirror has had other ends, and goes on with their keys.
+    /// The origin and path that a mirror still uses in its keys, if its own have changed.
     inherited_keys: Option<MirrorKeys>,
-    /// The servers to which the log has said that clients are sent past the node.
+    /// The servers for which a warning was logged that clients are sent to them past the node.
     bypassed: parking_lot::Mutex<Vec<String>>,
     /// Whether the origin of a mirror is another node.
     finding: parking_lot::Mutex<OriginFinding>,
-    /// The key for its buckets, if that comes from the environment.
+    /// The access key for the route's buckets, if that comes from the environment.
     pub(crate) bucket_key: KeyCache,
 }
 
@@ -133,7 +133,7 @@ pub struct Route {
 #[derive(Debug)]
 struct Place {
     host: HeaderValue,
-    /// Takes the place of the route's path.
+    /// The origin's base path, which replaces the route's path.
     base: String,
     /// Whether `base` is a folder that requests must not leave.
     is_confined: bool,
@@ -181,7 +181,7 @@ impl Routes {
         Self { all, number, longest_path, by_path, names }
     }
 
-    /// Whether its mirrors make these keys.
+    /// Whether the mirrors among these routes already use these keys.
     pub(crate) fn have_keys(&self, keys: &[Option<MirrorKeys>]) -> bool {
         self.all
             .iter()
@@ -194,22 +194,22 @@ impl Routes {
         self.names.name(id)
     }
 
-    /// All of them, in the order in which they are tried.
+    /// All routes, in the order in which they are tried.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Route>> {
         self.all.iter()
     }
 
-    /// Whether one of them is a mirror.
+    /// Whether any route is a mirror.
     pub fn has_mirror(&self) -> bool {
         self.all.iter().any(|route| route.settings.mirror.is_some())
     }
 
-    /// The largest `max_object` that one of them has, or 0.
+    /// The largest `max_object` that any route has, or 0.
     pub(crate) fn largest_max_object(&self) -> u64 {
         self.all.iter().filter_map(|route| route.settings.max_object).max().unwrap_or(0)
     }
 
-    /// How many lead to an origin.
+    /// The number of routes that lead to an origin.
     pub fn to_origins(&self) -> usize {
         self.all.iter().filter(|route| !route.settings.origins.is_empty()).count()
     }
@@ -283,7 +283,7 @@ impl Route {
         }
     }
 
-    /// The number of its name.
+    /// The ID of the route's name.
     pub fn id(&self) -> RouteId {
         self.id
     }
@@ -371,8 +371,8 @@ impl Route {
         }
     }
 
-    /// The host that an origin is sent where that is the client's: without the default port. A client that names none, or none that could
-    /// stand in a URL, gets what the origin has under its own name.
+    /// The client's host without its default port, if the route forwards it, or else an empty text. The origin's own
+    /// host replaces a missing or invalid one.
     fn client_host<'a>(&'a self, host: &'a str) -> &'a str {
         let scheme = self.key_start.split(':').next().unwrap_or_default();
         let origin_host =
@@ -391,7 +391,7 @@ impl Route {
         self.places.iter().any(|place| place.is_confined)
     }
 
-    /// What follows the route's path, with the slash that ends it.
+    /// The rest of a path after the route's path, including that path's final slash.
     fn rest<'a>(&self, path: &'a str) -> &'a str {
         let route_path = &self.settings.path;
         path.get(route_path.strip_suffix('/').unwrap_or(route_path).len()..).unwrap_or_default()

@@ -5,27 +5,27 @@ use super::pattern::PathPattern;
 
 /// Takes the place of a star while the preset reads a pattern as a name.
 const STAR: &str = "zq0star0qz";
-/// Most characters of a name that a refusal repeats.
+/// Maximum number of characters of a name that a refusal repeats.
 const MAX_SHOWN_CHARS: usize = 200;
 
 /// The keys `allow` and `deny` of a mirror.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NameRules {
-    /// `None`: all that is not denied.
+    /// The patterns of the allowed repositories. `None` allows all that are not denied.
     pub allow: Option<Vec<NamePattern>>,
-    /// It goes before `allow`.
+    /// The patterns of the denied repositories, which override `allow`.
     pub deny: Vec<NamePattern>,
 }
 
-/// Names of repositories, in any case. A star stands for any text.
+/// A pattern for names of repositories, in any case. A star stands for any text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamePattern {
     typed: String,
-    /// In the service's usual form, and in lower case.
+    /// The pattern in the service's usual form, and in lower case.
     name: String,
     /// Set if the name has a star.
     wildcards: Option<PathPattern>,
-    /// Whether it was written with the origin's host, and so fits nothing on other hosts.
+    /// Whether the pattern was written with the origin's host, and so fits nothing on other hosts.
     is_at_origin: bool,
 }
 

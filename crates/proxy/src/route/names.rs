@@ -1,7 +1,7 @@
 //! Numbers for the names of routes, so that a request can say which route it took without touching shared memory.
 use std::sync::Arc;
 
-/// Most names that get a number while a node runs.
+/// Maximum number of names that get a number while a node runs.
 const MAX_NAMES: usize = 4096;
 /// The name of all routes that have no number.
 const OTHER: &str = "other";

@@ -10,14 +10,15 @@ use super::settings::{HostHeader, OriginAddress};
 use super::{Route, Routes, bare_host};
 use crate::key::{KeyForm, ResponseKey};
 
-/// Other servers than origins whose mirror is remembered. The keys of further ones have no route.
+/// Maximum number of servers, besides origins, whose mirror is remembered. The keys of further ones have no route.
 const MAX_SERVERS: usize = 4096;
 
 /// Finds the routes of keys.
 #[derive(Debug)]
 pub struct Owners<'a> {
     routes: &'a Routes,
-    /// The places of the routes, each with a host that it is for. Those with the narrowest part of an origin come first.
+    /// The indices of the routes, each with a host that it is for. Those with the narrowest part of an origin come
+    /// first.
     candidates: Vec<(usize, String)>,
     /// For each other server, the mirror that has fetched from it.
     mirrors: HashMap<String, Option<usize>>,
@@ -28,18 +29,18 @@ pub struct Owners<'a> {
 /// The route of a key.
 #[derive(Debug, Clone, Copy)]
 pub struct Owner<'a> {
-    /// Its place among the routes.
+    /// The route's index in the routing table.
     pub place: usize,
     /// The route itself.
     pub route: &'a Route,
-    /// The bytes of the key that stand for the route's path, and for the server if that is not the origin.
+    /// The length of the key's prefix that stands for the route's path, and for the server if that is not the origin.
     pub base: usize,
     /// Whether the key names another server than the origin.
     pub is_elsewhere: bool,
 }
 
 impl<'a> Owners<'a> {
-    /// For the keys of these routes.
+    /// Prepares to find the keys of these routes.
     pub fn new(routes: &'a Routes) -> Self {
         let host = |route: &Route| route.settings.host.as_ref().map(ToString::to_string);
         let hosts = routes.all.iter().map(|route| host(route).unwrap_or_default());

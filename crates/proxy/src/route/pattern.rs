@@ -1,7 +1,8 @@
 //! Patterns in the path of a route: `*` within a segment, `**` across segments.
 use std::fmt;
 
-/// Most characters and wildcards of a pattern. Each is one bit of the set of states, and one more bit stands for the end.
+/// Maximum number of characters and wildcards of a pattern. Each is one bit of the set of states, and one more bit
+/// stands for the end.
 const MAX_STEPS: usize = u128::BITS as usize - 1;
 
 /// The part of a pattern behind its literal folders.
@@ -9,7 +10,7 @@ const MAX_STEPS: usize = u128::BITS as usize - 1;
 /// All ways to match are followed at once, so a path costs one step for each of its bytes (the shift-and algorithm).
 #[derive(Clone, PartialEq, Eq)]
 pub struct PathPattern {
-    /// Begins with the slash that ends the literal folders.
+    /// The pattern's text, from the slash that ends the literal folders.
     text: String,
     /// For each byte, the states that it leaves for the next one.
     literals: Box<[u128; 256]>,
@@ -99,7 +100,7 @@ impl PathPattern {
         Ok(Self { text, literals, stars, double_stars, optional, end: 1 << steps })
     }
 
-    /// Whether it fits what follows the literal folders and their last slash.
+    /// Whether the pattern matches the rest of a path, after the literal folders and their last slash.
     pub fn fits(&self, rest: &[u8]) -> bool {
         let step = |states: u128, byte: &u8| {
             let entered = (states & self.literals[usize::from(*byte)]) << 1;
@@ -110,7 +111,8 @@ impl PathPattern {
         b"/".iter().chain(rest).fold(1, step) & self.end != 0
     }
 
-    /// Whether it surely fits all that the other one fits. `is_deeper`: the other one begins in a folder below.
+    /// Whether this pattern surely matches every path that `other` matches. `is_deeper`: the other one begins in a
+    /// folder below.
     pub(super) fn covers(&self, other: &Self, is_deeper: bool) -> bool {
         match self.text.strip_prefix("/**").filter(|end| end.starts_with('/')) {
             Some(end) => other.text.ends_with(end),

@@ -29,7 +29,7 @@ impl Route {
         below.and_then(|below| self.preset()?.whoami(below, "")).is_some()
     }
 
-    /// What git asks of a model hub by a request with this path.
+    /// The Git operation that a `POST` to this path asks of a model hub, if any.
     pub(crate) fn git_post<'a>(&self, method: &Method, path: &'a str) -> Option<GitPost<'a>> {
         self.xet_from().filter(|_| method == Method::POST)?;
         GitPost::of(path.strip_prefix(&self.settings.path)?)

@@ -9,9 +9,9 @@ use percent_encoding::percent_decode;
 
 /// A path as a server may understand it.
 pub struct Reading {
-    /// Decoded and resolved; begins with a slash.
+    /// The decoded and resolved path, which begins with a slash.
     pub path: Vec<u8>,
-    /// Whether it led above the top on its way.
+    /// Whether a `..` segment led above the root at any point.
     pub climbs: bool,
 }
 
@@ -21,7 +21,7 @@ const TAKES_BACKSLASHES: u8 = 4;
 const DROPS_PARAMETERS: u8 = 8;
 const ALL_MANNERS: u8 = 16;
 
-/// The path in each manner.
+/// Every interpretation that a server may give a path.
 pub fn all(path: &str) -> impl Iterator<Item = Reading> {
     (0..ALL_MANNERS).map(move |manner| read(path.as_bytes(), manner))
 }

@@ -85,7 +85,7 @@ fn origin_of<'a>(route: &'a RouteSettings, mirror: &'a MirrorSettings) -> Option
     Some(Origin { host: authority.as_str(), path: &mirror.origin_path })
 }
 
-/// All that a server may take a path below the mirror's for.
+/// Every interpretation that a server may give a path below the mirror's route.
 fn readings(preset: &dyn Preset, below: &str) -> Vec<String> {
     let mut paths =
         if spelling::is_simple(below) && !below.contains("//") && !below.starts_with('/') {

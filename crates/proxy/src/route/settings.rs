@@ -16,7 +16,7 @@ use super::pattern::PathPattern;
 use super::protocol::Protocol;
 use super::transport::{NoProxy, OutgoingProxy, RouteTls};
 
-/// Requests that are answered by an origin, and from what is stored of its responses; or from the node's own objects.
+/// The settings of a route: which requests it takes, and whether an origin or the node's own objects answer them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
@@ -47,7 +47,8 @@ pub struct RouteSettings {
     pub request_headers: FieldChanges,
     /// Changes to the fields of responses, made as they arrive: the rules of caching read the changed fields.
     pub response_headers: FieldChanges,
-    /// Larger responses are passed on without being stored. `None`: the limit of the node.
+    /// The maximum length of a stored body in bytes. Larger responses are passed on without being stored. `None`: the
+    /// limit of the node.
     pub max_object: Option<u64>,
     /// How long a connection to an origin may take.
     pub connect_timeout: Duration,
@@ -70,7 +71,7 @@ pub struct RouteSettings {
     /// Whether no origin is asked.
     #[doc(hidden)]
     pub offline: bool,
-    /// What the path must be like behind [`Self::path`], which then is empty or ends with a slash.
+    /// The pattern for the rest of the path after [`Self::path`], which then is empty or ends with a slash.
     #[doc(hidden)]
     pub pattern: Option<PathPattern>,
     /// Whether successful responses are never asked for again.
@@ -79,19 +80,19 @@ pub struct RouteSettings {
     /// Parameters that are sent but left out of the key. A name may end with `*`.
     #[doc(hidden)]
     pub unkeyed_query: Vec<String>,
-    /// `None`: the TLS settings of the node.
+    /// The route's own TLS settings. `None`: the TLS settings of the node.
     #[doc(hidden)]
     pub tls: Option<Arc<RouteTls>>,
     /// The proxy through which servers are reached.
     #[doc(hidden)]
     pub proxy: Option<Arc<OutgoingProxy>>,
-    /// The servers that are reached without it. `None`: as the node's settings say.
+    /// The servers that are reached without the proxy. `None`: as the node's settings say.
     #[doc(hidden)]
     pub no_proxy: Option<Vec<NoProxy>>,
     /// The answers after which the next origin is asked.
     #[doc(hidden)]
     pub next_origin: NextOrigin,
-    /// Most requests at a time for the slices of one body. `None`: as the node's settings say.
+    /// Maximum number of requests at a time for the slices of one body. `None`: as the node's settings say.
     #[doc(hidden)]
     pub fill_connections: Option<usize>,
     /// The clients that need no token of the node, while all others need one. `None`: as the node's settings say.
@@ -110,7 +111,7 @@ pub struct BucketSettings {
     pub region: String,
     /// Whether the host names the bucket, instead of the first segment of the path. `None`: only a host of AWS does.
     pub is_virtual_host: Option<bool>,
-    /// `None`: the key comes from the node's environment.
+    /// The access key for signing. `None`: the key comes from the node's environment.
     pub key: Option<BucketKey>,
 }
 
@@ -152,9 +153,9 @@ impl std::fmt::Debug for BucketKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct NextOrigin {
-    /// 5xx and 429.
+    /// Whether the next origin is asked after a 5xx or 429.
     pub after_failure: bool,
-    /// 404 and 410.
+    /// Whether the next origin is asked after a 404 or 410.
     pub after_not_found: bool,
 }
 
@@ -168,7 +169,7 @@ impl NextOrigin {
     }
 }
 
-/// What makes a route a mirror.
+/// The settings that make a route a mirror.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MirrorSettings {
     /// The kind of the service.
@@ -177,9 +178,10 @@ pub struct MirrorSettings {
     pub(super) origin_path: String,
     /// Whether the origin is the preset's public service.
     pub(super) is_public: bool,
-    /// Longer files of a model hub are offered by Xet. `None`: those that need it.
+    /// The length in bytes above which a model hub's files are offered by Xet. `None` offers only the files that need
+    /// Xet.
     pub xet_from: Option<u64>,
-    /// `None`: it serves all repositories and passes on all other paths.
+    /// The `allow` and `deny` rules. With `None`, the mirror serves all repositories and passes on all other paths.
     pub rules: Option<NameRules>,
 }
 
@@ -202,26 +204,26 @@ pub enum OriginAddress {
 /// The `Host` that an origin is sent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum HostHeader {
-    /// That of its address.
+    /// The host in the origin's address.
     #[default]
     Origin,
-    /// The one that the client asked for.
+    /// The host that the client asked for.
     Client,
-    /// Always this one.
+    /// Always this host.
     Fixed(HeaderValue),
 }
 
 /// Which parameters of a query belong to the key of a response. The origin is sent only those.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum QueryRule {
-    /// All, as they stand.
+    /// All parameters, unchanged.
     #[default]
     All,
-    /// None.
+    /// No parameter.
     Ignore,
-    /// Only these.
+    /// Only the parameters with these names.
     Only(Vec<String>),
-    /// All but these.
+    /// All parameters except those with these names.
     Without(Vec<String>),
 }
 
@@ -235,7 +237,7 @@ pub struct FieldChanges {
 }
 
 impl FieldChanges {
-    /// Makes the changes.
+    /// Removes and sets the fields in a head.
     pub fn apply(&self, fields: &mut HeaderMap) {
         for name in self.remove.iter().chain(self.set.iter().map(|(name, _)| name)) {
             fields.remove(name);
@@ -250,7 +252,7 @@ impl FieldChanges {
 enum KeyHosts {
     /// Only the origin's address.
     Origin,
-    /// Beside it, those that fit a pattern; `None`: any.
+    /// The origin's address, and any host that fits this pattern. `None` fits all hosts.
     Named(Option<HostPattern>),
 }
 
@@ -275,7 +277,7 @@ fn policy() -> Policy {
 }
 
 impl RouteSettings {
-    /// Most requests at a time for the slices of one body.
+    /// Maximum number of requests at a time for the slices of one body.
     pub(crate) fn fill_connections(&self) -> usize {
         self.fill_connections.unwrap_or(16)
     }
@@ -313,7 +315,7 @@ impl RouteSettings {
             && self.mirror.is_none()
     }
 
-    /// Whether it is a mirror that the origin can tell from other clients. Its keys then name the route.
+    /// Whether the route is a mirror that the origin can tell from other clients. Its keys then name the route.
     pub(crate) fn has_own_keys(&self) -> bool {
         self.mirror.is_some()
             && (self.credentials.is_some()

@@ -4,7 +4,7 @@ use percent_encoding::percent_decode_str;
 use super::settings::{FieldChanges, HostHeader, OriginAddress};
 use super::{Route, reading};
 
-/// Most bytes of a file's name in a pattern, whose length is limited.
+/// Maximum number of bytes of a file's name in a pattern, whose length is limited.
 const MAX_NAME_BYTES: usize = 120;
 
 impl Route {

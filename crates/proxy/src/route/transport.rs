@@ -22,7 +22,7 @@ pub struct RouteTls {
     /// Whether the route names certificates to trust.
     pub(crate) has_authorities: bool,
     pub(crate) for_origins: Arc<ClientConfig>,
-    /// Without the client certificate.
+    /// The settings for servers other than the origins, without the client certificate.
     pub(crate) for_others: Arc<ClientConfig>,
     /// The name that origins are asked for, and that their certificates must have.
     pub(crate) name: Option<ServerName<'static>>,
@@ -126,16 +126,16 @@ impl FromStr for OutgoingProxy {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NoProxy {
-    /// All of them.
+    /// All servers.
     All,
-    /// Those whose URL has an address in this network. Names are not resolved for it.
+    /// Servers whose URL has an address in this network. Names are not resolved for it.
     Network(IpNet),
-    /// Those with such a name.
+    /// Servers whose name fits this pattern.
     Hosts(HostPattern),
 }
 
 impl NoProxy {
-    /// Whether it names the host of a URL.
+    /// Whether this entry matches the host of a URL.
     pub(crate) fn fits(&self, host: &str) -> bool {
         match self {
             Self::All => true,

@@ -15,17 +15,17 @@ const IN_TARGET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').a
 pub struct Resolved {
     /// The key, as [`Route::key`] gives it.
     pub key: String,
-    /// The same, as [`Route::spelled_key`] gives it.
+    /// The key in the client's spelling, as [`Route::spelled_key`] gives it.
     pub spelled_key: String,
     /// The `Host` of the request.
     pub host: String,
-    /// Its path and query.
+    /// The path and query of the request.
     pub target: String,
 }
 
 impl Routes {
-    /// What a path, a client's URL or a key stands for. `node` is the host by which the operator reaches the node. `None`: no route
-    /// to an origin leads there.
+    /// Resolves a path, a client's URL or a key to a key and a request for it. `node` is the host by which the operator
+    /// reaches the node. `None`: no route to an origin leads there.
     pub fn resolve(&self, typed: &str, node: &str) -> Option<Resolved> {
         if ResponseKey::parse(typed).is_shortened() {
             return None;
@@ -36,7 +36,7 @@ impl Routes {
         })
     }
 
-    /// How the keys begin whose paths or URLs begin with `typed`.
+    /// The key prefixes of the responses whose paths or URLs begin with `typed`.
     pub fn resolve_prefix(&self, typed: &str, node: &str) -> Vec<String> {
         let (host, target) = split(typed, node);
         let covers_routes = covers_routes(typed);
@@ -65,7 +65,8 @@ impl Routes {
         prefixes
     }
 
-    /// For each route that is a mirror and has paths or URLs that begin with `typed`, how they go on behind the mirror's path.
+    /// For each route, the rest of the prefix `typed` after the route's path. `None` for a route that is no mirror, or
+    /// that the prefix does not reach.
     pub(crate) fn below_mirrors(&self, typed: &str, node: &str) -> Vec<Option<String>> {
         let (host, target) = split(typed, node);
         let below = |route: &Route| {

@@ -6,7 +6,8 @@ use std::task::{Context, Poll, ready};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// Most tasks at a time. The limits on connections and streams do not count them, so cancelled requests could pile them up.
+/// Maximum number of tasks at a time. The limits on connections and streams do not count them, so cancelled requests
+/// could pile them up.
 const MAX_TASKS: usize = 1024;
 
 /// Starts tasks that no client waits for.

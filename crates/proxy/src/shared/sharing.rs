@@ -80,7 +80,7 @@ impl CachedResponse {
     }
 }
 
-/// A response that may answer one request.
+/// The proof that the rules of sharing allow a response to answer one request.
 #[derive(Debug)]
 pub(crate) struct Grant {
     response: CachedResponse,

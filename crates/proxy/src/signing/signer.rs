@@ -10,7 +10,7 @@ use reqsign_core::{Context, Error, SignRequest as _};
 use ring::hmac;
 use sha2::{Digest as _, Sha256};
 
-/// What a request to a bucket is signed with.
+/// The signer and the access key for a request to a bucket.
 #[derive(Debug)]
 pub(crate) struct RequestSignature {
     signer: RequestSigner,
@@ -46,7 +46,7 @@ impl RequestSignature {
     }
 }
 
-/// The library brings no cryptography, so it gets what the program has already.
+/// Provides the program's SHA-256 and HMAC to the signing library, which has no cryptography of its own.
 #[derive(Debug)]
 struct Hashes;
 

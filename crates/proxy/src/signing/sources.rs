@@ -11,9 +11,9 @@ use tokio::io::AsyncReadExt as _;
 use super::flaws::key_flaw;
 use crate::encoding;
 
-/// Most bytes of a profile's or a token's file that are read.
+/// Maximum number of bytes of a profile's or a token's file that are read.
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// Most characters of an error of the token service that are repeated.
+/// Maximum number of characters of an error of the token service that are repeated.
 const MAX_MESSAGE_CHARS: usize = 300;
 
 /// The key of the first source that is set up, or a message for the log. `sts` sends the request for a web identity.
@@ -61,7 +61,8 @@ async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, Str
     })
 }
 
-/// The library's own reader panics at a variable that is not UTF-8, and takes an empty one for a value.
+/// Reads the `AWS_` environment variables. The library's own reader panics at a variable that is not UTF-8, and takes
+/// an empty one for a value.
 fn variables() -> StaticEnv {
     let all = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
@@ -71,7 +72,8 @@ fn variables() -> StaticEnv {
     StaticEnv { home_dir: std::env::home_dir(), envs }
 }
 
-/// Of the causes, only those of [`Files`] and of the sender are named. That of a parser may quote a secret.
+/// The log message for a source that gave no key. Of the causes, only those of [`Files`] and of the sender are named.
+/// That of a parser may quote a secret.
 fn failure(source_gives: &str, error: &Error) -> String {
     let mut causes =
         std::iter::successors(std::error::Error::source(error), |cause| cause.source());

@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 use crate::request::ProxyRequest;
 use crate::store::responses::ResponseStore;
 
-/// Older hits keep no body out.
+/// The period in which hits count when a large body asks for admission.
 const LATELY: Duration = Duration::from_hours(1);
-/// A body leaves this many times the hot bytes. A working set is larger than its hits so far, because new objects need time in the cache
-/// to be hit, and a body that is hit itself does not give its space back.
+/// A large body must leave room for this many times the recently hit bytes. A working set is larger than its hits so
+/// far, because new objects need time in the cache to be hit, and a body that is hit itself does not give its space
+/// back.
 const HEADROOM: u64 = 4;
-/// The part of the cache that a whole body takes for the moment although it is not kept.
+/// A whole body that is not kept may briefly take the cache's capacity divided by this.
 const JOINABLE_PART: u64 = 64;
 
 impl ResponseStore {

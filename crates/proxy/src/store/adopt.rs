@@ -15,8 +15,8 @@ use super::verified::{SummedObject, covers, stored_sum, with};
 use crate::request::mirrored::IMPORTED;
 
 impl ResponseStore {
-    /// Moves the verified slices of `imported` under the stored head, at which the caller has its turn. `false`: there is no head of that
-    /// body, and nothing was done. If a slice cannot be moved, all imported ones are gone.
+    /// Moves the verified slices of `imported` under the stored head, whose key the caller has locked. `false`: there
+    /// is no head of that body, and nothing was done. If a slice cannot be moved, all imported ones are gone.
     pub(super) async fn adopt_slices(
         &self,
         policy: &Policy,

@@ -22,14 +22,14 @@ const STRIPES: u8 = 0xc5;
 /// Heads that a network thread remembers; a power of two.
 const SLOTS: usize = 1024;
 
-/// The slices of a large body, of which some may be missing.
+/// The layout of a large body's slices, of which some may be missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Slices {
-    /// Part of their keys.
+    /// The random number in the keys of this body's slices.
     pub(crate) number: u64,
-    /// Length of each but the last.
+    /// The length in bytes of each slice but the last.
     pub(crate) len: u64,
-    /// Whether each belongs on the member of a cluster that ranks highest for it.
+    /// Whether each slice belongs on the member of a cluster that ranks highest for it.
     pub(crate) is_striped: bool,
 }
 

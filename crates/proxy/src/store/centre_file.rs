@@ -10,19 +10,19 @@ use tokio::time::timeout;
 use super::replace::replace_file;
 use super::timed::DISK_TIMEOUT;
 
-/// Most entries. Only an origin in the settings adds one.
+/// Maximum number of entries. Only an origin in the settings adds one.
 const MAX_CENTRES: usize = 1024;
 
 /// The public address of each centre, by its URL as an origin.
 #[derive(Debug, Default)]
 pub(crate) struct CentreFile {
     addresses: Mutex<BTreeMap<String, String>>,
-    /// Locked during a write. `None`: a restart loses the entries.
+    /// The file's path, locked during a write. `None`: a restart loses the entries.
     path: Mutex<Option<PathBuf>>,
 }
 
 impl CentreFile {
-    /// A damaged file counts as empty, because each centre is found again when it answers.
+    /// Reads the file at `path`. A damaged file counts as empty, because each centre is found again when it answers.
     pub(super) async fn open(path: PathBuf) -> Self {
         let text = tokio::fs::read(&path).await.unwrap_or_default();
         let addresses = Mutex::new(serde_json::from_slice(&text).unwrap_or_default());

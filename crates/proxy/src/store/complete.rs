@@ -28,11 +28,11 @@ pub(crate) struct ResponseUpload<'a> {
     store: &'a ResponseStore,
     request: &'a ProxyRequest,
     head: Arc<Stored>,
-    /// Set for a long body. Its slices are discarded unless they get their head.
+    /// The slices, if the body is long. They are discarded unless they get their head.
     sliced: Option<SlicedBody>,
-    /// For the body, or for the current slice unless that is stored already.
+    /// The writer for the body, or for the current slice unless that is stored already.
     writer: Option<TimedWriter>,
-    /// Of the bytes in `writer`.
+    /// The checksum of the bytes in `writer`.
     sum: SliceSum,
     written: u64,
     /// Whether a slice was left out, so that the others are of use only under the stored head.
@@ -40,7 +40,7 @@ pub(crate) struct ResponseUpload<'a> {
 }
 
 impl<'a> ResponseUpload<'a> {
-    /// The head has to state `len`, and must not vary.
+    /// Begins to store a response with a body of `len` bytes. The head has to state `len`, and must not vary.
     pub(crate) async fn begin(
         store: &'a ResponseStore,
         request: &'a ProxyRequest,
@@ -69,7 +69,7 @@ impl<'a> ResponseUpload<'a> {
         })
     }
 
-    /// For one slice of a striped body of `len` bytes, or for its head.
+    /// Begins to store one slice, or the head, of a striped body of `len` bytes.
     pub(crate) fn striped(
         store: &'a ResponseStore,
         request: &'a ProxyRequest,
@@ -105,7 +105,7 @@ impl<'a> ResponseUpload<'a> {
         Ok(())
     }
 
-    /// The caller keeps to the length.
+    /// Writes the next bytes of the body. The caller must not exceed the stated length.
     pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), CacheError> {
         let Some(body) = &self.sliced else {
             self.sum.update(bytes);
@@ -141,7 +141,8 @@ impl<'a> ResponseUpload<'a> {
         Ok(())
     }
 
-    /// To be called once the body is known to be right. When this returns, the response survives a crash of the process.
+    /// Commits the response. Call it once the body is known to be right. When this returns, the response survives a
+    /// crash of the process.
     pub(crate) async fn finish(mut self) -> Result<(), CacheError> {
         let _turn = self.store.turn_at(self.request.key()).await;
         let Some(body) = &self.sliced else {

@@ -6,7 +6,7 @@ use super::stored_response::{SlicedBody, StoredResponse};
 
 /// The head of a sliced body takes less space than this, so an object that is larger has a body of its own.
 const MAX_HEAD_BYTES: u64 = 4096;
-/// Most slices that are looked for: 8 TiB at their usual length. An origin may state any length.
+/// Maximum number of slices that are looked for: 8 TiB at their usual length. An origin may state any length.
 pub(super) const MAX_SLICES: u64 = 1 << 20;
 
 impl ResponseStore {

@@ -19,7 +19,7 @@ use crate::clock::now_ms;
 
 /// A file of this length replaces the one before it, and a new one begins.
 const MAX_FILE_BYTES: u64 = 32 << 20;
-/// Further entries are lost while the disk stalls.
+/// Maximum number of bytes that wait to be written. Further entries are lost while the disk stalls.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 /// After this time, clients go on without their entries until the disk answers again. One request may wait for two journals.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -36,7 +36,7 @@ struct WriteQueue {
     lines: Vec<u8>,
     /// The number of entries so far.
     appended: u64,
-    /// How many of them are written or lost. One thread writes while this is lower.
+    /// How many entries are written or lost. One thread writes while this is lower.
     finished: u64,
     is_stalled: bool,
 }

@@ -12,9 +12,10 @@ use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 
-/// Stands before a stem in the keep of a member that holds no replica of it. No key begins with it, so that stem protects nothing.
+/// The prefix of a stem in the keep of a member that holds no replica of it. No key begins with this character, so such
+/// a stem protects nothing.
 pub const KEPT_ELSEWHERE: char = '\u{2}';
-/// Most forms, variants and names of one URL that are looked at.
+/// Maximum number of forms, variants and names of one URL that are looked at.
 const MAX_FORMS: usize = 256;
 /// With this many keys under a stem, a purge of their prefix is faster than one of each.
 const MAX_PURGED_FORMS: usize = 16;
@@ -35,50 +36,52 @@ pub enum StoredPart {
     Body,
 }
 
-/// The successful responses under one stem, for any login.
+/// A summary of the successful responses under one key prefix (stem), for any login.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct StemContent {
-    /// The most that one of them has.
+    /// The most complete response under this key prefix.
     pub part: StoredPart,
     /// As [`Self::opens_path`]. `None`: a member of the previous release does not tell.
     #[serde(default)]
     opens_path: Option<bool>,
-    /// Whether one of them has its slices on several members.
+    /// Whether any of the responses has its slices on several members.
     #[serde(default)]
     pub is_striped: bool,
-    /// Whether one of them has a body that the members could not serve from several caches.
+    /// Whether any of the responses has a body that the members could not serve from several caches.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_indivisible: bool,
-    /// Whether a cache cannot tell now.
+    /// Whether a cache could not be read, so that the summary may be incomplete.
     #[serde(default)]
     pub is_unknown: bool,
     /// The length of the longest body, which need not be stored.
     pub bytes: u64,
-    /// When the origin was asked for the newest one. The other fields are of that response.
+    /// When the newest response was requested, in Unix milliseconds. `digest`, `commit` and `link` describe that
+    /// response.
     pub requested_ms: u64,
-    /// The digest that it promises.
+    /// The digest that the newest response promises.
     pub digest: Option<String>,
-    /// The commit of a hub that it belongs to.
+    /// The commit of a hub that the newest response belongs to.
     pub commit: Option<String>,
-    /// Its `Link`, which leads to the next page of a list.
+    /// The newest response's `Link`, which leads to the next page of a list.
     pub link: Option<String>,
-    /// The tags of all of them. They may be long, so other members do not tell theirs.
+    /// The tags of all the responses. They may be long, so other members do not tell theirs.
     #[serde(skip)]
     pub tags: BTreeSet<String>,
 }
 
 impl StemContent {
-    /// For a cache that cannot tell now.
+    /// The summary for a cache that cannot be read now.
     pub fn unknown() -> Self {
         Self { is_unknown: true, ..Self::default() }
     }
 
-    /// Whether a request for the path finds one of them. It finds a body that lies beside names only through one of those.
+    /// Whether a request for the stem's path finds one of the responses. A body that is stored behind names is found
+    /// only through a name.
     pub fn opens_path(&self) -> bool {
         self.opens_path.unwrap_or(self.part > StoredPart::Nothing || self.is_striped)
     }
 
-    /// Both together.
+    /// Combines two summaries of the same stem.
     #[must_use]
     pub fn merged(self, other: Self) -> Self {
         let part = self.part.max(other.part);
@@ -134,7 +137,7 @@ impl ResponseStore {
         self.cache.kept_bytes() > 0
     }
 
-    /// `None`: the disk does not answer, or the keys are being collected after a crash.
+    /// Summarizes the successful responses under a key prefix (stem).
     pub async fn content_of(&self, stem: &str) -> Option<StemContent> {
         let store = self.uncounted();
         // Only its slices lie below a blob.

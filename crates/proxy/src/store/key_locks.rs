@@ -4,10 +4,10 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// The turn of a task, until it is dropped.
+/// Holds the lock of a key until it is dropped.
 pub(crate) type KeyTurn = OwnedMutexGuard<()>;
 
-/// Each key has its own lock, because a turn may last as long as the copy of a large body.
+/// One lock for each key, because a lock may be held as long as the copy of a large body.
 #[derive(Debug, Default)]
 pub(super) struct KeyLocks(parking_lot::Mutex<HashMap<String, Weak<Mutex<()>>>>);
 

@@ -1,11 +1,11 @@
-//! [`KeySecret`]: what `secrets.rs` deals with.
+//! [`KeySecret`]: a secret with which mirrors hash logins into keys.
 use std::path::PathBuf;
 
 use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-/// A secret that the members of a cluster share. The oldest is the least.
+/// A secret that the members of a cluster share. Secrets sort by age, the oldest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeySecret {
     pub(super) since_ms: u64,
@@ -20,8 +20,8 @@ impl std::fmt::Debug for KeySecret {
 
 #[derive(Debug, Default)]
 pub(super) struct SharedSecrets {
-    /// In order.
+    /// The shared secrets, the oldest first.
     pub(super) all: ArcSwap<Vec<KeySecret>>,
-    /// Locked during a change.
+    /// The file that records the secrets, if any. Locked during a change.
     pub(super) file: Mutex<Option<PathBuf>>,
 }

@@ -23,10 +23,11 @@ const MAX_FILES: usize = 2048;
 const MAX_AGE: Duration = Duration::from_hours(2);
 /// Threads that a stalled disk may hold up.
 const MAX_WRITERS: usize = 8;
-/// A flush may take seconds on a disk that is being filled.
+/// How long a write may take. A flush may take seconds on a disk that is being filled.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Each file has a checksum, and then the content that its writer gave it.
+/// The folder of saved ledgers of Xet downloads. Each file has a checksum, and then the content that its writer gave
+/// it.
 #[derive(Debug)]
 pub(crate) struct LedgerFiles {
     folder: PathBuf,
@@ -35,7 +36,7 @@ pub(crate) struct LedgerFiles {
     writers: Arc<Semaphore>,
 }
 
-/// What the next start will find of a file.
+/// The state of a file after a write, as the next start will find it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteOutcome {
     Written,

@@ -17,7 +17,7 @@ use super::timed::TimedCache;
 /// Pause between two attempts to make the purges durable.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The file, and the task that keeps it while purges are overdue.
+/// The file that marks purges as not yet durable, and the task that keeps it while purges are overdue.
 #[derive(Debug)]
 pub(super) struct PurgeMarker {
     path: PathBuf,
@@ -28,17 +28,17 @@ pub(super) struct PurgeMarker {
 struct State {
     /// Purges that have failed since all were durable. The task runs while there are any.
     failures: usize,
-    /// Those of them that are of a prefix or a tag.
+    /// The number of failed purges that name a prefix or a tag.
     scopes: usize,
     exists: bool,
     /// Whether an attempt to make the file has failed.
     is_refused: bool,
 }
 
-/// Whether the responses are in doubt (`missed.rs`).
+/// Whether the node may have missed purges, so that its responses must not be served yet (`missed.rs`).
 #[derive(Debug, Default)]
 pub(super) struct PurgeDoubt {
-    /// The occasions since the responses were last sorted out.
+    /// How often purges may have been missed since the responses were last sorted out.
     pub(super) count: AtomicU64,
     /// An empty file that carries the doubt over a restart.
     pub(super) file: Mutex<Option<PathBuf>>,

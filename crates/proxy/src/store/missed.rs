@@ -15,7 +15,7 @@ use super::responses::ResponseStore;
 /// Why purges may have been missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MissedPurges {
-    /// The disk has refused them.
+    /// The disk has refused the purges.
     Overdue,
     /// A snapshot has replaced the entries of the cluster's log.
     Snapshot,
@@ -27,7 +27,7 @@ impl ResponseStore {
     /// Purges all responses, or puts them in doubt until [`Self::sort_out`].
     ///
     /// # Errors
-    /// That holds, but a restart would undo it.
+    /// The purge or doubt is in force, but a restart would undo it.
     pub async fn missed_purges(&self, why: MissedPurges) -> io::Result<()> {
         if !self.has_keeps() {
             if self.cache.untimed().stats().objects > 0 {
@@ -48,7 +48,7 @@ impl ResponseStore {
         if why == MissedPurges::OtherCache { Ok(()) } else { self.purge_softly(&Purge::All).await }
     }
 
-    /// The number for [`Self::end_doubt`], while the responses are in doubt.
+    /// How often purges may have been missed, for [`Self::end_doubt`]. `None` if the responses may be served.
     #[inline]
     pub fn doubt(&self) -> Option<u64> {
         Some(self.doubt.count.load(Ordering::SeqCst)).filter(|count| *count > 0)

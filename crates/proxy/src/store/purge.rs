@@ -197,7 +197,7 @@ impl ResponseStore {
         })
     }
 
-    /// Attempts all of them, because only then does each hide its responses.
+    /// Starts all purges, even if one fails, because each must be attempted to hide its responses.
     async fn start_purges(&self, purges: Vec<Purge>) -> Result<(), CacheError> {
         let results = join_all(purges.into_iter().map(|purge| self.cache.start_purge(purge))).await;
         // No response has such a key or tag.
@@ -213,7 +213,7 @@ pub fn may_cover_responses(what: &Purge) -> bool {
     !of_responses(what).is_empty()
 }
 
-/// A purge for the log.
+/// A copy of a purge without secrets, for the log.
 fn shown(what: &Purge) -> Purge {
     match what {
         Purge::Key(key) => Purge::Key(redacted(key).into_owned()),

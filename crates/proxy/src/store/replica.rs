@@ -17,7 +17,7 @@ use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
 use crate::request::mirrored::{DIGEST, parsed};
 
-/// Most responses under one stem that get replicas. Each login may have one.
+/// Maximum number of responses under one stem that get replicas. Each login may have one.
 const MAX_RESPONSES: usize = 1024;
 /// How long the disk may take for a list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,16 +26,16 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
     pub(super) key: String,
-    /// Equal for replicas whose parts can stand in for each other.
+    /// A hash of the response's version. It is equal for replicas whose parts can stand in for each other.
     pub version: u64,
-    /// The second in which the origin has sent it, and the millisecond in which it was requested.
+    /// When the origin sent the response, in Unix seconds, and when it was requested, in Unix milliseconds.
     pub time: (u64, u64),
-    /// That of its body.
+    /// The length of the body in bytes.
     pub len: u64,
-    /// Whether a member can do with some of its parts.
+    /// Whether the parts can be served from several members, so that one member need not hold all.
     pub is_divisible: bool,
     pub(super) slices: Option<ReplicaSlices>,
-    /// The digest that the service has promised for its body.
+    /// The digest that the service has promised for the body.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     digest: Option<String>,
 }
@@ -48,7 +48,7 @@ pub(super) struct ReplicaSlices {
 }
 
 impl Replica {
-    /// What identifies the response on all members: the key that requests have, and what selects a variant.
+    /// The response's identity on all members: the key of its requests, and the hash that selects its variant, if any.
     pub fn name(&self) -> (&str, Option<&str>) {
         as_variant(&self.key).map_or((&self.key, None), |(key, _, variant)| (key, Some(variant)))
     }
@@ -58,7 +58,7 @@ impl Replica {
         ResponseKey::parse(&self.key).opens_path()
     }
 
-    /// Checks its body. `None`: it need not have any digest.
+    /// A new hasher that checks the body. `None` if the body has no binding digest.
     pub fn hasher(&self) -> Option<Hasher> {
         let digest: Digest = self.digest.as_ref()?.parse().ok()?;
         digest.hasher(Some(self.len)).filter(Hasher::is_binding)
@@ -72,7 +72,7 @@ impl Replica {
             .map_or(1, |slices| self.len.div_ceil(slices.len.max(1)).min(MAX_SLICES))
     }
 
-    /// Whether a part is there.
+    /// Whether the member has the part with this index.
     pub fn has(&self, part: u64) -> bool {
         self.slices.as_ref().is_none_or(|slices| slices.held.has(part))
     }
@@ -92,7 +92,7 @@ impl Replica {
 }
 
 impl ResponseStore {
-    /// The responses under each stem, without errors. Reads only heads. `None`: the cache cannot tell now.
+    /// Lists this member's responses under each key prefix (stem), except error responses. Reads only heads.
     pub async fn replicas(&self, stems: &[String]) -> Option<Vec<Vec<Replica>>> {
         if self.is_stalled() {
             return None;
@@ -105,7 +105,7 @@ impl ResponseStore {
         tokio::time::timeout(LIST_TIMEOUT, listing).await.ok()?.ok()?
     }
 
-    /// Blocks.
+    /// Lists this member's responses under one stem. Blocks.
     fn replicas_under(&self, stem: String) -> Option<Vec<Replica>> {
         let prefix = format!("{stem}#");
         let mut keys = BTreeSet::from([stem]);
@@ -168,7 +168,7 @@ impl ResponseStore {
         store.flush().await;
     }
 
-    /// `None`: it is gone or was replaced.
+    /// Opens a replica's response. `None` if it is gone, was replaced or cannot be read.
     pub(super) async fn open_replica(&self, replica: &Replica) -> Option<StoredResponse> {
         self.reopen(&replica.key)
             .await
@@ -202,7 +202,8 @@ impl ResponseStore {
     }
 }
 
-/// `None`: it is an error that a replica may replace. That a file has left its branch is no such error.
+/// The [`Replica::version`] of a response. `None` for an error response, which a replica may replace. A hub's answer
+/// that a file has left its branch does not count as an error.
 pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
     let status = entry.head.status();
     let fields = entry.head.headers();

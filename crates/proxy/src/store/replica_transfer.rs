@@ -27,11 +27,11 @@ const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
 pub struct ReplicaObject {
     key: String,
     version: u64,
-    /// `None`: the head, with the body unless that lies in slices.
+    /// The index of the slice. `None`: the head, with the body unless that lies in slices.
     slice: Option<u64>,
 }
 
-/// What precedes the bytes of such an object.
+/// The metadata that a member sends before the bytes of a [`ReplicaObject`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReplicaHeader {
     /// Up to which entry of the log the sender had applied purges before it opened the object.
@@ -48,7 +48,7 @@ pub struct ReplicaHeader {
 /// An object of a replica. Its bytes end early if they cannot be read.
 pub type ReplicaStream = (ReplicaHeader, BoxStream<'static, Bytes>);
 
-/// The other members, for a copy.
+/// Fetches the objects of a replica from other members.
 pub trait ReplicaSource: Sync {
     /// Begins to fetch an object.
     fn pull(&self, member: u64, object: ReplicaObject) -> BoxFuture<'_, Option<ReplicaStream>>;
@@ -62,10 +62,10 @@ pub enum ReplicaError {
     /// No member has sent a part, or it has arrived damaged.
     #[error("no member has sent all of it")]
     NotSent,
-    /// A purge or a client has come between.
+    /// The response may have been purged or replaced during the copy.
     #[error("it may have been purged or replaced meanwhile")]
     Outdated,
-    /// This member cannot store it.
+    /// This member cannot store the replica.
     #[error(transparent)]
     Cache(#[from] CacheError),
 }
@@ -160,7 +160,7 @@ struct ReplicaCopy<'a> {
 }
 
 impl ReplicaCopy<'_> {
-    /// The holders of a slice take turns.
+    /// Fetches a slice, or the head, from the first member that sends it. The holders of a slice take turns.
     async fn pull(&self, slice: Option<u64>) -> Result<ReplicaStream, ReplicaError> {
         let mut holders = self.sources.to_vec();
         holders.retain(|(_, replica)| slice.is_none_or(|index| replica.has(index)));
@@ -178,7 +178,7 @@ impl ReplicaCopy<'_> {
         Err(ReplicaError::NotSent)
     }
 
-    /// A variant is filed under this member's own list.
+    /// The key of the copy on this member. A variant is filed under this member's own list.
     async fn key_for(&self, header: &ReplicaHeader) -> Result<String, ReplicaError> {
         let (key, variant) = self.sources.first().ok_or(ReplicaError::NotSent)?.1.name();
         let Some(variant) = variant else { return Ok(key.to_owned()) };
@@ -241,7 +241,7 @@ impl ReplicaHeader {
     }
 }
 
-/// Also returns the checksum.
+/// Writes an object's bytes, and checks their length and checksum. Returns the writer and the checksum.
 async fn receive(
     writer: TimedWriter,
     header: &ReplicaHeader,

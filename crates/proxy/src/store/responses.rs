@@ -34,7 +34,7 @@ use crate::upstream::fields::X_FORWARDED_PROTO;
 
 /// Different `Vary` fields that a list keeps; the oldest one is dropped.
 const MAX_SETS: usize = 8;
-/// Most slices that are looked for to remove them. An origin may state any length.
+/// Maximum number of slices that are looked for to remove them. An origin may state any length.
 const MAX_DISCARDED: usize = 64 * 1024;
 /// Longest media type that the cache keeps; it is only for lists, as the head has it too.
 const MAX_CONTENT_TYPE_BYTES: usize = 256;
@@ -46,12 +46,12 @@ type RefusalTimes = BoundedTable<[Option<Instant>; 3], 1024>;
 #[derive(Debug, Clone)]
 pub struct ResponseStore {
     pub(super) cache: TimedCache,
-    /// `None`: a restart may undo a purge that the cache has refused.
+    /// The file that marks purges as not yet durable. `None`: a restart may undo a purge that the cache has refused.
     pub(super) marker: Option<Arc<PurgeMarker>>,
     pub(super) doubt: Arc<PurgeDoubt>,
     pub(crate) soft_purges: Arc<SoftPurges>,
     pub(super) secrets: Arc<SharedSecrets>,
-    /// `None`: a restart ends the downloads by Xet.
+    /// The saved ledgers of Xet downloads. `None`: a restart ends the downloads by Xet.
     pub(crate) xet_ledgers: Option<Arc<LedgerFiles>>,
     pub(crate) centres: Arc<CentreFile>,
     oversized: Arc<OversizeWarnings>,
@@ -319,7 +319,8 @@ impl ResponseStore {
         }
     }
 
-    /// The slices for a new response. No other one has their number, so the slices of a purged response never come back.
+    /// Chooses the layout of a new response's slices. No other response has their random number, so the slices of a
+    /// purged response never come back.
     pub(crate) fn new_slices(&self, is_striped: bool) -> Option<Slices> {
         Some(Slices { number: random().ok()?, len: self.slice_len(), is_striped })
     }
@@ -339,14 +340,14 @@ impl ResponseStore {
         Ok(writer)
     }
 
-    /// Opens a slice. A cache that fails has none.
+    /// Opens a slice. `None` if it is missing or the cache fails.
     pub(crate) async fn open_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
         let object = self.cache.open_expired(&body.key(index)).await.ok()??;
         let bytes = body.bytes(index);
         (object.len() == bytes.end - bytes.start).then_some(object)
     }
 
-    /// As [`Self::open_slice`], long before the slice is read. Its turn begins with [`Self::is_sound`].
+    /// As [`Self::open_slice`], long before the slice is read. Call [`Self::is_sound`] just before reading it.
     pub(crate) async fn pin_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
         let key = body.key(index);
         let bytes = body.bytes(index);
@@ -388,7 +389,7 @@ impl ResponseStore {
         }
     }
 
-    /// Has responses stored at once that have arrived completely.
+    /// Makes the cache commit the completely received responses at once.
     pub(crate) fn hurry(&self) {
         self.cache.hurry();
     }
@@ -463,8 +464,8 @@ impl ResponseStore {
         Ok(self.cache.open_expired(own_key).await?.and_then(StoredResponse::of))
     }
 
-    /// To be called before a key is purged. Has its slices removed, which no walk over the keys finds, and returns whether it
-    /// is known to lead to variants.
+    /// Starts to remove a key's slices, which no walk over the keys finds. Call it before purging the key. Returns
+    /// whether the key is known to lead to variants.
     pub(crate) async fn before_removal(&self, key: &str) -> bool {
         let object = self.cache.open_expired(key).await.unwrap_or_default();
         let varies =
@@ -475,7 +476,8 @@ impl ResponseStore {
         varies
     }
 
-    /// Readers have pinned their slices, and the caller does not wait for thousands of removals.
+    /// Removes a body's slices in a background task. Readers have pinned their slices, and the caller does not wait for
+    /// thousands of removals.
     pub(super) fn discard_in_background(&self, body: SlicedBody) {
         let store = self.clone();
         tokio::spawn(async move { store.discard_slices(&body, 0..body.count()).await });
@@ -507,7 +509,7 @@ impl ResponseStore {
         self.cache.may_hold(key)
     }
 
-    /// `None`: a disk does not answer, so that a lookup may miss what is stored.
+    /// The cache's current revision. `None`: a disk does not answer, so that a lookup may miss what is stored.
     pub(crate) fn revision(&self) -> Option<CacheRevision> {
         (!self.is_stalled()).then(|| self.cache.untimed().revision())
     }
@@ -523,7 +525,7 @@ impl ResponseStore {
     }
 }
 
-/// How objects are stored that are no responses by themselves. Their lifetime is zero, so lists leave them out.
+/// The options for objects that are no responses by themselves. Their lifetime is zero, so lists leave them out.
 pub(super) fn hidden() -> StoreOptions {
     StoreOptions { ttl: Some(Duration::ZERO), ..StoreOptions::default() }
 }

@@ -10,7 +10,7 @@ use super::replace::replace_file;
 use super::responses::ResponseStore;
 use crate::clock::now_ms;
 
-/// Most shared secrets. Only a node that brings responses into a cluster adds one.
+/// Maximum number of shared secrets. Only a node that brings responses into a cluster adds one.
 const MAX_SECRETS: usize = 64;
 
 impl ResponseStore {
@@ -23,7 +23,7 @@ impl ResponseStore {
         self
     }
 
-    /// Empty if the cache has never been in a cluster.
+    /// The secrets that the cluster shares, the oldest first. Empty if the cache has never been in a cluster.
     pub fn shared_secrets(&self) -> Vec<KeySecret> {
         self.secrets.all.load().to_vec()
     }
@@ -39,7 +39,7 @@ impl ResponseStore {
         }
     }
 
-    /// Adds those that another member or a keep knows.
+    /// Adds the secrets that another member or a keep knows.
     pub async fn add_secrets(&self, mut all: Vec<KeySecret>) {
         let file = self.secrets.file.lock().await;
         let known = self.shared_secrets();
@@ -70,7 +70,7 @@ impl ResponseStore {
             .map_or(local, |secret| secret.bytes)
     }
 
-    /// All with which stored keys may have been made, the oldest shared one first.
+    /// All secrets with which stored keys may have been made, the oldest shared one first.
     pub(crate) fn all_secrets(&self) -> Vec<[u8; 16]> {
         let mut all: Vec<_> = self.secrets.all.load().iter().map(|secret| secret.bytes).collect();
         all.extend(Some(self.cache.secret()).filter(|secret| !all.contains(secret)));

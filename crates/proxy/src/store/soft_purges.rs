@@ -33,7 +33,7 @@ pub(crate) struct SoftPurges {
     /// The number of purges since the start. It rises after the rules have changed.
     count: AtomicU64,
     changing: parking_lot::Mutex<()>,
-    /// `None`: a restart undoes the purges.
+    /// The file that records the rules. `None`: a restart undoes the purges.
     path: Option<PathBuf>,
     /// The `count` that the file has. Locked while it is written.
     written: Arc<tokio::sync::Mutex<u64>>,
@@ -70,7 +70,8 @@ impl SoftPurges {
         written.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
     }
 
-    /// While this number stays the same, no further response becomes stale by a purge.
+    /// The number of soft purges since the start. While it stays the same, no further response becomes stale by a
+    /// purge.
     pub(crate) fn count(&self) -> u64 {
         self.count.load(Ordering::Acquire)
     }

@@ -7,10 +7,11 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
 
-/// Most rules, and most bytes of their texts.
+/// Maximum number of rules, and most bytes of their texts.
 const MAX_RULES: usize = 1024;
 const MAX_BYTES: usize = 256 * 1024;
-/// A rule that lies further in the future comes from a wrong clock, and would keep its responses stale until then.
+/// How far in the future a rule's time may be. A rule that lies further in the future comes from a wrong clock, and
+/// would keep its responses stale until then.
 const MAX_AHEAD_MS: u64 = 3_600_000;
 /// Begins the rules for the pointers of mirrors. No key begins like this.
 pub(super) const POINTERS: &str = "http://#";

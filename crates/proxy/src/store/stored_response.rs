@@ -42,27 +42,27 @@ impl StoredResponse {
         (!is_false_whole(&head)).then_some(Self { head, object, slices })
     }
 
-    /// Whether purges find it by exactly the tags of a head.
+    /// Whether the stored object has exactly the tags of `head`.
     pub(crate) fn has_tags_of(&self, head: &Stored) -> bool {
         tags(head).eq(self.object.meta().tags.iter().map(String::as_str))
     }
 
-    /// Whether its slices are spread over the members of a cluster.
+    /// Whether the response's slices are spread over the members of a cluster.
     pub(crate) fn is_striped(&self) -> bool {
         self.slices.is_some_and(|slices| slices.is_striped)
     }
 
-    /// Whether its slices could be read from several members.
+    /// Whether the response's slices could be read from several members.
     pub(crate) fn is_divisible(&self) -> bool {
         self.slices.is_some() && !self.head.is_never_fresh()
     }
 
-    /// Whether these are its slices. It may have become striped since the body was read from it.
+    /// Whether this response is the head of these slices. It may have become striped since the body was read from it.
     pub(super) fn is_head_of(&self, body: &SlicedBody) -> bool {
         self.slices.is_some_and(|slices| slices.number == body.slices.number)
     }
 
-    /// Whether it is a success, and not the response that was received at `seen`.
+    /// Whether this is a successful response other than the one that was received at `seen`.
     pub(crate) fn has_overtaken(&self, seen: Option<Timestamp>) -> bool {
         self.head.status().as_u16() < 400 && seen != Some(self.head.times().received)
     }
@@ -106,7 +106,7 @@ impl SlicedBody {
         format!("{}#{:016x}.{index:x}", self.head_key, self.slices.number)
     }
 
-    /// How it is cut.
+    /// The lengths of the body and of its slices.
     pub(crate) fn stripes(&self) -> Stripes {
         Stripes { len: self.len, slice_len: self.slices.len, is_new: false }
     }

@@ -15,7 +15,7 @@ pub struct StraySlices {
 }
 
 impl StraySlices {
-    /// Whether a copy of this replica's head would lead to them.
+    /// Whether a copy of this replica's head would lead to these slices.
     pub fn belong_to(&self, replica: &Replica) -> bool {
         replica.slices.as_ref().is_some_and(|slices| slices.number == self.number)
     }
@@ -26,7 +26,7 @@ impl StraySlices {
 }
 
 impl ResponseStore {
-    /// Those under a stem. Empty if the cache cannot tell now.
+    /// The slices under a stem to which no head leads. Empty if the cache cannot tell now.
     pub async fn stray_slices(&self, stem: &str) -> Vec<StraySlices> {
         let store = self.uncounted();
         let max_keys = usize::try_from(MAX_SLICES).unwrap_or(usize::MAX);

@@ -8,7 +8,7 @@ use super::stored_response::StoredResponse;
 use super::timed::TimedWriter;
 
 impl ResponseStore {
-    /// Waits until no other task decides by the response of a request's key whether to replace it.
+    /// Locks a request's key, so that one task at a time reads its response and decides whether to replace it.
     pub(crate) async fn turn_at(&self, key: &str) -> KeyTurn {
         self.head_locks.lock(key).await
     }

@@ -27,7 +27,7 @@ impl TimedCache {
         Self { watch: cache.watch().clone(), cache, counts: true }
     }
 
-    /// For methods that never wait for the disk, and for threads that may block.
+    /// The cache without a deadline, for methods that never wait for the disk, and for threads that may block.
     pub(super) fn untimed(&self) -> &Disks {
         &self.cache
     }
@@ -76,7 +76,7 @@ impl TimedCache {
         self.watch.limit(DISK_TIMEOUT, renew).await.map(drop)
     }
 
-    /// A failure costs only the spare.
+    /// Copies an object to a second disk. A failure costs only the spare.
     pub(super) async fn add_spare(&self, key: &str) {
         if let Err(error) = self.watch.limit(DISK_TIMEOUT, || self.cache.add_spare(key)).await {
             tracing::debug!(key, %error, "the head of a large body lies on one disk only");
@@ -87,12 +87,12 @@ impl TimedCache {
         self.watch.limit(DISK_TIMEOUT, || self.cache.discard(keys)).await
     }
 
-    /// Tried even on a stalled disk, because a purge that fails still hides its objects.
+    /// Starts a purge. It is tried even on a stalled disk, because a purge that fails still hides its objects.
     pub(super) async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
         self.watch.limit(DISK_TIMEOUT, || self.cache.start_purge(what)).await
     }
 
-    /// Has no deadline, because no request waits for it.
+    /// Makes the overdue purges durable. Has no deadline, because no request waits for it.
     pub(super) async fn settle_purges(&self) -> Result<(), CacheError> {
         self.cache.settle_purges().await
     }
@@ -120,12 +120,13 @@ impl TimedCache {
         Ok(removed)
     }
 
-    /// Has none if the disk fails, or while the keys are being collected after a crash.
+    /// The first keys with a prefix, in order. Empty if the disk fails, or while the keys are being collected after a
+    /// crash.
     pub(super) async fn sorted_keys(&self, prefix: &str, at_most: usize) -> Vec<String> {
         self.try_sorted_keys(prefix, at_most).await.unwrap_or_default()
     }
 
-    /// As [`Self::sorted_keys`], with `None` in those cases.
+    /// As [`Self::sorted_keys`], but returns why the keys cannot be listed.
     pub(super) async fn try_sorted_keys(
         &self,
         prefix: &str,
@@ -155,7 +156,7 @@ impl TimedCache {
         self.cache.each().for_each(|disk| disk.favor(key));
     }
 
-    /// The caller limits the wait, because a slow flush is no sign of a stalled disk.
+    /// Makes the stored objects durable. The caller limits the wait, because a slow flush is no sign of a stalled disk.
     pub(super) async fn flush(&self) -> Result<(), CacheError> {
         self.cache.flush().await
     }
@@ -184,7 +185,7 @@ impl TimedCache {
         self.cache.bytes_hit_within(time)
     }
 
-    /// The space that keeps claim. `None`: one of them covers this key.
+    /// The space that keeps claim. `None`: a keep covers this key.
     pub(super) fn kept_beside(&self, key: &str) -> Option<u64> {
         (!self.cache.is_kept(key)).then(|| self.cache.kept_bytes())
     }
@@ -201,7 +202,7 @@ impl TimedCache {
 /// An [`ObjectWriter`] whose methods fail with [`CacheError::Stalled`] if the disk does not answer.
 #[derive(Debug)]
 pub struct TimedWriter {
-    /// Boxed, because it is moved often, and each enclosing future would reserve space for it.
+    /// The cache's writer. Boxed, because it is moved often, and each enclosing future would reserve space for it.
     writer: Box<ObjectWriter>,
     watch: DiskWatch,
     timeout: Duration,

@@ -5,11 +5,12 @@ use parking_lot::Mutex;
 
 use super::attributes::Slices;
 
-/// The number of the slices of each [`TransientBody`].
+/// The sliced bodies that are only shared and not kept, by the number in their slices' keys.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TransientBodies(Arc<Mutex<Vec<u64>>>);
 
-/// Until it is dropped, no import or replica adds its slices to the body, or counts on it.
+/// Marks a sliced body as only shared and not kept. Until it is dropped, no import or replica adds its slices to the
+/// body, or counts on it.
 #[derive(Debug)]
 pub(crate) struct TransientBody {
     all: TransientBodies,

@@ -14,7 +14,7 @@ pub(crate) const VARIANTS: u8 = 0xc2;
 /// By which fields the responses with one key vary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct VariantList {
-    /// Part of the keys of the variants.
+    /// The random number in the keys of the variants.
     pub(crate) number: u64,
     /// The `Vary` fields of the responses, the newest first.
     pub(crate) sets: Vec<HeaderMap>,

@@ -20,13 +20,13 @@ use crate::request::mirrored::{VERIFIED, parsed};
 
 /// On the head of a slice: its checksum.
 const CHECKSUM: HeaderName = HeaderName::from_static("straightway-checksum");
-/// In its place, if the slice is known to be right.
+/// Replaces [`CHECKSUM`], if the slice is known to be right.
 const RIGHT_CHECKSUM: HeaderName = HeaderName::from_static("straightway-right-checksum");
 
-/// What an object of a body with a digest is.
+/// The kind of object that a checksum is stored with, for a body with a digest.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SummedObject {
-    /// It is stored only if it has the digest.
+    /// A whole body, which is stored only if it has the digest.
     Whole,
     Slice,
     /// A slice that has passed the checksum of a verified one.
@@ -52,7 +52,7 @@ impl SummedObject {
     }
 }
 
-/// Whether a slice is one of those that were found to have the digest together, or a copy of one.
+/// Whether a slice is verified: it was stored when the body matched its digest, or is a checked copy of such a slice.
 pub(crate) fn covers(body: &SlicedBody, slice: &Object) -> bool {
     Some(slice.meta().stored_ms) <= verified_until(&body.head)
         || sum_in(slice, &[RIGHT_CHECKSUM]).is_some()
@@ -102,7 +102,7 @@ impl ResponseStore {
         RightSums::format(&range, body.slices.len, &sums)
     }
 
-    /// The time of storing and the index of each slice that the verdict does not cover, the oldest first. `None`: one cannot be read.
+    /// The time of storing (Unix milliseconds) and the index of each unverified slice, the oldest first.
     pub(crate) async fn unverified_slices(&self, body: &SlicedBody) -> Option<Vec<(u64, u64)>> {
         if self.is_stalled() {
             return None;

@@ -41,7 +41,7 @@ impl ResponseStore {
         }
     }
 
-    /// Returns whether the responses that are stored now are on the medium.
+    /// Flushes the stored responses to the disk. Returns `false` if that fails.
     pub async fn flush(&self) -> bool {
         let asked = Instant::now();
         let mut last = self.last_flush.lock().await;

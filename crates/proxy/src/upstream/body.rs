@@ -31,7 +31,7 @@ pub struct OriginBody {
 /// Where a body comes from.
 #[derive(Debug)]
 pub(super) enum BodySource {
-    /// Boxed, because a response is moved through many calls.
+    /// A connection to a server. Boxed, because a response is moved through many calls.
     Server(Box<ServerBody>),
     Folder(FileBody),
     Filtered(Box<FilteredBody<OriginBody>>),
@@ -48,7 +48,7 @@ pub(super) struct ServerBody {
     stall: StallTimer,
     /// The bytes that are still to come, if only `Content-Range` states a length.
     pub(super) owed: Option<u64>,
-    /// The last of them. Readers stop there, so they wait until the body has ended too.
+    /// The last bytes of such a range. They are held back until the body has ended, because readers stop after them.
     withheld: Option<Bytes>,
 }
 
@@ -68,7 +68,7 @@ pub(super) struct UnframedBody {
 #[derive(Debug)]
 pub(super) struct StallTimer {
     limit: Duration,
-    /// Made when the body is awaited for the first time.
+    /// The timer, made when the body is awaited for the first time.
     timer: Option<Pin<Box<Sleep>>>,
     /// Whether the timer runs for the piece that is awaited.
     is_running: bool,

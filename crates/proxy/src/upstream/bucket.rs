@@ -35,13 +35,13 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_PAGE_BYTES: usize = 8 << 20;
 const MAX_CODE_BYTES: usize = 64;
 
-/// Some of the objects below a path.
+/// One page of a bucket's list of the objects below a path.
 #[derive(Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BucketPage {
-    /// In the order of their names.
+    /// The objects, in the order of their names.
     pub objects: Vec<BucketObject>,
-    /// What the request for the next page must name. `None`: this is the last one.
+    /// The continuation token for the next page. `None` on the last page.
     pub next: Option<String>,
 }
 
@@ -49,9 +49,9 @@ pub struct BucketPage {
 #[derive(Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BucketObject {
-    /// Its path at the node.
+    /// The object's path at the node.
     pub path: String,
-    /// Its length.
+    /// The object's length in bytes.
     pub bytes: u64,
 }
 

@@ -6,7 +6,7 @@ use straightway_caching::structured::members;
 use super::status::StatusClass;
 use crate::ranges::remove_checksums;
 
-/// Has the code of an error in place of its body.
+/// The header that carries the code of an error in place of its body.
 pub(super) const ERROR_CODE: HeaderName = HeaderName::from_static("x-amz-error-code");
 const REGION: HeaderName = HeaderName::from_static("x-amz-bucket-region");
 const MAX_REGION_BYTES: usize = 64;
@@ -38,7 +38,7 @@ pub(super) enum BucketAnswer {
     Object,
     /// The bucket lacks the object, has closed it, or rejects the client's range or condition.
     Refusal,
-    /// It says nothing about the object, so a stored one stays.
+    /// The answer says nothing about the object, so a stored one stays.
     Outage(BucketOutage),
 }
 
@@ -54,7 +54,8 @@ pub(super) enum BucketOutage {
 }
 
 impl BucketAnswer {
-    /// `fields` have the code of an error in [`ERROR_CODE`]. `own_region` is the one that the signature names.
+    /// Classifies a bucket's answer. `fields` have the code of an error in [`ERROR_CODE`]. `own_region` is the one that
+    /// the signature names.
     pub(super) fn of(status: StatusCode, fields: &HeaderMap, own_region: &str) -> Self {
         let text = |name: HeaderName| fields.get(name).and_then(|value| value.to_str().ok());
         let number = status.as_u16();

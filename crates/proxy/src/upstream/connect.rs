@@ -36,9 +36,9 @@ pub(super) struct ServerAddress {
     port: u16,
     authority: Authority,
     tls: Option<Arc<ClientConfig>>,
-    /// `None`: the host.
+    /// The name that the server's certificate must have. `None` means the host.
     tls_name: Option<ServerName<'static>>,
-    /// `None`: the server is no member of the cluster.
+    /// The pinned certificate of a member. `None`: the server is no member of the cluster.
     pub(super) pin: Option<MemberPin>,
     proxy: Option<Arc<OutgoingProxy>>,
     must_be_public: bool,

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::error::ErrorCause;
 use super::upload::UploadBody;
 
-/// Most fields in the head of a response.
+/// Maximum number of fields in the head of a response.
 const MAX_FIELDS: usize = 200;
 /// Largest head of a response in bytes.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
@@ -56,7 +56,7 @@ impl Connection {
 pub(super) struct RequestSender {
     requests: SendRequest<UploadBody>,
     ending: Arc<Ending>,
-    /// Owned by the task, so that the connection closes when the task ends.
+    /// The connection. Its task owns it, so that the connection closes when the task ends.
     connection: Weak<Mutex<Option<Connection>>>,
     /// The task that the connection lives in.
     task: AbortHandle,

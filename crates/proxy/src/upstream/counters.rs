@@ -26,7 +26,7 @@ pub const ORIGIN_BOUNDS_US: [u64; 14] = [
 #[derive(Debug, Default)]
 pub struct OriginCounters {
     known: Mutex<Vec<Arc<OriginCounter>>>,
-    /// Those of all threads' origins.
+    /// The recent failures of each origin, shared by all threads.
     streaks: Arc<Mutex<HashMap<String, Arc<FailureStreak>>>>,
     /// Whether the servers are members of the cluster, whose errors are often answers.
     is_of_members: bool,
@@ -41,7 +41,7 @@ pub struct OriginCounter {
     faults: [AtomicU64; OriginFault::ALL.len()],
     latency: [AtomicU64; ORIGIN_BOUNDS_US.len() + 1],
     latency_sum_ns: AtomicU64,
-    /// `None`: the counter is not that of one server.
+    /// The server's recent failures. `None`: the counter is not that of one server.
     streak: Option<Arc<FailureStreak>>,
     is_linked: AtomicBool,
 }
@@ -192,15 +192,15 @@ pub struct OriginStats {
     pub origin: String,
     /// Requests, also those without a response.
     pub requests: u64,
-    /// Body bytes of its responses.
+    /// Body bytes of the origin's responses.
     pub received_bytes: u64,
     /// Errors, by [`OriginFault`].
     pub faults: [u64; OriginFault::ALL.len()],
     /// Responses by the time until their head, one bucket for each of [`ORIGIN_BOUNDS_US`] and one for slower ones.
     pub latency: [u64; ORIGIN_BOUNDS_US.len() + 1],
-    /// Sum of these times, in nanoseconds.
+    /// Sum of the times until a response's head, in nanoseconds.
     pub latency_sum_ns: u64,
-    /// Its latest requests, if it is failing.
+    /// The origin's latest failures, if it is failing.
     pub outage: Option<Outage>,
     /// Whether a link or a redirect has led to this server.
     pub is_linked: bool,

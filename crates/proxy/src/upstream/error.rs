@@ -71,7 +71,7 @@ pub enum OriginError {
     BucketBusy {
         /// The bucket's status.
         status: StatusCode,
-        /// How long it asks the node to wait.
+        /// How many seconds the bucket asks the node to wait.
         pause_s: u32,
     },
 }

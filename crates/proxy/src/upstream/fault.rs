@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 
 /// After this many bad responses in a row, an origin is failing. One request without any response is enough too.
 const BAD_RESPONSES: u64 = 3;
-/// Most outages of one origin that are logged in [`LOG_PERIOD`]. One that fails every other request would flood the log.
+/// Maximum number of outages of one origin that are logged in [`LOG_PERIOD`]. One that fails every other request would
+/// flood the log.
 const MAX_LOGGED: u32 = 5;
 const LOG_PERIOD: Duration = Duration::from_mins(1);
 
@@ -25,7 +26,7 @@ pub enum OriginFault {
 }
 
 impl OriginFault {
-    /// All of them, in the order of their numbers.
+    /// All kinds, in the order of their numbers.
     pub const ALL: [Self; 4] = [Self::Unreachable, Self::TimedOut, Self::Broken, Self::Status];
 
     /// The name in metrics.
@@ -42,15 +43,15 @@ impl OriginFault {
 /// The latest requests to a failing origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outage {
-    /// The error of the last one.
+    /// The error of the last request.
     pub fault: OriginFault,
-    /// How many have failed in a row.
+    /// How many requests have failed in a row.
     pub requests: u64,
-    /// The time since the last one.
+    /// The time since the last failure.
     pub age: Duration,
     /// Whether a route has no origin left that is not failing. Mirrors do not count, because they go on with what they have stored.
     pub stops_route: bool,
-    /// Whether it is an origin of a mirror.
+    /// Whether the server is an origin of a mirror.
     pub is_mirrored: bool,
 }
 
@@ -60,14 +61,14 @@ pub(super) struct FailureStreak {
     /// Whether there are failures. A good response after another one only reads this.
     has_failures: AtomicBool,
     failures: Mutex<Failures>,
-    /// What the log calls the origin. `None`: its outages are not logged.
+    /// The origin's name in the log. `None`: its outages are not logged.
     name: Option<String>,
 }
 
 #[derive(Debug, Default)]
 struct Failures {
     count: u64,
-    /// `None`: a good response has begun since.
+    /// The kind, stage and time of the last failure. `None`: a good response has begun since.
     last: Option<(OriginFault, FailureStage, Instant)>,
     /// When the log has said that this outage began.
     logged: Option<Instant>,
@@ -95,7 +96,8 @@ pub(super) enum FailureStage {
     /// The origin has sent nothing.
     Silent,
     Head,
-    /// It has answered 408 or 429. One client can cause that, so it is logged but does not make the origin failing.
+    /// The origin has answered 408 or 429. One client can cause that, so it is logged but does not make the origin
+    /// failing.
     Throttled,
     Body,
 }
@@ -171,7 +173,7 @@ impl FailureStreak {
         }
     }
 
-    /// `None`: the origin is not failing.
+    /// The origin's current outage. `None`: the origin is not failing.
     pub(super) fn outage(&self) -> Option<Outage> {
         let failures = self.failures.lock();
         let (fault, stage, at) = failures.last.filter(|last| last.1 != FailureStage::Throttled)?;

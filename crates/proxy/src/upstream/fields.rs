@@ -166,7 +166,7 @@ pub(crate) fn forward(headers: &mut HeaderMap, from: &ForwardedFor) {
     }
 }
 
-/// As `to_string`, in a fifth of the time.
+/// Formats an address as `to_string` does, in a fifth of the time.
 fn dotted(address: Ipv4Addr) -> String {
     let mut text = String::with_capacity(16);
     for octet in address.octets() {

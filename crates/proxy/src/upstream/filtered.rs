@@ -12,7 +12,7 @@ use super::error::OriginError;
 #[derive(Debug)]
 pub(super) struct FilteredBody<B> {
     pub(super) body: B,
-    /// `None` after the end.
+    /// The filter. `None` after the end.
     filter: Option<DocumentFilter>,
     unread: Bytes,
 }

@@ -43,15 +43,15 @@ pub(crate) struct AskedUrl(pub(crate) Uri);
 #[derive(Debug)]
 pub(crate) struct Followed {
     pub(crate) response: Response<OriginBody>,
-    /// Its URL. After a redirect it lacks the query, which may be a signature.
+    /// The response's URL. After a redirect it lacks the query, which may be a signature.
     pub(crate) url: Uri,
     /// The fields of the first server's redirects, in their order.
     pub(crate) redirects: Vec<HeaderMap>,
-    /// Those of the redirects of other servers.
+    /// The fields of the redirects of other servers.
     later_redirects: Vec<HeaderMap>,
     /// Whether a redirect has led to another server.
     pub(crate) has_left: bool,
-    /// Set if redirects have led a `GET` to a body.
+    /// The last request, for further ranges. Set if redirects have led a `GET` to a body.
     pub(super) target: Option<Arc<RedirectTarget>>,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct RedirectTarget {
     later_redirects: Vec<HeaderMap>,
 }
 
-/// What the requests of a chain of redirects may carry.
+/// The fields and credentials that the requests in a chain of redirects may carry.
 #[derive(Clone, Copy)]
 pub(crate) enum RedirectRights<'a> {
     /// Only the fields of the first request.
@@ -80,7 +80,7 @@ pub(crate) trait Challenges: Sync {
     /// The `Authorization` with which a request begins.
     fn known(&self, elsewhere: Option<&Uri>) -> Option<HeaderValue>;
 
-    /// What follows from the fields of a 401, which has answered a request with the `Authorization` in `sent`.
+    /// Tries to log in after a 401 with the fields `challenge`. `sent` is the `Authorization` of the refused request.
     fn answer<'a>(
         &'a self,
         via: (&'a OriginClient, &'a Route),

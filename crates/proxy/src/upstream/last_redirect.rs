@@ -112,7 +112,7 @@ impl OriginClient {
     }
 }
 
-/// `None`: the target is no longer valid.
+/// Sends a range request straight to the last redirect's target. `None`: the target is no longer valid.
 async fn ask_target(
     client: &OriginClient,
     route: &Route,

@@ -21,9 +21,10 @@ pub(super) const PIN_LIFETIME: Duration = Duration::from_mins(1);
 
 /// Another member, as the cluster has authenticated it.
 pub(crate) trait MemberIdentity: Debug + Send + Sync {
-    /// Its number.
+    /// The member's ID.
     fn id(&self) -> u64;
-    /// Asks it for the certificate that it serves now, in DER. `None`: it does not answer in time, or is of an earlier version.
+    /// Asks the member for the certificate that it serves now, in DER. `None`: it does not answer in time, or is of an
+    /// earlier version.
     fn certificate(&self) -> BoxFuture<'_, Option<Bytes>>;
 }
 
@@ -31,7 +32,7 @@ pub(crate) trait MemberIdentity: Debug + Send + Sync {
 #[derive(Debug)]
 pub(super) struct MemberPin {
     member: Arc<dyn MemberIdentity>,
-    /// Locked during a question, so that a burst of connections shares the answer.
+    /// The member's last answer. Locked during a question, so that a burst of connections shares the answer.
     last: Mutex<LastAnswer>,
 }
 

@@ -45,7 +45,7 @@ const WARN_EVERY: Duration = Duration::from_mins(1);
 /// How long a connection may need after a response to send the rest of the request.
 const REST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The servers that were asked.
+/// One thread's connections to all servers that it has asked.
 #[derive(Debug)]
 pub(super) struct ServerPool {
     tls: Mutex<Arc<ClientConfig>>,
@@ -79,9 +79,9 @@ pub(super) struct PooledServer {
 /// The connections that are kept for later requests.
 #[derive(Debug, Default)]
 struct Idle {
-    /// The most recently used one is last.
+    /// The idle connections, the most recently used last.
     connections: Vec<IdleConnection>,
-    /// Whether a task closes those that get old.
+    /// Whether a task closes the connections that get old.
     is_watched: bool,
 }
 
@@ -95,13 +95,13 @@ struct IdleConnection {
 #[derive(Debug)]
 pub(super) struct ConnectionLease {
     pub(super) sender: RequestSender,
-    /// Whether it has answered a request before, so that the server may be closing it at this moment.
+    /// Whether the connection has answered a request before, so that the server may be closing it at this moment.
     pub(super) is_reused: bool,
-    /// Whether the server closes it after this response.
+    /// Whether the server closes the connection after this response.
     pub(super) is_last: bool,
     /// Whether the request has a body, which hyper may still be sending during the response.
     pub(super) is_upload: bool,
-    /// Who may use it next.
+    /// Which request may use the connection next.
     pub(super) next_user: NextUser,
     slot: Slot,
 }
@@ -133,11 +133,11 @@ pub(super) struct Turn<'a> {
 /// Which kept connections a request may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConnectionReuse {
-    /// Any, because the request can be sent again if the connection turns out to be closed.
+    /// Any kept connection, because the request can be sent again if the connection turns out to be closed.
     Any,
-    /// Only one that is surely open.
+    /// Only a connection that is surely open.
     SurelyOpen,
-    /// None.
+    /// No kept connection, so a new one is opened.
     Never,
 }
 

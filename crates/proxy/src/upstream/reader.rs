@@ -22,7 +22,8 @@ use crate::upstream::counters::OriginCounter;
 
 /// Shortest body that is read from the socket. Copying a shorter one costs less than giving the socket back to hyper.
 const MIN_DIRECT_BYTES: u64 = 64 * 1024;
-/// Most bytes in a chunk that is read from the socket. A relay costs a sixth less than in chunks of 256 KiB, of which hyper holds three.
+/// Maximum number of bytes in a chunk that is read from the socket. A relay costs a sixth less than in chunks of 256
+/// KiB, of which hyper holds three.
 const CHUNK_BYTES: usize = 768 * 1024;
 
 /// The body of a response as a stream of bytes. Like [`OriginBody`], it ends with an error unless it is complete.
@@ -35,7 +36,7 @@ pub(crate) struct BodyReader {
 /// The source of the bytes that follow the unread ones.
 enum Rest {
     Frames(OriginBody),
-    /// Boxed, because most bodies are short, and each would carry this state.
+    /// The socket, read directly. Boxed, because most bodies are short, and each would carry this state.
     Socket(Box<Direct>),
     Nothing,
     /// The socket has failed, and is closed.

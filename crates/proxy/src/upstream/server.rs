@@ -19,15 +19,16 @@ use crate::extent;
 use crate::route::RouteSettings;
 use crate::signing::RequestSignature;
 
-/// A request until it is answered.
+/// A request to an origin, held until it is answered so that it can be sent again.
 #[derive(Debug)]
 pub(super) struct Outgoing {
     pub(super) head: request::Parts,
-    /// `None` once a server may have seen the request, unless it may see it twice.
+    /// The request's body. `None` once a server may have seen the request, unless it may see it twice.
     body: Option<UploadBody>,
     /// Whether a server may see the request twice: it changes nothing there, and it has no body.
     pub(super) is_repeatable: bool,
-    /// Added to each copy that is sent, and never to `head`, which may go to another server.
+    /// The signature for a bucket. It is added to each copy that is sent, and never to `head`, which may go to another
+    /// server.
     pub(super) signature: Option<Box<RequestSignature>>,
 }
 
@@ -35,7 +36,7 @@ pub(super) struct Outgoing {
 #[derive(Debug)]
 pub(super) struct ServerFailure {
     pub(super) error: OriginError,
-    /// Whether another server may be asked.
+    /// Whether the failure ends the request, so that no other server may be asked.
     pub(super) is_final: bool,
 }
 
@@ -59,7 +60,7 @@ impl Outgoing {
         self.head.headers.get(HOST)
     }
 
-    /// Changes what is asked for.
+    /// Sets the request's target and `Host`.
     pub(super) fn address(&mut self, path_and_query: PathAndQuery, host: HeaderValue) {
         self.head.uri = path_and_query.into();
         self.head.headers.insert(HOST, host);
@@ -168,18 +169,18 @@ impl Outgoing {
 }
 
 impl ServerFailure {
-    /// The server has not seen the request.
+    /// A failure after which another server may be asked, such as one before the request was sent.
     pub(super) fn early(error: OriginError) -> Self {
         Self { error, is_final: false }
     }
 
-    /// The server has answered it.
+    /// A failure after the server began to answer. No other server may be asked.
     fn late(error: OriginError) -> Self {
         Self { error, is_final: true }
     }
 }
 
-/// The head is boxed, because the state of every other request would have room for it too.
+/// Signs a request's head. The head is boxed, because the state of every other request would have room for it too.
 async fn signed(
     signature: &RequestSignature,
     mut head: request::Parts,

@@ -5,10 +5,10 @@ use http::{HeaderMap, HeaderName, StatusCode};
 /// The meaning of a status for a cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StatusClass {
-    /// Content, or the way to it.
+    /// Content, a redirect or a confirmation: any status below 400.
     Found,
     Missing,
-    /// This client may not read it. A bucket also says so if it lacks the file.
+    /// This client may not read the resource. A bucket also says so if it lacks the file.
     Denied,
     /// The origin fails or throttles.
     Outage,

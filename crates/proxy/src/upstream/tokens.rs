@@ -22,7 +22,7 @@ use crate::route::Route;
 /// The `User-Agent` of the requests that a mirror makes.
 pub(crate) const OWN_AGENT: HeaderValue =
     HeaderValue::from_static(concat!("straightway/", env!("CARGO_PKG_VERSION")));
-/// Tokens that are kept.
+/// Maximum number of tokens that are kept.
 const MAX_TOKENS: usize = 1024;
 /// Longest answer of a token service, in bytes.
 const MAX_ANSWER_BYTES: usize = 32 * 1024;
@@ -30,14 +30,14 @@ const MAX_ANSWER_BYTES: usize = 32 * 1024;
 const DEFAULT_LIFETIME: Duration = Duration::from_mins(1);
 const MAX_LIFETIME: Duration = Duration::from_mins(5);
 
-/// Most challenges that are answered for one response.
+/// Maximum number of challenges that are answered for one response.
 const MAX_LOGINS: usize = 4;
 
 /// The logins for one response, at all servers on the way to it.
 pub(crate) struct TokenLogin<'a> {
     tokens: &'a Tokens,
     registry: Cow<'a, str>,
-    /// `None`: the origin takes the credentials as they are.
+    /// The scope to request a token for. `None`: the origin takes the credentials as they are.
     scope: Option<&'a str>,
     credentials: Option<&'a HeaderValue>,
     granted: Mutex<Vec<GrantedToken>>,
@@ -72,7 +72,7 @@ impl<'a> TokenLogin<'a> {
         Self { tokens, registry, scope, credentials, granted: Mutex::default() }
     }
 
-    /// What a token is for.
+    /// A token's key in the table: a hash of its registry, server, scope and credentials.
     fn key(&self, elsewhere: Option<&Uri>) -> [u8; 32] {
         let server =
             elsewhere.and_then(|url| Some(format!("{}://{}", url.scheme()?, url.authority()?)));
@@ -172,7 +172,7 @@ fn token_url(fields: &HeaderMap, scope: Option<&str>) -> Option<Uri> {
     url.parse().ok()
 }
 
-/// The token and its lifetime, or else the head for the client.
+/// Requests a token from a token service. Returns it with its lifetime, or the head of the refusal for the client.
 async fn ask(
     client: &OriginClient,
     route: &Route,

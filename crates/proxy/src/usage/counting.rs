@@ -15,7 +15,7 @@ use crate::store::attributes::{DecodedAttributes, decode};
 const MAX_BLOBS: usize = 100_000;
 /// Limit on the bytes of the prefixes that blobs may count for.
 const MAX_LABEL_BYTES: usize = 1 << 20;
-/// The groups of rows. Those of the routes follow.
+/// The index of the group for the node's own objects. The groups for unrouted responses and for each route follow.
 const OWN: usize = 0;
 const UNROUTED: usize = 1;
 const ROUTES: usize = 2;
@@ -26,7 +26,7 @@ pub struct UsageCounter<'a> {
     routes: &'a Routes,
     owners: Owners<'a>,
     node: &'a str,
-    /// How the wanted keys begin. None begins with another.
+    /// The prefixes of the wanted keys. No prefix begins with another.
     prefixes: Vec<String>,
     /// For each mirror that the prefix reaches, how the wanted paths below its own begin. Its keys for other servers have no prefix.
     below_mirrors: Vec<Option<String>>,
@@ -39,7 +39,8 @@ pub struct UsageCounter<'a> {
 }
 
 impl<'a> UsageCounter<'a> {
-    /// `typed` is the beginning of a key, a path or a client's URL. `node` is the host by which the operator reaches the node.
+    /// Creates a counter for a prefix. `typed` is the beginning of a key, a path or a client's URL. `node` is the host
+    /// by which the operator reaches the node.
     pub fn new(routes: &'a Routes, typed: &str, node: &'a str) -> Self {
         let mut prefixes = routes.resolve_prefix(typed, node);
         prefixes.push(typed.to_owned());
@@ -59,7 +60,7 @@ impl<'a> UsageCounter<'a> {
         }
     }
 
-    /// How the keys begin that must be added. None begins with another.
+    /// The prefixes of the keys that must be passed to [`Self::add`]. No prefix begins with another.
     pub fn ranges(&self) -> Vec<String> {
         let mut ranges = self.prefixes.clone();
         // A mirror's blobs, and its files from other servers, lie below other prefixes than their paths.
@@ -123,7 +124,7 @@ impl<'a> UsageCounter<'a> {
         }
     }
 
-    /// The result.
+    /// Ends the count, and returns this cache's survey.
     pub fn finish(self) -> UsageSurvey {
         let routes: Vec<_> = self.routes.iter().collect();
         let label = |group: usize, prefix: String| {
@@ -165,7 +166,7 @@ impl<'a> UsageCounter<'a> {
         }
     }
 
-    /// `row` is where the blob counts if it has no name.
+    /// Counts a blob. `row` is where the blob counts if it has no name.
     fn add_blob(&mut self, number: u64, group: usize, row: Option<&str>, amount: UsageAmount) {
         if let Some((sum, _)) = self.blobs.get_mut(&number) {
             *sum += amount;

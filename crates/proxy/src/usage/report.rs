@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::survey::{UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
 
-/// What takes the space of a node or a cluster.
+/// The space used on a node or in a cluster, by key prefix and by route.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct UsageReport {
     /// The sum of `rows` and `rest`, and that of `routes`.
@@ -25,9 +25,9 @@ pub struct UsageReport {
 pub struct RouteUsage {
     /// The name of the route.
     pub route: Option<String>,
-    /// What the objects are.
+    /// The kind of the objects.
     pub kind: UsageKind,
-    /// What they take.
+    /// The bytes and the number of the objects.
     #[serde(flatten)]
     pub amount: UsageAmount,
 }

@@ -5,7 +5,7 @@ use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-/// Most rows that can be asked for.
+/// Maximum number of rows that can be asked for.
 pub const MAX_ROWS: usize = 1000;
 
 /// Stored bytes and objects.
@@ -13,7 +13,7 @@ pub const MAX_ROWS: usize = 1000;
 pub struct UsageAmount {
     /// Bytes in the cache file, headers included.
     pub bytes: u64,
-    /// Objects. A response is one, with all its variants and slices.
+    /// The number of objects. A response is one, with all its variants and slices.
     pub objects: u64,
 }
 
@@ -24,7 +24,7 @@ impl AddAssign for UsageAmount {
     }
 }
 
-/// What the objects of a row are.
+/// The kind of the objects in a row of a usage report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UsageKind {
@@ -41,11 +41,11 @@ pub enum UsageKind {
 /// Which objects a row stands for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UsageLabel {
-    /// How their keys begin. Empty for all objects of a route that have no other row.
+    /// The prefix of the objects' keys. Empty for all objects of a route that have no other row.
     pub prefix: String,
-    /// The name of their route.
+    /// The name of the objects' route.
     pub route: Option<String>,
-    /// What they are.
+    /// The kind of the objects.
     pub kind: UsageKind,
     /// The path or URL that clients use for the prefix.
     pub path: Option<String>,
@@ -54,15 +54,15 @@ pub struct UsageLabel {
 /// The objects with one prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageRow {
-    /// Which they are.
+    /// The prefix, route and kind of the objects.
     #[serde(flatten)]
     pub label: UsageLabel,
-    /// What they take.
+    /// The bytes and the number of the objects.
     #[serde(flatten)]
     pub amount: UsageAmount,
 }
 
-/// The space that the objects of one cache take, before blobs have met their names.
+/// The space that the objects of one cache take, before blobs are assigned to repositories.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct UsageSurvey {
     /// All objects but `blobs`.

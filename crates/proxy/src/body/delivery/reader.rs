@@ -1,4 +1,4 @@
-//! One client's way through a range of a body, from source to source.
+//! Reads a range of a body for one client, and switches to another source when one is lost.
 use std::future::poll_fn;
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ use crate::store::stored_response::StoredResponse;
 use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
 
-/// How long in all a reader lets slower ones hold back a body that is not stored.
+/// The total time that a reader waits for slower readers of a body that is not stored.
 const HOLD_BACK_TIMEOUT: Duration = Duration::from_millis(250);
-/// The same, after the origin was unavailable when the reader wanted to leave.
+/// How long a reader waits for slower readers again, after the origin was unavailable to take over.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// Reads a range of one version of a response.
@@ -44,23 +44,26 @@ pub(crate) struct DeliveryReader {
     progress: BodyProgress,
     /// Whether the client got its first bytes straight from the cache, and a checksum of them would be needed to resume.
     lacks_checksum: bool,
-    /// Whether it delivers a whole body with a digest. The cache and shared transfers have their own checks, so a reader that has to
-    /// leave them hashes the origin's body from its start.
+    /// Whether the reader delivers a whole body that has a digest. The cache and shared transfers check the digest
+    /// themselves, so a reader that switches to the origin must hash the body from its start.
     has_digest: bool,
-    /// Whether a member was told that the bytes are verified. It would store unhashed ones of the origin as such.
+    /// Whether the receiving member was told that the bytes are verified. It would then store unhashed bytes from the
+    /// origin as verified too.
     pub(crate) is_vouched: bool,
 }
 
 /// Where the next bytes come from. `base` is the offset of the source's first byte in the whole body.
 enum Source {
     None,
-    /// `stays`: the origin cannot take over, so the reader keeps the object although the cache needs its space.
+    /// An object in the cache. `stays`: the origin cannot take over, so the reader keeps the object although the cache
+    /// needs its space.
     Object {
         object: Object,
         base: u64,
         stays: bool,
     },
-    /// `wait_left` is the time for which slower readers may still hold this one back. `stays`: it reads what was written of an unstored body.
+    /// A body that is still arriving. `wait_left` is how long slower readers may still delay this one. `stays`: the
+    /// reader continues with the written part of a body that was not stored.
     Shared {
         body: Arc<SharedBody>,
         reader: SharedReader,
@@ -68,7 +71,7 @@ enum Source {
         wait_left: Duration,
         stays: bool,
     },
-    /// The last source: a reader never leaves it.
+    /// A response from the origin. A reader never leaves this source.
     Origin(Box<OriginStream>),
 }
 
@@ -136,12 +139,13 @@ impl DeliveryReader {
         Some(reader)
     }
 
-    /// Begins at this place in a body that arrives.
+    /// Sets the first source to a body that is still arriving, at the position of `reader`.
     pub(crate) fn reading(self, body: Arc<SharedBody>, reader: SharedReader) -> Self {
         Self { source: Source::shared(body, reader, 0), ..self }
     }
 
-    /// Lets the reader go on with a new response of the origin that begins with the same bytes. The client must have no others.
+    /// Starts a checksum of the delivered bytes if one is needed to prove that a new response begins with the same
+    /// bytes. Call it before the client gets its first byte.
     pub(crate) fn keep_checksum(&mut self) {
         // A validator does not tell whether the bytes that a transfer has not verified yet are right.
         if self.has_digest && matches!(self.cached, Some(CachedBody::Arriving(_)))
@@ -387,7 +391,7 @@ impl Source {
     }
 }
 
-/// The next step in a shared body. `None`: slower readers have used up this one's `wait_left`.
+/// Reads the next bytes of a shared body. `None` if waiting for slower readers has used up `wait_left`.
 async fn read_shared(reader: &mut SharedReader, wait_left: &mut Duration) -> Option<Next> {
     let unhindered = poll_fn(|cx| match reader.poll_next(cx) {
         Poll::Pending if reader.is_held_back() => Poll::Ready(None),

@@ -33,7 +33,7 @@ impl Delivery {
         Self { len: Some(bytes.len() as u64), bytes: Box::pin(stream::iter([Ok(bytes)])) }
     }
 
-    /// Bytes that the node makes itself.
+    /// Wraps a stream of bytes that the node generates itself.
     pub(crate) fn of_stream(
         bytes: impl Stream<Item = Result<Bytes, ProxyError>> + Send + 'static,
         len: Option<u64>,
@@ -48,7 +48,7 @@ impl Delivery {
         Self { bytes: Box::pin(parts.chain(framing(end))), len: Some(len) }
     }
 
-    /// The number of all its bytes, if that is known.
+    /// The total length in bytes, if it is known.
     pub fn content_length(&self) -> Option<u64> {
         self.len
     }

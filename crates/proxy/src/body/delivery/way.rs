@@ -7,15 +7,15 @@ use straightway_cache::{CacheError, Object};
 
 use crate::request::ProxyRequest;
 
-/// Bytes at a time for a reader that copies them.
+/// The size of one read, in bytes, for a reader that copies.
 const COPY_BYTES: u64 = 64 * 1024;
 
 /// How an object is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BodyWay {
-    /// Whole windows of frames.
+    /// In windows of the frames in which the node holds the body in memory.
     Framed,
-    /// Slices of the mapping.
+    /// As slices of the memory-mapped cache file.
     Mapped,
     /// Short pieces that user code may read. They are copies, unless they lie in a frame.
     Copied,

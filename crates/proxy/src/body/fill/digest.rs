@@ -31,7 +31,8 @@ pub(super) fn is_promised(request: &ProxyRequest, body: &SlicedBody) -> bool {
     request.hasher(body.head.headers(), Some(body.len)).is_some()
 }
 
-/// Whether the check can be expected to reach the end: a reader wants the whole body, or ranges have left no slice missing.
+/// Whether the digest check can be expected to reach the end: a reader wants the whole body, or ranges have left no
+/// slice missing.
 pub(super) fn is_due(
     bodies: &BodyService,
     request: &ProxyRequest,
@@ -73,7 +74,8 @@ pub(super) async fn check(
     fill.change(|state| state.check = verdict);
 }
 
-/// Also returns when the newest slice was stored, if all are.
+/// Hashes all slices in order. Also returns when the newest slice was stored (Unix milliseconds), if all are stored.
+/// `None` if a slice cannot be read.
 async fn hash(
     bodies: &BodyService,
     request: &ProxyRequest,
@@ -135,10 +137,10 @@ async fn hold(
     None
 }
 
-/// A slice as it has arrived and in the cache, as far as the fill holds it.
+/// The fill's handles on a slice: the bytes as they arrived, and the object in the cache. Either may be absent.
 type Held = (Option<Arc<SharedBody>>, Option<Object>);
 
-/// `None`: the slice is yet to come. `Some(None)`: it will not.
+/// The fill's handles on a slice. `None` if the slice is yet to arrive, and `Some(None)` if it never will.
 #[expect(clippy::option_option, reason = "the outer one ends a wait")]
 fn arrived(
     bodies: &BodyService,
@@ -162,7 +164,7 @@ fn arrived(
     }
 }
 
-/// Adds a slice that is in memory, or was written and not stored.
+/// Hashes a slice that is in memory, or was written and not stored.
 async fn add_arrived(sums: &mut BackgroundHasher<Sums>, slice: &SharedBody) -> Option<()> {
     let mut reader = slice.reader(0, slice.len);
     let mut stays = false;

@@ -12,7 +12,7 @@ use crate::request::ProxyRequest;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::SliceFailure;
 
-/// How often speeds, pauses and revoked pins are looked at.
+/// How often a fill checks its speed, its pauses and whether pins were revoked.
 const TICK: Duration = Duration::from_millis(50);
 
 struct Driver {
@@ -20,7 +20,7 @@ struct Driver {
     /// The request that began the fill. It says which digest the body has.
     cause: Arc<ProxyRequest>,
     fill: Arc<SliceFill>,
-    /// The requests that the table counts for this fill.
+    /// The number of this fill's running requests that the table of fills has counted.
     counted: usize,
     has_fetched: bool,
 }
@@ -58,7 +58,8 @@ pub(super) async fn drive(
 }
 
 impl Driver {
-    /// Returns the slices that were released.
+    /// Starts the requests that are due, and releases the slices that no reader needs. Returns the indices of the
+    /// released slices.
     fn step(&mut self, state: &mut FillState) -> BTreeSet<u64> {
         let now = Instant::now();
         let body = &self.fill.body;
@@ -97,7 +98,7 @@ impl Driver {
         self.release(state)
     }
 
-    /// Adapts the number of connections, and has stragglers repeated.
+    /// Adapts the number of connections to the speed, and repeats unusually slow requests.
     fn watch_speed(&self, state: &mut FillState, now: Instant) {
         let FillState { schedule, fetched, received, .. } = state;
         let mut received = *received;

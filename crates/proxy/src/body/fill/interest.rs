@@ -17,14 +17,14 @@ use crate::store::responses::ResponseStore;
 use crate::store::stored_response::SlicedBody;
 use crate::store::transient::TransientBody;
 
-/// Most slices that are fetched ahead of a reader.
+/// Maximum number of slices that are fetched ahead of a reader.
 const WINDOW: u64 = 32;
-/// Most slices that a fill keeps pinned ahead of a reader.
+/// Maximum number of slices that a fill keeps pinned ahead of a reader.
 const MAX_PINNED: u64 = 128;
-/// The window of a body that is too large is at most this part of the cache without its keeps.
+/// For a body too large to keep, the read-ahead is at most the cache's space outside keeps, divided by this.
 const TRANSIENT_PART: u64 = 8;
 const MIN_TRANSIENT_WINDOW: u64 = 2;
-/// Most interests without a client in one fill.
+/// Maximum number of ranges that one fill continues to fetch after their clients have left.
 const MAX_BACKGROUND: usize = 64;
 
 /// Keeps a fill working on the slices that one reader has yet to read.
@@ -36,9 +36,10 @@ pub(crate) struct Enrolment {
     pub(super) outlives_reader: bool,
 }
 
-/// Begins a fill with the response that has brought its head. That has the body from `start` up to `end`, or further.
+/// Begins a fill with the response that brought the head, which contains at least `bytes`.
 ///
-/// The result keeps the first slices for the client until it has a reader. `transient`: the body is not kept.
+/// The result holds the first slices until the client has a reader. `transient` is set if the body is only shared, and
+/// not kept.
 pub(crate) fn begin(
     bodies: &Arc<BodyService>,
     request: &Arc<ProxyRequest>,
@@ -166,7 +167,7 @@ impl Drop for Enrolment {
     }
 }
 
-/// Whether the missing slices of a body are admitted. Its head may have outlived most of them.
+/// Whether the cache admits the missing slices of a body. A stored head may have outlived most of its slices.
 fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &SlicedBody) -> bool {
     let missing = (0..body.count()).filter(|index| !store.may_hold(&body.key(*index)));
     let bytes = missing.map(|index| body.bytes(index)).map(|bytes| bytes.end - bytes.start);
@@ -182,7 +183,7 @@ pub(crate) fn has_room_for_transient(store: &ResponseStore) -> bool {
     !store.has_keeps() || needed <= store.unkept_capacity()
 }
 
-/// The slices that such a fill pins: twice its window, for slower readers.
+/// The number of slices that the fill of an unkept body pins: about twice its window, for slower readers.
 fn transient_reach(window: u64) -> u64 {
     2 * window + 1
 }

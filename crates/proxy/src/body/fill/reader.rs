@@ -1,4 +1,5 @@
-//! One reader's way through the slices of a body. It joins the fill only if a slice is missing or unverified, so a hit needs none.
+//! Opens the slices of a body for one reader. The reader joins the fill only if a slice is missing or unverified, so a
+//! hit needs none.
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -31,7 +32,8 @@ const PINNED_AT_ONCE: usize = 128;
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the last bytes of a range wait for the verdict on the whole body. Some clients give up after ten seconds.
 pub(crate) const RANGE_VERDICT_TIMEOUT: Duration = Duration::from_secs(8);
-/// The longest range that is passed on while its slice is fetched, and the most bytes before its end that it waits for.
+/// The maximum length of a range that gets its own request while its slice is fetched. A range that ends within this
+/// many bytes of the slice's start waits for the slice instead.
 pub(crate) const SHORT_RANGE_BYTES: u64 = 1 << 20;
 
 /// An open slice.
@@ -44,11 +46,11 @@ pub(crate) enum OpenSlice {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SliceSource {
     Cache,
-    /// From the requests of other clients.
+    /// From requests to the origin that other clients started.
     Joined,
-    /// From requests that it causes.
+    /// From requests to the origin that this client starts.
     Origin,
-    /// From a request of its own for just this range, while the slice is filled behind it.
+    /// From a separate request for just this range, while the slice is fetched in the background.
     Passed,
 }
 
@@ -57,12 +59,12 @@ pub(crate) struct SliceReader {
     bodies: Arc<BodyService>,
     request: Arc<ProxyRequest>,
     body: SlicedBody,
-    /// The slices that it has yet to open.
+    /// The indices of the slices that are still to be opened.
     rest: Range<u64>,
     is_whole: bool,
-    /// Whether it delivers the whole body on the word of the head, which says that all slices have the digest.
+    /// Whether the whole body is delivered without hashing, because the stored head marks all slices as verified.
     trusts_head: bool,
-    /// Stored slices from the first of `rest` on.
+    /// The pinned slices ahead of the reader, starting with the first of `rest`.
     pinned: VecDeque<Object>,
     enrolment: Option<Enrolment>,
     /// The fill that ran when the response began. It may be hashing the slices, although the reader needs none from it.
@@ -172,7 +174,7 @@ impl SliceReader {
         }
     }
 
-    /// Pins the next slices. Returns whether that has ended at one that is not stored.
+    /// Pins the next slices. Returns `true` if it stopped at a slice that is not stored.
     async fn pin_ahead(&mut self) -> bool {
         let unpinned = self.rest.clone().take(MAX_AHEAD).skip(self.pinned.len());
         for index in unpinned.take(PINNED_AT_ONCE) {
@@ -195,7 +197,8 @@ impl SliceReader {
         self.pinned.iter().all(|slice| covers(&self.body, slice))
     }
 
-    /// Has a missing slice fetched, to learn whether the origin still has this version. `None`: it has not.
+    /// Fetches a missing slice to learn whether the origin still has this version. `None` if the origin's ranges are
+    /// unusable or the disk is stalled.
     async fn confirm(&self, index: u64) -> Option<()> {
         let probe =
             Enrolment::new(&self.bodies, &self.request, &self.body, index..index + 1, false);
@@ -208,7 +211,7 @@ impl SliceReader {
         (!are_ranges_useless && !self.bodies.store.is_stalled()).then_some(())
     }
 
-    /// The store, in which a slice that was fetched ahead for another member's reader is no hit for that reader.
+    /// The store to read from. Lookups are not counted as hits if the slice was prefetched for another member's reader.
     fn store(&self) -> Cow<'_, ResponseStore> {
         match self.request.stripe {
             StripeRole::Slice { is_use: false, .. } => Cow::Owned(self.bodies.store.uncounted()),

@@ -23,10 +23,10 @@ use crate::shared::transfer::schedule::{SliceFailure, SliceState, StreamTurn};
 use crate::shared::transfer::shared_body::SharedBody;
 use crate::upstream::StatusClass;
 
-/// The pause after a refusal that names none, and the longest one.
+/// The pause after the origin throttles a request without saying how long to wait.
 const DEFAULT_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_mins(5);
-/// The least time that a response gets for its head, before another request is sent beside it.
+/// The minimum wait for a response head before a second request is sent in parallel.
 const LATE_HEAD: Duration = Duration::from_secs(4);
 /// Slices stay in memory for a reader that is at most this many behind.
 const MAX_KEPT_DISTANCE: u64 = 8;
@@ -102,7 +102,7 @@ impl SliceJob {
         Ok(())
     }
 
-    /// Asks a second time if the response is a straggler that does not begin at all.
+    /// Requests a slice, and sends a second request if the response head is unusually late. The first answer wins.
     async fn ask_in_time(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
         let began = Instant::now();
         let second = async {
@@ -181,7 +181,7 @@ impl SliceJob {
         Err(SliceFailure::OtherVersion)
     }
 
-    /// Receives a claimed slice. Returns the stream behind its last byte, while it is still being committed.
+    /// Receives a claimed slice. Returns the stream, positioned after the slice, without waiting for the commit.
     async fn receive(
         &self,
         index: u64,

@@ -75,7 +75,7 @@ impl HttpCache {
 }
 
 impl CheckedFile {
-    /// A response that has only verified bytes, and breaks off where these end.
+    /// Answers a range from verified, stored bytes only. The body fails at the first byte that is not verified.
     async fn verified(&self, bytes: &Range<u64>) -> Option<ProxyResponse> {
         let is_whole = *bytes == (0..self.len);
         let mut request = self.request_for(Some(bytes).filter(|_| !is_whole));
@@ -91,7 +91,8 @@ impl CheckedFile {
         self.admit(bytes.end == self.len).await.then_some(response)
     }
 
-    /// The whole file while its ledger refuses, and so keeps no checksums. Each block is compared with an earlier, verified read.
+    /// Sends the whole file while its ledger refuses ranges and records no checksums. The file is first verified in a
+    /// separate read, and each block is compared with that read.
     async fn verified_first(&self) -> Result<ProxyResponse, ProxyError> {
         let right = self.right_sums().await?.into_iter();
         let response = self.read(None).await?;
@@ -112,7 +113,8 @@ impl CheckedFile {
         Ok(ProxyResponse { body: ProxyBody::Stream(trickling(pieces.boxed(), len)), ..response })
     }
 
-    /// Continues a response of [`Self::verified`] through the ledger.
+    /// Wraps a response of [`Self::verified`], so that after a break it continues with unverified bytes that the ledger
+    /// records.
     fn with_fallback(self, response: ProxyResponse, bytes: Range<u64>) -> ProxyResponse {
         let ProxyBody::Stream(body) = response.body else { return response };
         let len = bytes.end - bytes.start;

@@ -17,14 +17,15 @@ pub(super) struct BlockReader {
     /// The bytes of the file that the body has yet to yield.
     pub(super) rest: Range<u64>,
     unread: Bytes,
-    /// The number of the next block, with its checksum and its wanted bytes so far.
+    /// The index of the block being read. `sum` and `pieces` hold its checksum and its wanted bytes so far.
     pub(super) block: u64,
     sum: Digest,
     pieces: Vec<Bytes>,
 }
 
 impl BlockReader {
-    /// `bytes` are whole blocks of the file. Fails if the body has another length.
+    /// Reads a body that contains `bytes`, which must be whole blocks of the file. Fails if the body has another
+    /// length.
     pub(super) fn new(body: ProxyBody, bytes: Range<u64>) -> Result<Self, ProxyError> {
         let fits = |body: &Delivery| {
             body.content_length().is_none_or(|len| len == bytes.end - bytes.start)
@@ -69,7 +70,7 @@ impl BlockReader {
         Ok((self.sum.finalize_reset(), std::mem::take(&mut self.pieces)))
     }
 
-    /// The index in the next bytes that is nearest to an offset of the file.
+    /// Converts an offset in the file to an index into `next`, clamped to its bounds.
     fn place_of(&self, offset: u64, next: &[u8]) -> usize {
         next.len()
             .min(usize::try_from(offset.saturating_sub(self.rest.start)).unwrap_or(usize::MAX))

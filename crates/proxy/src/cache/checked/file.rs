@@ -34,7 +34,7 @@ const QUORUM_PAUSES_MS: [u64; 5] = [0, 50, 200, 750, 2000];
 /// Yields a member's ID and its state, if it answers.
 type LedgerCall = BoxFuture<'static, Option<(u64, LedgerNews)>>;
 
-/// A body with a digest, as one client may read it.
+/// One client's handle on a file with a digest, and on the ledger of the file's unverified ranges.
 #[derive(Clone)]
 pub(super) struct CheckedFile {
     pub(super) cache: Arc<HttpCache>,
@@ -44,7 +44,8 @@ pub(super) struct CheckedFile {
     pub(super) ledger: watch::Sender<RangeLedger>,
 }
 
-/// Has this member's claim. It outlives its client, so that a repeated range finds the work done.
+/// The background task that verifies the whole file to settle its ledger. It outlives its client, so that a repeated
+/// range finds the work done.
 struct SettlingTask(CheckedFile);
 
 impl HttpCache {
@@ -78,7 +79,8 @@ impl CheckedFile {
         self.request.derived(Method::GET, fields)
     }
 
-    /// Its response, with bytes that this thread may read.
+    /// Requests a range, or the whole file, through the cache. The bytes are not memory-mapped, so this thread may read
+    /// them.
     pub(super) async fn read(
         &self,
         bytes: Option<&Range<u64>>,
@@ -107,7 +109,8 @@ impl CheckedFile {
         Err(OriginError::WrongDigest.into())
     }
 
-    /// To be called before a response is cut. Its client may be slow to get there, and has to meet the refusal when it resumes.
+    /// Restarts the period in which ranges are refused, if one is running. Call it before aborting a response, because
+    /// a slow client must still be refused when it resumes.
     pub(super) async fn renew_refusal(mut self) {
         if self.ledger.borrow().is_refusing() {
             let now = Instant::now();
@@ -121,8 +124,8 @@ impl CheckedFile {
         self.ledger.borrow().is_shared(block)
     }
 
-    /// To be called before unverified blocks are sent, because a client may keep the start of a response that breaks off.
-    /// They wait for the digest unless a quorum has their checksums.
+    /// Records the checksums of unverified blocks. Call it before sending them, because a client may keep the start of
+    /// a broken response. If no quorum gets the checksums, it waits until the whole file is verified.
     pub(super) async fn record(&self, list: &BlockSums) -> Result<(), ProxyError> {
         let is_shared = (list.first..).take(list.sums.len()).all(|block| self.is_shared(block));
         let has_quorum = is_shared || self.share(list).await;
@@ -159,8 +162,8 @@ impl CheckedFile {
         false
     }
 
-    /// Has checksums and the state of the ledger outlast this process, in the journal and at the other members.
-    /// Returns the members that have answered. It waits for all, because one that it misses may still rely on earlier answers.
+    /// Saves checksums and the ledger's state in the journal, and sends them to the other members. Returns the IDs of
+    /// those that answered. It waits for all, because a member that misses the call may still rely on earlier answers.
     async fn exchange(&self, sums: &BlockSums) -> Vec<u64> {
         let answers = join_all(self.calls(sums)).await;
         self.save(sums);
@@ -258,12 +261,13 @@ impl CheckedFile {
         self.is_quorum_with(current.map(|(id, _)| *id))
     }
 
-    /// A settled ledger holds nothing back, so an open one counts only once it has compared the right checksums.
+    /// Whether another member's ledger is still open although this one is settled. Its answer counts only once it has
+    /// compared the verified checksums, because a settled ledger holds nothing back.
     fn is_behind(&self, news: &LedgerNews) -> bool {
         news.is_open && self.stage() == LedgerStage::Settled
     }
 
-    /// Reads the file as a client that is cut off if the digest is wrong.
+    /// Reads the whole file and returns the checksum of each block. Fails if the digest is wrong.
     pub(super) async fn right_sums(&self) -> Result<Vec<u64>, ProxyError> {
         let ProxyResponse { head, body, .. } = self.read(None).await?;
         if head.status() != StatusCode::OK {
@@ -277,7 +281,7 @@ impl CheckedFile {
         Ok(right)
     }
 
-    /// Has all members compare their ledgers with the checksums of a read that has had the digest.
+    /// Has all members compare their ledgers with the checksums of a verified read.
     pub(super) async fn publish(&self, right: &[u64]) {
         let mut first = 0;
         for sums in right.chunks(MAX_SUMS) {
@@ -293,7 +297,8 @@ impl CheckedFile {
         self.exchange(&list).await;
     }
 
-    /// One for each member that answers. It sends checksums and the state of the ledger, and merges that member's state.
+    /// Creates a call to each reachable member. A call sends checksums and the state of the ledger, and merges that
+    /// member's state.
     fn calls(&self, sums: &BlockSums) -> Vec<LedgerCall> {
         let Some(members) = self.members() else { return Vec::new() };
         let news = self.ledger.borrow().news(Instant::now());
@@ -330,7 +335,7 @@ impl CheckedFile {
     }
 }
 
-/// Cuts a range that may be right.
+/// The error that aborts a range whose bytes could not be verified.
 pub(super) fn unverified() -> ProxyError {
     OriginError::Broken(
         "the file could not be verified, because it broke off or most members do not answer".into(),
@@ -356,7 +361,8 @@ impl SettlingTask {
         }
     }
 
-    /// Whether this member reads the file. Two readers would only waste work.
+    /// Tries to become the one member that verifies the file, and returns whether it has. A second reader would only
+    /// waste work.
     async fn claim(&self) -> bool {
         let claim = Some(u64::from(getrandom::u32().unwrap_or_default()) + 1);
         self.0.ledger.send_modify(|ledger| ledger.claim = claim);

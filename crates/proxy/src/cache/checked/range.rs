@@ -1,4 +1,4 @@
-//! [`NotedRange`]: sends bytes that may be unverified, each after the checksum of its block would outlast this process.
+//! [`NotedRange`]: sends bytes that may be unverified, but only after the checksum of their block has been saved.
 use std::ops::Range;
 use std::time::Duration;
 
@@ -19,18 +19,18 @@ use crate::ranges::content_range;
 use crate::shared::transfer::range_ledger::{BLOCK_BYTES, BlockSums, LedgerStage};
 use crate::upstream::OriginError;
 
-/// The blocks that share one call to the members, and how long the first one waits for the others.
+/// Maximum number of blocks in one call to the members. The first block waits at most `BATCH_DELAY` for the others.
 const BATCH_BLOCKS: usize = 16;
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) struct NotedRange {
     file: CheckedFile,
     wanted: Range<u64>,
-    /// `None`: all wanted bytes are read.
+    /// The source of the blocks. `None` once all wanted bytes are read.
     blocks: Option<BlockReader>,
     /// The checksums so far, if the whole file is wanted.
     whole: Option<Vec<u64>>,
-    /// For the memory of the last batch.
+    /// The memory permits for the last batch of blocks.
     permits: Vec<OwnedSemaphorePermit>,
 }
 

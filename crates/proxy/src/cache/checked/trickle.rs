@@ -12,14 +12,14 @@ use crate::error::ProxyError;
 
 /// The silence after which one byte is sent. Some clients give up below one byte in a second.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Enough for more than four hours.
+/// The number of bytes held back, to be sent one at a time during a wait. They last more than four hours.
 const RESERVE_BYTES: usize = 64 << 10;
 
 /// Pieces of a body, none of which is empty.
 type Source = BoxStream<'static, Result<Vec<Bytes>, ProxyError>>;
 
 struct Trickle {
-    /// `None`: it has ended well.
+    /// The rest of the body. `None` after it has ended successfully.
     source: Option<Source>,
     held: VecDeque<Bytes>,
     held_bytes: usize,

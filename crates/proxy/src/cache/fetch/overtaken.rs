@@ -14,7 +14,8 @@ use crate::store::attributes::Slices;
 use crate::store::stored_response::StoredResponse;
 
 impl OriginFetch {
-    /// Whether a kept response may have come since the lookup. The refusal of a client's own login ends its access in any case.
+    /// Whether a kept response may have been stored since the lookup. Always `false` if the origin refused the client's
+    /// login, because that ends its access in any case.
     pub(super) fn may_be_overtaken(&self) -> bool {
         let store = &self.cache.store;
         let stale = self.stale.as_ref().and_then(CachedResponse::entry);
@@ -23,8 +24,8 @@ impl OriginFetch {
             && !(self.verdict == AnswerVerdict::Refusal && self.request.is_personal())
     }
 
-    /// Goes on as if the lookup had been made now: a fresh response answers the client, and a stale one is judged with the answer. It
-    /// does not count as seen, so only a whole body can replace it.
+    /// Repeats the lookup. A fresh response answers the client, and a stale one becomes this fetch's stale response.
+    /// `seen` does not change, so only a whole body can replace that response.
     pub(super) async fn catch_up(&mut self) -> Option<ObtainedResponse> {
         let store = self.cache.store.uncounted();
         let found = self.cache.look_up_in(&store, &self.request, false).await;

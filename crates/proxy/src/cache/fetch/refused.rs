@@ -11,22 +11,22 @@ use crate::upstream::OriginError;
 /// What keeps a response out of the cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StoreObstacle {
-    /// A rule of caching.
+    /// A caching rule forbids storing the response.
     Rule(NotStored),
-    /// It says nothing that could replace the stored response.
+    /// The response says nothing that could replace the stored response.
     Unrelated,
-    /// It is too large to keep, always or now.
+    /// The body is too large to keep, always or now.
     Length(Reason),
-    /// It is not a slice, and the client's range cannot be cut from it.
+    /// The response is not a slice, and the client's range cannot be cut from it.
     Range,
-    /// Another member keeps it.
+    /// The member that owns the response stores it.
     Owner,
-    /// The attempt to store it has failed.
+    /// The attempt to store the response has failed.
     Cache,
 }
 
 impl OriginFetch {
-    /// Why a response is not stored.
+    /// Turns an obstacle into the reason why a response is not stored, and records that for `explain`.
     pub(super) fn refuse(&mut self, response: &OriginResponse, obstacle: StoreObstacle) -> Reason {
         let request = &*self.request;
         let head = &response.head;
@@ -58,7 +58,8 @@ impl OriginFetch {
         reason
     }
 
-    /// The reason of an earlier request whose response was never fresh. The rules refuse a range before they look at that.
+    /// The reason recorded for an earlier response that was never fresh, if any. The caching rules refuse a range
+    /// before they check its lifetime.
     fn lacked_lifetime(&self) -> Option<Reason> {
         let last =
             self.cache.bodies.refusals.last(&self.request).filter(|last| !last.is_outdated)?;
@@ -77,7 +78,7 @@ impl OriginFetch {
         }
     }
 
-    /// Why a 304 does not renew the stored response. `head` is what it would have made of it.
+    /// Why a 304 does not renew the stored response. `head` is the stored head with the 304 applied.
     pub(super) fn refuse_update(&self, head: &Stored) -> Reason {
         let whole = ResponseHead { status: head.status(), headers: head.headers() };
         // Without a rule against it, the origin has signed in the connection.

@@ -32,7 +32,8 @@ impl OriginFetch {
         origins.send(request, self.outgoing(), via).await
     }
 
-    /// An import without a keep puts a file on another member if its owner lacks room. A copy here would evict the rest of that import.
+    /// Whether the response should stay only on the member that holds it, because it was imported without a keep. Such
+    /// an import uses another member if the owner lacks room, and a copy here would evict the rest of the import.
     fn stays_with_holder(&self) -> bool {
         let bodies = &self.cache.bodies;
         let key = self.request.key();
@@ -41,7 +42,8 @@ impl OriginFetch {
             && !self.request.stripe.is_slice()
     }
 
-    /// Whether a response that another member has stored would do. Not if this member or the client may know better.
+    /// Whether a former owner's stored response may replace a request to the origin. Not if this member has a stale
+    /// response or a recorded refusal, or the client's directives may forbid it.
     fn may_take_over(&self) -> bool {
         let request = &self.request;
         let has_directive =

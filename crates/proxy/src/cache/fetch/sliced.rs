@@ -70,7 +70,7 @@ impl OriginFetch {
         is_complete && Grant::on_error(stale, &self.request, Failure::Unreachable).is_some()
     }
 
-    /// Gives the response back if the cache cannot take it now.
+    /// Stores the head and begins the fill of the slices. Gives the response back if the cache cannot take it now.
     pub(super) async fn store_sliced(
         &mut self,
         head: Stored,

@@ -6,7 +6,7 @@ use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
 use crate::shared::sharing::Grant;
 
-/// What follows from a response of the origin.
+/// The next step of a fetch after a response from the origin.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum FetchStep {
     Done(ObtainedResponse),
@@ -16,9 +16,9 @@ pub(super) enum FetchStep {
 /// The response for the client.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum ObtainedResponse {
-    /// One that other clients may get as well.
+    /// A response that other clients may get as well.
     Cached(Grant, CacheResult, Option<FirstBytes>),
-    /// One for this client alone.
+    /// A response for this client alone.
     Own(Box<OriginResponse>, Reason),
 }
 

@@ -27,9 +27,10 @@ use crate::upstream::OriginError;
 
 /// A body is striped if it is longer than this many slices. A shorter one is not worth the further requests.
 const MAX_UNSTRIPED_SLICES: u64 = 4;
-/// Ranges that have to be of the same version first. They use a connection each, so they may reach several servers.
+/// The number of test ranges that must return the same version before a body is striped. Each uses its own connection,
+/// so they may reach several servers.
 const PROBES: u64 = 3;
-/// How long the first response is left unread for them.
+/// How long the first response is left unread while the test ranges are requested.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl OriginFetch {
@@ -43,8 +44,9 @@ impl OriginFetch {
             && !bodies.hints.has(request.key(), UrlHint::KeepRange)
     }
 
-    /// Gets the head of such a body with one byte. The owners of the slices fetch all bytes, so the origin would send any others twice.
-    /// If the body is not striped, the fetch continues, with this answer unless the range may have caused it.
+    /// Gets the head of a body that is likely to be striped, by requesting one byte. The owners of the slices fetch all
+    /// bytes, so the origin would send any others twice. If the body is not striped, the fetch continues, with this
+    /// answer unless the range may have caused it.
     pub(super) async fn stripe_by_first_byte(
         &mut self,
     ) -> ControlFlow<ObtainedResponse, Option<Box<Result<OriginResponse, OriginError>>>> {
@@ -116,7 +118,8 @@ impl OriginFetch {
         .then_some(Stripes { len, slice_len, is_new: true })
     }
 
-    /// Stores only the head, if all members take slices and the origin sends them. `None`: the response has to be read.
+    /// Stripes a body by storing only its head, if all members take slices and the origin sends them. `None`: the
+    /// response has to be read.
     pub(super) async fn stripe(
         &mut self,
         head: Stored,

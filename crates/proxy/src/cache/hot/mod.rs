@@ -41,9 +41,9 @@ const ALL_THREADS_BYTES: usize = 24 << 20;
 const MIN_THREAD_BYTES: usize = 256 << 10;
 /// Longest head and target of a response that is remembered, in bytes.
 pub(crate) const MAX_TEXT_BYTES: usize = 4096;
-/// The memory of an entry of a `HeaderMap`.
+/// The memory of an entry of a `HeaderMap`, in bytes.
 pub(crate) const FIELD_BYTES: usize = 112;
-/// That of the cache's description of an object, without its texts and parts.
+/// The memory in bytes of the cache's description of an object, without its texts and parts.
 const DESCRIPTION_BYTES: usize = 512;
 
 thread_local! {
@@ -59,7 +59,7 @@ pub struct HotHit {
     pub fields: HeaderMap,
     /// The bytes to send. There are none for `HEAD` and 304.
     pub body: HotBody,
-    /// The route that leads to it.
+    /// The route that matched the request.
     pub route: RouteId,
     /// The [`url_hash`] of the request.
     pub hash: u64,
@@ -70,16 +70,17 @@ pub struct HotHit {
 pub enum HotBody {
     /// A range of a stored body.
     Stored(Object, Range<u64>),
-    /// Those that a mirror has made.
+    /// Bytes that a mirror has generated.
     Made(Bytes),
 }
 
-/// The extension of the response to a mirror's step: the fresh stored response that the rules of sharing have granted to it.
+/// The fresh stored response that answered one of a mirror's requests to the cache. It is attached to the answer as an
+/// extension.
 #[derive(Debug, Clone)]
 pub(crate) struct FreshSource {
     pub(crate) known: Known,
     pub(crate) head: Arc<Stored>,
-    /// An estimate of the memory that it keeps, in bytes.
+    /// An estimate of the memory that this value holds, in bytes.
     pub(crate) weight: usize,
 }
 
@@ -87,32 +88,32 @@ pub(crate) struct FreshSource {
 #[derive(Clone, Copy, PartialEq)]
 enum RequestKind {
     Plain,
-    /// It has a condition or a range.
+    /// The request has a condition or a range.
     Conditional,
-    /// It has `Cache-Control`, and may have conditions too.
+    /// The request has `Cache-Control`, and may have conditions too.
     WithDirectives,
 }
 
-/// A response, and what leads to it.
+/// A remembered response, with the host, target and fields of the requests that it answers.
 struct Hot {
-    /// The number of the routes that lead there (`Routes::number`).
+    /// The version of the routing table (`Routes::number`) when the response was remembered.
     routes: u64,
-    /// The number of soft purges that are known not to cover it.
+    /// The count of soft purges when the response was remembered. None of them covers it.
     soft_purges: u64,
-    /// Weak, so that a reload frees it.
+    /// The request's route. The reference is weak, so that a reload frees the route.
     route: Weak<Route>,
     route_id: RouteId,
     host: HeaderValue,
     target: Box<str>,
     known: Known,
-    /// The list of variants that leads to it.
+    /// The list of variants that leads to the response, if it varies.
     list: Option<Known>,
     /// Whether the clients use HTTPS.
     is_https: bool,
-    /// The fields that `Vary` names, as the client had them to whom the response was granted.
+    /// The request fields that `Vary` names, with the values of the client that first got the response.
     varied: Box<[(HeaderName, Option<HeaderValue>)]>,
     head: Arc<Stored>,
-    /// The headers to send with it at any time in `valid_ms`.
+    /// The headers to send at any time in `valid_ms`.
     fields: HeaderMap,
     valid_ms: Range<u64>,
 }
@@ -236,13 +237,13 @@ pub(crate) fn status_at(head: &Stored, now: Timestamp) -> Option<(Range<u64>, He
 }
 
 impl FreshSource {
-    /// The time for which it stays fresh.
+    /// The time for which the response stays fresh.
     pub(crate) fn time_to_live(&self, now: Timestamp) -> Duration {
         let freshness = self.head.freshness();
         freshness.lifetime().saturating_sub(freshness.age(now))
     }
 
-    /// `None`: finding it again takes more than its key, or using it more than its freshness.
+    /// Describes the granted response. `None` if it is sliced, varies, is stale or must be validated for each use.
     pub(crate) fn of(found: &LookupCandidate, grant: &Grant) -> Option<Self> {
         let CachedBody::Stored(StoredResponse { object, slices: None, .. }) = grant.body() else {
             return None;
@@ -270,7 +271,8 @@ fn varied(head: &Stored, request: &HeaderMap) -> Box<[(HeaderName, Option<Header
 }
 
 impl RequestKind {
-    /// `None`: the choice of a response may depend on more than the target and the fields that `Vary` names.
+    /// Classifies a request. `None`: the choice of a response may depend on more than the target and the fields that
+    /// `Vary` names.
     fn of(method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<Self> {
         // A host in the target goes before the field, and only the first line of a field is compared.
         if !matches!(*method, Method::GET | Method::HEAD)
@@ -362,7 +364,7 @@ impl Hot {
         fields
     }
 
-    /// Whether the rules of sharing would see the same request as the one to which they granted the response.
+    /// Whether a request has the same host, target, scheme and `Vary` fields as the one that first got the response.
     fn is_for(
         &self,
         host: &HeaderValue,
@@ -376,7 +378,7 @@ impl Hot {
             && self.varied.iter().all(|(name, value)| request.get(name) == value.as_ref())
     }
 
-    /// Makes the fields anew if they are not right for this time. `false`: the response is not fresh any more.
+    /// Updates `Age` and `Cache-Status` if they are out of date. Returns `false` if the response is no longer fresh.
     fn turn_to(&mut self, now: Timestamp) -> bool {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;

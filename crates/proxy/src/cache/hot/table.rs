@@ -1,27 +1,28 @@
 //! [`HotTable`]: a set-associative cache with a limit on the bytes of its values.
 
-/// Slots in which the values with one hash can lie.
+/// The number of slots in a set, which holds all values with one hash.
 const WAYS: usize = 8;
-/// Bytes of the limit for each slot. Values are several times as large, so a set is hardly ever full before the table is.
+/// The table has one slot for this many bytes of its limit. Values are several times as large, so a set is hardly ever
+/// full before the table is.
 const BYTES_FOR_SLOT: usize = 1024;
 /// A table without room admits one of this many values. The hot ones come again soon, and a scan does not pay for a value each time.
 const ADMIT_EVERY: usize = 8;
 
 /// Values by a hash, which need not be keyed: values that collide only push each other out.
 pub(crate) struct HotTable<T> {
-    /// A power of two of sets.
+    /// The slots, in sets of [`WAYS`]. The number of sets is a power of two.
     slots: Box<[Option<HotSlot<T>>]>,
     max_bytes: usize,
     bytes: usize,
     /// The slot at which the search for a victim goes on (CLOCK).
     hand: usize,
-    /// Values that have found no room.
+    /// The number of insertions that found no room.
     crowded: usize,
 }
 
 struct HotSlot<T> {
     hash: u16,
-    /// Whether it was found since the hand passed it.
+    /// Whether the value was looked up since the clock hand last passed it.
     is_used: bool,
     bytes: u32,
     value: Box<T>,

@@ -29,11 +29,11 @@ use crate::store::verified::stored_sum;
 
 /// How long a member may take to answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for `warm` and for checksums, for which it also waits for its disk.
+/// How long a member may take to answer a call for `warm` or for checksums, which also waits for its disk.
 const WARM_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a member waits for slices that are being stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Enough for the most slices that a member looks for.
+/// The maximum length of a member's answer, which suffices for the largest number of slices that it looks for.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 /// The slices that a member may have to read for one answer, besides those that were stored in the same millisecond as the last one.
 pub(super) const SUMS_PER_CALL: usize = 64;
@@ -43,42 +43,45 @@ pub(super) const SUMS_PER_CALL: usize = 64;
 pub(super) struct CallAnswer {
     #[serde(flatten)]
     pub(super) held: HeldSlices,
-    /// Only for [`StripeRole::Checksums`], and only if there are any.
+    /// The member's unverified slices. Only for [`StripeRole::Checksums`], and only if there are any.
     pub(super) unverified: Option<UnverifiedSlices>,
     /// Only for [`StripeRole::RightSums`]: the index and the checksum of each verified slice.
     #[serde(default)]
     pub(super) right_sums: Vec<(usize, u32)>,
-    /// Only for [`StripeRole::Checksums`], and only if the member checks the body too.
+    /// The member's priority for hashing the body. Only for [`StripeRole::Checksums`], and only if the member checks
+    /// the body too.
     pub(super) rank: Option<CheckRank>,
-    /// `None`: this member.
+    /// The ID of the member that answered. `None` for this member.
     #[serde(skip)]
     pub(super) member: Option<u64>,
 }
 
-/// Of the members that check a body at the same time, the highest one hashes it.
+/// A member's priority for hashing a body. Of the members that check it at the same time, the one with the highest rank
+/// hashes it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct CheckRank {
     has_begun: bool,
-    /// The slices that it has. The member with the most is the busiest one, and need not send them once more.
+    /// The number of slices that the member has. The member with the most is the busiest one, and need not send them
+    /// once more.
     slices: u64,
-    /// The random number in their keys.
+    /// The random number in the keys of the member's slices, which breaks ties.
     number: u64,
 }
 
 /// All unverified slices that a member has stored until a time.
 #[derive(Serialize, Deserialize)]
 pub(super) struct UnverifiedSlices {
-    /// The number in their keys.
+    /// The random number in the keys of the slices.
     pub(super) number: u64,
     pub(super) until_ms: u64,
-    /// The index and the checksum of each.
+    /// The index and the checksum of each slice.
     pub(super) sums: Vec<(usize, u32)>,
-    /// Whether the member has no younger ones.
+    /// Whether the member has no newer unverified slices.
     pub(super) is_last: bool,
 }
 
 impl HttpCache {
-    /// The body of a response, if the members hold it together.
+    /// The body of a response, if it is striped over the members of a cluster.
     pub(crate) fn striped_body(&self, entry: &StoredResponse) -> Option<SlicedBody> {
         entry.is_striped().then(|| entry.sliced().filter(|_| self.origins.members.is_some()))?
     }
@@ -97,7 +100,8 @@ impl HttpCache {
         all
     }
 
-    /// Makes a call of the chosen members that answer. `None` stands for this one.
+    /// Calls the members that `is_chosen` accepts, and returns the answers that arrive. `is_chosen` gets `None` for
+    /// this member.
     pub(super) async fn call(
         &self,
         request: &ProxyRequest,
@@ -213,7 +217,8 @@ impl HttpCache {
         Some(CallAnswer { held, unverified, right_sums: Vec::new(), rank, member: None })
     }
 
-    /// Also ends the pause of this member's check, because the caller has found the body complete and may wait for it.
+    /// This member's priority for hashing the body, or `None` if it is not checking it. Also ends the pause of this
+    /// member's check, because the caller has found the body complete and may wait for it.
     fn rank_for(
         &self,
         call: &ProxyRequest,

@@ -32,10 +32,12 @@ use crate::upstream::OriginError;
 
 /// The pauses between surveys of an incomplete body after a reader has ended, because its last slices may still be arriving.
 const PAUSES_S: [u64; 5] = [1, 2, 4, 8, 16];
-/// How long readers of stored slices cause no further check of an incomplete body, and of a complete one.
+/// The time after the check of an incomplete body during which reads of stored slices start no new check. `LONG_REST`
+/// applies to a complete body.
 const SHORT_REST: Duration = Duration::from_secs(1);
 const LONG_REST: Duration = Duration::from_mins(1);
-/// The first pause after which a member asks whether another one has verified the body, and after which time it does that itself.
+/// The first pause before a member asks again whether another one has verified the body. After `TURN_TIMEOUT`, it
+/// verifies the body itself.
 const TURN_PAUSE: Duration = Duration::from_millis(250);
 const TURN_TIMEOUT: Duration = Duration::from_mins(10);
 
@@ -43,11 +45,11 @@ const TURN_TIMEOUT: Duration = Duration::from_mins(10);
 pub(super) struct ReaderCheck {
     source: Arc<StripeSource>,
     progress: watch::Sender<CheckProgress>,
-    /// Set for a reader that hashes the whole body.
+    /// The digest and checksums so far. Set only for a reader that hashes the whole body.
     sums: Option<BackgroundHasher<BodySums>>,
     /// [`CheckProgress::failures`] when the reader began.
     failures: u64,
-    /// Whether it has hashed the whole body.
+    /// Whether the reader has hashed the whole body.
     has_hashed: bool,
 }
 
@@ -64,12 +66,12 @@ struct BodySums {
 struct CheckTask {
     source: Arc<StripeSource>,
     progress: watch::Sender<CheckProgress>,
-    /// Whether [`CheckProgress::is_running`] speaks of this task.
+    /// Whether [`CheckProgress::is_running`] refers to this task.
     is_running: bool,
 }
 
 impl ReaderCheck {
-    /// `None`: no digest is promised.
+    /// Registers a reader with the check of its body. `None` if no digest is promised.
     pub(super) fn new(source: &Arc<StripeSource>, is_whole: bool) -> Option<Self> {
         let sums = Some(BodySums::hashing(source)?).filter(|_| is_whole);
         let Fallback { request, head, .. } = &source.fallback;
@@ -80,7 +82,8 @@ impl ReaderCheck {
         Some(Self { source: source.clone(), progress, sums, failures, has_hashed: false })
     }
 
-    /// To be called before the first byte. Hashes nothing if the members have verified the whole body.
+    /// Turns hashing off if the members have verified the whole body, and returns the check of their checksums. Call it
+    /// before the first byte.
     pub(super) async fn trust_members(&mut self) -> Option<VerifiedRead> {
         if self.sums.is_none() || self.source.stripes.is_new {
             return None;
@@ -105,7 +108,8 @@ impl ReaderCheck {
         error
     }
 
-    /// To be called before the reader passes on its last bytes.
+    /// Waits for the verdict on the body if one is due, and fails if the body is wrong. Call it before the reader
+    /// passes on its last bytes.
     pub(super) async fn finish(mut self) -> Result<(), OriginError> {
         if let Some(sums) = &mut self.sums {
             let sums = sums.finish().await.map_err(OriginError::broken)?;
@@ -294,7 +298,8 @@ impl CheckTask {
         Some(())
     }
 
-    /// The members' checksums and slices, once no other member is about to hash the body. `None`: that one has removed it.
+    /// The members' checksums and slices, once no other member is about to hash the body. `None`: the member that
+    /// hashed the body has removed it.
     async fn checksums_in_turn(&self) -> Option<(Vec<CallAnswer>, HeldSlices)> {
         let StripeSource { cache, fallback: Fallback { request, head, .. }, stripes, .. } =
             &*self.source;

@@ -1,4 +1,4 @@
-//! [`StripeReader`]: one client's way through a range of a striped body.
+//! [`StripeReader`]: reads a range of a striped body for one client.
 //!
 //! It reads one slice after the other and stores none, while the owners of the next ones fetch them side by side.
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ use crate::error::ProxyError;
 use crate::request::ProxyRequest;
 use crate::request::stripe::{StripeRole, Stripes};
 
-/// Most slices that are fetched ahead of a reader.
+/// Maximum number of slices that are fetched ahead of a reader.
 const MAX_AHEAD: usize = 32;
 /// Times that a slice may break off at the same offset.
 const MAX_BREAKS: u32 = 2;
@@ -35,17 +35,17 @@ pub(in crate::cache) struct StripeReader {
     rest: Range<u64>,
     /// The bytes from the first of `rest` on, up to the end of their slice or further.
     open: Option<Delivery>,
-    /// Since the last byte.
+    /// How often the slice has broken off since the last byte arrived.
     breaks: u32,
     /// The slices that are being fetched ahead, in order. Each task ends with the first byte of its slice.
     ahead: VecDeque<(u64, JoinHandle<Result<bool, SliceRefusal>>)>,
-    /// The slices before this one need no such task any more.
+    /// The index of the first slice that may still need prefetching.
     asked_until: u64,
-    /// Most slices in `ahead`.
+    /// Maximum number of slices in `ahead`.
     window: usize,
-    /// `None`: no digest is promised for the body, or the caller sees to it.
+    /// The reader's part in the digest check. `None` if no digest is promised, or the caller checks it.
     check: Option<ReaderCheck>,
-    /// Set if it reads a whole body that needs no hashing.
+    /// The comparison with the members' checksums. Set when reading a whole body that needs no hashing.
     verified: Option<VerifiedRead>,
     /// Whether the origin may send what the members lack.
     may_ask_origin: bool,

@@ -18,13 +18,14 @@ use crate::reason::served::Served;
 use crate::request::stripe::{StripeRole, Stripes};
 use crate::request::{CONDITIONS, ProxyRequest};
 
-/// The age of a slice does not matter, because it is compared with a head that may answer the client.
+/// The `Cache-Control` that accepts a slice of any age. The age does not matter, because the slice's version is
+/// compared with a head that the client may use.
 const ANY_AGE: HeaderValue = HeaderValue::from_static("max-stale=2147483647");
 pub(super) const ANY_STORED: HeaderValue =
     HeaderValue::from_static("only-if-cached, max-stale=2147483647");
 const VALIDATED: HeaderValue = HeaderValue::from_static("no-cache");
 
-/// One version of a striped body, as one client may read it.
+/// Gets the slices of one version of a striped body, with one client's request.
 pub(super) struct StripeSource {
     pub(super) cache: Arc<HttpCache>,
     /// Has the client's request and the head.
@@ -34,9 +35,9 @@ pub(super) struct StripeSource {
     pub(super) is_read_only: bool,
     /// Whether the bytes are only sent, and no code reads them.
     pub(super) takes_mapped: bool,
-    /// Whether the node reads for itself, which makes no slice hot.
+    /// Whether the node reads the body to verify it. Such reads do not make a slice hot.
     pub(super) is_check: bool,
-    /// Whether a slice has come that its owner had not stored, and whether one was copied because it is hot.
+    /// Whether a slice was read that its owner had not stored yet. `has_copied` says whether a hot slice was copied.
     pub(super) has_fetched: AtomicBool,
     pub(super) has_copied: AtomicBool,
 }
@@ -64,7 +65,8 @@ impl StripeSource {
         Ok(was_stored)
     }
 
-    /// These bytes of one slice. `is_use`: the slice was not fetched for this reader.
+    /// Opens a range within one slice. `is_use`: the read counts as a use of the slice, because it was not prefetched
+    /// for this reader.
     pub(super) async fn open(
         &self,
         bytes: &Range<u64>,
@@ -85,7 +87,8 @@ impl StripeSource {
         opened
     }
 
-    /// Only a success adds to the heat, because the reader asks again after a failure.
+    /// Opens a range of a slice only if the slice is verified. Only a success adds to the heat, because the reader asks
+    /// again after a failure.
     async fn open_if_verified(
         &self,
         request: Arc<ProxyRequest>,

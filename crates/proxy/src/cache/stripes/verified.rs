@@ -17,14 +17,16 @@ pub(super) struct VerifiedRead {
     check: SumCheck,
     /// For each slice, whether it is verified on this member and has not been tried yet.
     is_here: Vec<bool>,
-    /// Whether the open slice is such a one. The cache's own checksums protect it, so no code needs to read its bytes.
+    /// Whether the open slice is verified on this member. The cache's own checksums protect it, so no code needs to
+    /// read its bytes.
     reads_own: bool,
-    /// Bytes that the client has, and that come again for the checksum of their slice.
+    /// The number of bytes that the client already has, but that are read again to complete their slice's checksum.
     repeated: u64,
 }
 
 impl VerifiedRead {
-    /// Asks all members. `None`: a slice is missing or unverified, or only on a member of an earlier version.
+    /// Collects the checksums of the verified slices from all members. `None`: a slice is missing or unverified, or
+    /// only on a member of an earlier version.
     pub(super) async fn begin(source: &StripeSource) -> Option<Self> {
         let Fallback { request, head, .. } = &source.fallback;
         let stripes = source.stripes;
@@ -72,7 +74,8 @@ impl VerifiedRead {
         slice
     }
 
-    /// Those of the next bytes that the client lacks. `None`: they end a slice that is not the verified one.
+    /// Checks the next bytes, and returns the part that the client does not have yet. `None` if they complete a slice
+    /// with a wrong checksum.
     pub(super) fn accept(&mut self, mut bytes: Bytes) -> Option<Bytes> {
         if !self.reads_own && !self.check.accepts(&bytes) {
             return None;

@@ -2,22 +2,24 @@
 use reqsign_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Dates that are made from IDs lie in the nine years after this time in 2001.
+/// The earliest date that is derived from a commit ID, in Unix seconds (2001). All such dates lie within nine years of
+/// it.
 const FIRST_MADE_UP_DATE: u32 = 1_000_000_000;
 
 /// A commit of a model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commit {
-    /// 40 hexadecimal digits in lower case.
+    /// The commit's ID: 40 hexadecimal digits in lower case.
     pub id: String,
-    /// In seconds since the Unix epoch.
+    /// The commit's date, in seconds since the Unix epoch.
     pub date_seconds: u32,
 }
 
 impl Commit {
-    /// `None`: the revision is a branch or a tag.
+    /// Parses a commit ID. `None`: the revision is a branch or a tag.
     ///
-    /// The date is made from the ID. So it is the same at all members, and clients that compare dates notice another commit.
+    /// The date is made from the ID. So it is the same at all members, and clients that compare dates notice another
+    /// commit.
     pub fn named(revision: &str) -> Option<Self> {
         if revision.len() != 40 || !revision.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;

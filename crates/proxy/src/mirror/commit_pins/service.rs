@@ -22,7 +22,7 @@ use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::Peers;
 use crate::store::journal_file::JournalFile;
 
-/// Why a reader has no commit.
+/// Why a branch could not be pinned to a commit for a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum PinError {
     /// The table has no room.
@@ -40,11 +40,12 @@ pub enum PinError {
     Conflict,
 }
 
-/// A request calls [`Self::find`], then [`Self::propose`] if that finds nothing, and [`Self::confirm`] before it succeeds.
+/// Pins each client's branch to one commit, across the cluster. A request calls [`Self::find`], then [`Self::propose`]
+/// if that finds nothing, and [`Self::confirm`] before it succeeds.
 #[derive(Debug)]
 pub struct CommitPins {
     table: Mutex<PinTable>,
-    /// Has each offer that the table has taken.
+    /// The file that records each pin that the table has made or renewed.
     journal: OnceLock<Arc<JournalFile>>,
     members: Option<Peers>,
     /// A random number. The reachable member with the lowest one decides between simultaneous proposals.
@@ -53,12 +54,12 @@ pub struct CommitPins {
     started_ms: u64,
 }
 
-/// What one member holds for a name.
+/// One member's answer about a pin: the commit that it holds, if any.
 #[derive(Serialize, Deserialize)]
 struct Holding {
     rank: u64,
     commit: Option<Commit>,
-    /// `None`: this member.
+    /// The ID of the member that answered. `None` for this member.
     #[serde(skip)]
     member: Option<u64>,
 }
@@ -94,7 +95,7 @@ impl CommitPins {
         only_commit(&holdings)
     }
 
-    /// Returns this commit, or the one that another request has proposed first.
+    /// Proposes a commit for a new pin. Returns this commit, or the one that another request has proposed first.
     pub async fn propose(&self, name: &PinName, commit: &Commit) -> Result<Commit, PinError> {
         let mut holdings = self.ask_all(name, None).await;
         if let Some(held) = only_commit(&holdings)? {

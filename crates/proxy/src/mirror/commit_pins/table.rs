@@ -9,12 +9,13 @@ use super::commit::Commit;
 
 /// How long a member uses a confirmed pin without asking the others.
 pub(super) const RENEWAL_MS: u64 = 30_000;
-/// A pin outlasts a pause of ten minutes, such as that of vLLM between a model's configuration and its weights.
+/// How long a pin lasts without a renewal. A pin outlasts a pause of ten minutes, such as that of vLLM between a
+/// model's configuration and its weights.
 pub(super) const LIFETIME_MS: u64 = 600_000 + RENEWAL_MS;
 const MAX_PINS: usize = 100_000;
 pub(super) const MAX_PINS_OF_ADDRESS: usize = 4096;
 
-/// One reader of one branch.
+/// Identifies a pin: the client's address, and a hash of its login and the branch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PinName(Option<IpAddr>, [u8; 32]);
 
@@ -41,13 +42,13 @@ pub(super) struct CommitPin {
 }
 
 impl CommitPin {
-    /// Whether a majority holds it until its next renewal.
+    /// Whether a majority holds the pin until its next renewal.
     pub(super) fn is_agreed(&self, now_ms: u64) -> bool {
         now_ms + RENEWAL_MS <= self.agreed_until_ms
     }
 }
 
-/// A full table refuses new pins, because evicting one could mix two commits.
+/// The pins that one node holds. A full table refuses new pins, because evicting one could mix two commits.
 #[derive(Debug, Default)]
 pub(super) struct PinTable {
     pins: BTreeMap<PinName, CommitPin>,

@@ -9,15 +9,15 @@ use crate::mirror::pulls::Pull;
 use crate::mirror::served::ServedIndex;
 use crate::store::responses::now;
 
-/// How long an answer that was made from all that is stored is repeated. That is the unit of its `Age`.
+/// How long a derived answer, which may depend on any stored response, is reused. `Age` counts in the same unit.
 const DERIVED_LIFETIME: Duration = Duration::from_secs(1);
 
-/// An answer that has one would be the same for as long as all of this holds.
+/// The inputs of a mirror's answer. The answer may be reused while none of them changes.
 #[derive(Debug, Clone)]
 pub(in crate::mirror) struct AnswerBasis {
     /// The response whose fields the client gets. `None`: the answer is *derived*, which means that any stored response may count.
     pub(super) head: Option<FreshSource>,
-    /// The response whose bytes it gets, if that is another one.
+    /// The response whose bytes the client gets, if it differs from `head`.
     pub(super) body: Option<FreshSource>,
     pub(super) watches: Vec<ChangeWatch>,
     /// Set if the answer is an index, which has to stay noted as served.
@@ -36,7 +36,8 @@ struct NameSource(FreshSource);
 struct DerivedFor(Duration);
 
 impl AnswerBasis {
-    /// Gives one to the final response of a visit, if its steps were fresh hits and nothing else has decided, or if it is derived.
+    /// Attaches a basis to the final response of a visit, if its steps were fresh hits and nothing else has decided, or
+    /// if it is derived.
     pub(in crate::mirror) fn settle(response: &mut ProxyResponse, pull: Option<Pull>) {
         let extensions = response.head.extensions_mut();
         let (head, body, lifetime) = match (extensions.remove::<FreshSource>(), extensions.remove())
@@ -51,12 +52,12 @@ impl AnswerBasis {
         extensions.insert(Self { head, body, watches: Vec::new(), index: None, lifetime, pull });
     }
 
-    /// For a response to a request for which no origin is ever asked.
+    /// Marks a response as derived, for a request that never goes to an origin.
     pub(in crate::mirror) fn derive(response: &mut ProxyResponse) {
         response.head.extensions_mut().insert(DerivedFor(DERIVED_LIFETIME));
     }
 
-    /// For a response that takes the place of `replaced`. No origin is asked while that is a fresh hit.
+    /// Marks a response as derived from `replaced`, whose place it takes. No origin is asked while that is a fresh hit.
     pub(in crate::mirror) fn derive_from(replaced: &ProxyResponse, response: &mut ProxyResponse) {
         if let Some(source) = replaced.head.extensions().get::<FreshSource>() {
             let lifetime = DERIVED_LIFETIME.min(source.time_to_live(now()));
@@ -72,7 +73,7 @@ impl AnswerBasis {
         }
     }
 
-    /// For a response that depends on something which no basis can hold.
+    /// Keeps a response from being reused, because it depends on an input that a basis cannot track.
     pub(in crate::mirror) fn forget(response: &mut ProxyResponse) {
         let extensions = response.head.extensions_mut();
         extensions.remove::<FreshSource>();
@@ -88,7 +89,7 @@ impl AnswerBasis {
         self.watches.extend(watches);
     }
 
-    /// The answer is this index, and has to be made again after `lifetime`.
+    /// Records that the answer is this index, and has to be made again after `lifetime`.
     pub(in crate::mirror) fn serve(
         &mut self,
         index: Weak<ServedIndex>,

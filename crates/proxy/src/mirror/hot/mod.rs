@@ -47,17 +47,18 @@ use crate::request::mirrored::MirrorStep;
 use crate::route::{RouteId, Routes};
 use crate::store::responses::now;
 
-/// A longer page would push many answers out of a thread's table, and sending it costs more than finding it.
+/// The maximum length of a generated page that is remembered. A longer page would push many answers out of a thread's
+/// table, and sending it costs more than finding it.
 pub(super) const MAX_MADE_BYTES: usize = 256 << 10;
 
 thread_local! {
     static ANSWERS: RefCell<Option<HotTable<HotAnswer>>> = const { RefCell::new(None) };
 }
 
-/// What a mirror needs for a [`HotHit`] besides sending it.
+/// The data that a mirror needs to count a [`HotHit`], and to resume its body.
 #[derive(Debug)]
 pub struct MirrorHit {
-    /// How the answer came about.
+    /// Whether the answer counts as a hit, and if not, why.
     pub result: CacheResult,
     /// The step that has found the body, and whether it had the client's login. `None`: only the cache has the body, if there is one.
     pub(super) step: Option<(MirrorStep, bool)>,
@@ -73,7 +74,7 @@ pub(super) struct NodeCounters {
 
 struct HotAnswer {
     selector: OwnedSelector,
-    /// The number of the routes that lead there (`Routes::number`).
+    /// The version of the routing table (`Routes::number`) when the answer was remembered.
     routes: u64,
     route: RouteId,
     soft_purges: u64,
@@ -81,7 +82,7 @@ struct HotAnswer {
     index: Option<Weak<ServedIndex>>,
     source: AnswerSource,
     body: KnownBody,
-    /// The end of all lifetimes but that of the head in `source`.
+    /// When the answer expires at the latest, in Unix milliseconds. The head in `source` may expire earlier.
     until_ms: u64,
     status: StatusCode,
     /// The fields to send at any time in `valid_ms`.
@@ -107,7 +108,8 @@ enum KnownBody {
 }
 
 impl MirrorService {
-    /// Answers a request without a body as this thread has answered its like before. `None`: it needs [`Self::get_for_client`].
+    /// Answers a request without a body with this thread's remembered answer to an equal request. `None`: it needs
+    /// [`Self::get_for_client`].
     pub(crate) fn find_hot(
         &self,
         routes: &ArcSwap<Routes>,
@@ -158,7 +160,7 @@ impl MirrorService {
         }
     }
 
-    /// `None`: this member lacks changes of the ledger.
+    /// Reads the counters that every answer depends on. `None`: this member lacks changes of the ledger.
     pub(super) fn node_counters(&self) -> Option<NodeCounters> {
         let records = match self.cache.record_source() {
             Some(source) => Some(source.watch_changes()?),
@@ -234,7 +236,8 @@ impl MirrorService {
 }
 
 impl HotAnswer {
-    /// Makes the fields right for this time, and does what is due once in each second of use. `false`: a lifetime has ended.
+    /// Updates `Age` and `Cache-Status`, and does the bookkeeping that is due once in each second of use. Returns
+    /// `false` if the answer has expired.
     fn turn_to(&mut self, now: Timestamp, mirrors: &MirrorService) -> bool {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
@@ -264,7 +267,8 @@ impl HotAnswer {
     }
 }
 
-/// `revision` is that from before the answer was made. `None`: the answer cannot be repeated.
+/// The source and the body to remember for an answer. `revision` must have been read before the answer was made. `None`
+/// if the answer cannot be reused.
 fn source_and_body(
     basis: &AnswerBasis,
     revision: Option<StoredRevision>,
@@ -295,7 +299,7 @@ fn source_and_body(
     Some((source, body))
 }
 
-/// When an answer ends at the latest, whatever the lifetime of its head.
+/// When an answer expires at the latest, in Unix milliseconds, whatever the lifetime of its head.
 fn end_of(basis: &AnswerBasis, now: Timestamp) -> u64 {
     let of_body = basis.body.as_ref().map(|body| body.time_to_live(now));
     let left = of_body.into_iter().chain(basis.lifetime).min();

@@ -9,7 +9,8 @@ use crate::cache::hot::url_hash;
 use crate::public_url::PublicUrl;
 use crate::request::ProxyRequest;
 
-/// Two requests with equal selectors get the same answer from the same stored responses. `T` holds the value of a field.
+/// The parts of a request that decide a mirror's answer. Two requests with equal selectors get the same answer from the
+/// same stored responses. `T` holds the value of a field.
 #[derive(Debug)]
 pub(super) struct RequestSelector<T> {
     is_head: bool,
@@ -24,11 +25,13 @@ pub(super) struct RequestSelector<T> {
     if_modified_since: Option<T>,
 }
 
-/// One that is kept after its request. It has copies, because the originals are slices of the connection's read buffer.
+/// A selector that outlives its request. It has copies, because the originals are slices of the connection's read
+/// buffer.
 pub(super) type OwnedSelector = RequestSelector<Box<[u8]>>;
 
 impl<'a> RequestSelector<&'a [u8]> {
-    /// For a request as it has arrived, with its client's public address as an extension. `None`: the answer may depend on more.
+    /// The selector of a request as it has arrived, with its client's public address as an extension. `None`: the
+    /// answer may depend on more.
     pub(super) fn of_parts(request: &'a Parts, is_https: bool) -> Option<Self> {
         let Parts { method, uri, headers, .. } = request;
         let mut selector = Self::new(method, uri, headers.get(HOST)?, headers, is_https)?;
@@ -107,7 +110,7 @@ impl<'a> RequestSelector<&'a [u8]> {
         url_hash(self.host, self.target)
     }
 
-    /// Its place in a table, given its [`Self::url_hash`]. Many logins may ask for one URL.
+    /// The selector's hash in a table, from its login and its [`Self::url_hash`]. Many logins may ask for one URL.
     pub(super) fn table_hash(&self, of_url: u64) -> u64 {
         self.authorization.map_or(of_url, |login| url_hash(&of_url.to_le_bytes(), login))
     }
@@ -137,7 +140,7 @@ impl<'a> RequestSelector<&'a [u8]> {
         }
     }
 
-    /// The bytes of its texts.
+    /// The total length of the selector's texts in bytes.
     pub(super) fn text_len(&self) -> usize {
         let optional =
             [self.accept, self.authorization, self.if_none_match, self.if_modified_since];
@@ -148,7 +151,7 @@ impl<'a> RequestSelector<&'a [u8]> {
     }
 }
 
-/// Takes as long wherever they differ, so that the time of an answer tells nothing about another client's login.
+/// Compares two secrets in constant time, so that the time of an answer reveals nothing about another client's login.
 fn is_same_secret(one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
     let (Some(one), Some(other)) = (one, other) else { return one.is_none() && other.is_none() };
     let difference = one.iter().zip(other).fold(0, |bits, (one, other)| bits | (one ^ other));

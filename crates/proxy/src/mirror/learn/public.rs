@@ -60,7 +60,7 @@ impl Lesson {
         })
     }
 
-    /// Returns whether the service gives the same kind of answer.
+    /// Repeats the request without the login, and returns whether the service gives the same kind of answer.
     async fn ask_without_login(&self, path: &NodePath) -> bool {
         let everybody = self.reader().anonymous();
         let step = &self.mirrored.step;
@@ -104,7 +104,7 @@ impl Lesson {
     }
 }
 
-/// Reads a body to its end.
+/// Reads a body and returns its SHA-256. `None` if it breaks off or is too long.
 async fn digest_of(response: ProxyResponse) -> Option<[u8; 32]> {
     let mut hasher = BackgroundHasher::new(Sha256::new(), |sha, bytes| sha.update(bytes));
     let mut body = response.body.into_delivery();

@@ -3,9 +3,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-/// Most runs that are remembered.
+/// Maximum number of runs that are remembered.
 const MAX_RUNS: usize = 512;
-/// Most members that are remembered one by one after they have left.
+/// Maximum number of members that are remembered one by one after they have left.
 const MAX_FORMER_MEMBERS: usize = 256;
 /// A clock that differs from the running time by more than this has been set.
 const STEP_MS: u64 = 2000;
@@ -16,13 +16,14 @@ const MAX_RESTART_MS: u64 = 2 * 3_600_000;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PullCoverage {
-    /// The beginning and the end of each time in which it has run with a steady clock, the last one at the back.
+    /// The start and end of each period in which the node ran with a steady clock, the oldest first.
     runs: VecDeque<(u64, u64)>,
-    /// Whether the first of these began with a new node, through which nothing was pulled before.
+    /// Whether the first of `runs` began with a new node, through which nothing was pulled before.
     pub(super) has_first_run: bool,
-    /// The latest pull that has made room for others.
+    /// The time of the latest pull that was dropped from the full table.
     forgotten_ms: Option<u64>,
-    /// The members that it has known, and when each has left with its counts. `None`: it was there at the last look.
+    /// The ID of each member seen so far, and when it left and took its counts along. `None` if it was present at the
+    /// last check.
     members: BTreeMap<u64, Option<u64>>,
 }
 
@@ -50,7 +51,7 @@ impl PullCoverage {
         self.has_first_run.then(|| earliest_ms.saturating_sub(length_ms))
     }
 
-    /// The node has started again.
+    /// Notes that the node has restarted. After a short break, its last run continues.
     pub(super) fn resume(&mut self, time_ms: u64) {
         let recent = time_ms.saturating_sub(MAX_RESTART_MS)..=time_ms;
         match self.runs.back_mut() {
@@ -67,7 +68,7 @@ impl PullCoverage {
         self.runs.push_back((time_ms, time_ms));
     }
 
-    /// The clock shows `time_ms` after a further `elapsed_ms` of running time.
+    /// Notes that the clock shows `time_ms` after a further `elapsed_ms` of running time.
     pub(super) fn advance(&mut self, time_ms: u64, elapsed_ms: u64) {
         let Some((_, to_ms)) = self.runs.back_mut() else { return };
         *to_ms = to_ms.saturating_add(elapsed_ms);
@@ -82,7 +83,7 @@ impl PullCoverage {
         self.forgotten_ms = self.forgotten_ms.max(time_ms);
     }
 
-    /// Returns whether the members have changed.
+    /// Records the current members, and when others left. Returns whether anything has changed.
     pub(super) fn note_members(&mut self, members: &[u64], time_ms: u64) -> bool {
         let mut is_changed = false;
         for (id, left_ms) in &mut self.members {

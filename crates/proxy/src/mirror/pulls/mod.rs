@@ -23,7 +23,7 @@ pub use table::PullTable;
 
 use crate::request::ProxyRequest;
 
-/// Most clients that are remembered for a version.
+/// Maximum number of clients that are remembered for a version.
 const MAX_CLIENTS: usize = 10;
 /// Longest name with its version, in bytes.
 const MAX_NAME_BYTES: usize = 512;
@@ -32,13 +32,13 @@ const MAX_NAME_BYTES: usize = 512;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PullCount {
-    /// The downloads of one of a model's files, of an image's manifest, or of any file of a package.
+    /// The number of downloads of one of a model's files, of an image's manifest, or of any file of a package.
     pub count: u64,
-    /// When a client last asked for a part of it, in milliseconds since 1970.
+    /// When a client last asked for a part of the version, in milliseconds since 1970.
     pub last_ms: Option<u64>,
-    /// The address of that client.
+    /// The address of the latest client.
     pub last_address: Option<IpAddr>,
-    /// The name of the node's token that it has shown.
+    /// The name of the node's token that the latest client presented.
     pub last_token: Option<String>,
     /// The latest clients, the newest first.
     pub clients: Vec<PullClient>,
@@ -49,11 +49,11 @@ pub struct PullCount {
 /// A client that has pulled a version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PullClient {
-    /// Its address.
+    /// The client's IP address.
     pub address: Option<IpAddr>,
-    /// The name of the node's token that it has shown.
+    /// The name of the node's token that the client presented.
     pub token: Option<String>,
-    /// The time of its last request, in milliseconds since 1970.
+    /// The time of the client's last request, in milliseconds since 1970.
     pub last_ms: u64,
 }
 
@@ -91,7 +91,7 @@ impl PullCount {
         self.clients.truncate(MAX_CLIENTS);
     }
 
-    /// Earlier releases know only this one.
+    /// The latest client, from the `last_` fields. Earlier releases record no other client.
     fn last_client(&self) -> Option<PullClient> {
         let token = self.last_token.clone();
         Some(PullClient { address: self.last_address, token, last_ms: self.last_ms? })
@@ -103,7 +103,8 @@ impl PullCount {
             .position(|client| client.address == address && client.token.as_deref() == token)
     }
 
-    /// Returns whether the list of clients has grown. A known client causes no allocation in it.
+    /// Counts a pull, and moves its client to the front of the list. Returns whether the list has grown. A known client
+    /// causes no allocation.
     fn note(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64) -> bool {
         // Each pull of a model fetches many files, so only the one counts that was fetched first.
         if pull.begins_download
@@ -132,7 +133,7 @@ impl PullCount {
     }
 }
 
-/// Reuses the memory of the earlier name.
+/// Replaces a token's name, and reuses the memory of the earlier one.
 fn set_token(stored: &mut Option<String>, token: Option<&str>) {
     match token {
         Some(token) => token.clone_into(stored.get_or_insert_default()),
@@ -141,7 +142,7 @@ fn set_token(stored: &mut Option<String>, token: Option<&str>) {
 }
 
 impl Pull {
-    /// For the response to a client. The requests of `warm` and `stat` are no pulls.
+    /// The pull that a response to a client counts as, if any. Requests of `warm` and `stat` do not count.
     pub(super) fn of(
         request: &ProxyRequest,
         preset: &dyn Preset,

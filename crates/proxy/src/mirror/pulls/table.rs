@@ -21,7 +21,7 @@ use super::{Pull, PullCount, PullCoverage, VersionKey};
 use crate::clock::now_ms;
 use crate::store::replace::replace_file;
 
-/// Most versions whose pulls are remembered.
+/// Maximum number of versions whose pulls are remembered.
 const MAX_VERSIONS: usize = 32 * 1024;
 /// After this many appended versions, a repeated pull waits until the file is replaced.
 const MAX_APPENDED: usize = 1024;
@@ -46,7 +46,7 @@ struct TableState {
     appended: usize,
     coverage: PullCoverage,
     covered_until: Instant,
-    /// `None`: this run has not written the file, or has failed to.
+    /// When the file was last replaced. `None` if this run has not written it, or has failed to.
     saved_at: Option<Instant>,
     is_changed: bool,
 }
@@ -135,7 +135,7 @@ impl PullTable {
         self.has_news.notified().await;
     }
 
-    /// Takes what an earlier run has written. Blocks.
+    /// Loads the counts that an earlier run has saved. Blocks.
     pub fn load(&self, path: &Path) -> io::Result<()> {
         let bytes = std::fs::read(path)?;
         let mut lines = bytes.split_inclusive(|byte| *byte == b'\n');
@@ -189,7 +189,7 @@ impl PullTable {
         })
     }
 
-    /// Adds the news to the file, or else replaces it. Blocks.
+    /// Appends the new pulls to the file, or replaces the file if that is not possible. Blocks.
     pub fn append(&self, path: &Path) -> io::Result<()> {
         let Some(news) = self.state.lock().take_news() else { return self.save(path) };
         if news.is_empty() {
@@ -209,7 +209,7 @@ impl TableState {
         self.versions.entry(Arc::new(key)).or_default()
     }
 
-    /// Drops an eighth, so that the search is rare.
+    /// Drops the least recently pulled eighth of the versions, so that the search for them is rare.
     fn forget_oldest(&mut self) {
         let mut times: Vec<_> =
             self.versions.values().map(|version| version.pulls.last_ms).collect();
@@ -226,7 +226,7 @@ impl TableState {
         &self.coverage
     }
 
-    /// `None`: there is no file to append them to.
+    /// Takes the versions that wait to be appended. `None` if there is no file to append them to.
     fn take_news(&mut self) -> Option<SavedCounts> {
         self.saved_at?;
         let mut news = SavedCounts::new();
@@ -242,7 +242,7 @@ impl TableState {
 }
 
 impl CountedVersion {
-    /// Returns whether it has to join the news.
+    /// Counts a pull. Returns whether the version must now be queued for appending to the file.
     fn note(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64, has_room: bool) -> bool {
         let is_later = self.pulls.last_ms.is_none_or(|last_ms| last_ms / 1000 != time_ms / 1000);
         let has_more_clients = self.pulls.note(pull, address, time_ms);

@@ -40,7 +40,7 @@ pub enum TransferError {
         "the route {0:?} shares its stored responses with the route {1:?}, which would serve the import too; give {0:?} another origin or a credentials_file"
     )]
     Shared(Arc<str>, Arc<str>),
-    /// A path leads elsewhere.
+    /// The mirror does not serve this path.
     #[error(
         "the mirror does not serve {0:?}; another route takes it, or it names a host that allow_hosts lacks"
     )]
@@ -57,7 +57,7 @@ pub enum TransferError {
     /// An imported response is gone.
     #[error("{0:?} was evicted or purged during the import; import again, or raise --size")]
     Lost(String),
-    /// The node lacks files of these artifacts, which an update has left out.
+    /// The node lacks files of these artifacts, which an incremental bundle has left out.
     #[error(
         "the bundle was made with --since, and needs files of {0}, which the node lacks; import the earlier bundles first, or export again without --since. If you have removed them on purpose, import the rest with --skip-missing"
     )]

@@ -14,7 +14,7 @@ pub struct BodyHasher {
 }
 
 impl BodyHasher {
-    /// For a body of `len` bytes.
+    /// Creates a hasher for a body of `len` bytes.
     pub fn new(digests: &[Digest], len: u64) -> Self {
         let hashers = digests.iter().filter_map(|digest| digest.hasher(Some(len))).collect();
         let hashing = BackgroundHasher::<Vec<Hasher>>::new(hashers, |hashers, bytes| {
@@ -25,13 +25,13 @@ impl BodyHasher {
         Self { hashing: hashing.in_long_batches(), left: len }
     }
 
-    /// Takes the next bytes.
+    /// Hashes the next bytes. Fails if they exceed the body's length.
     pub async fn update(&mut self, bytes: Bytes) -> Result<(), TransferError> {
         self.left = self.left.checked_sub(bytes.len() as u64).ok_or(TransferError::Interrupted)?;
         self.hashing.update(bytes).await.map_err(|_| TransferError::Interrupted)
     }
 
-    /// Fails if bytes are missing.
+    /// Returns the hashers after the last byte. Fails if bytes are missing.
     pub async fn finish(mut self) -> Result<Vec<Hasher>, TransferError> {
         if self.left > 0 {
             return Err(BundleError::Cut.into());

@@ -39,72 +39,73 @@ use crate::store::stored_response::{SlicedBody, StoredResponse};
 use crate::upstream::fields::change_response;
 use crate::upstream::{FOREVER, OriginClient, RequestBody, no_body};
 
-/// In a `PUT` of another member: what it wants for an import or an export.
+/// The header in a member's `PUT` that carries a [`HolderCall`] for an import or an export.
 pub const BUNDLE_CALL: HeaderName = HeaderName::from_static("straightway-bundle");
 /// With this field, a member that does not know [`BUNDLE_CALL`] refuses the `PUT`, and does not send it to the origin.
 const OWN_COMMAND: (&str, &str) = ("straightway-command", "own");
-/// Most keys of one URL that are looked at. Slices have such keys too.
+/// Maximum number of keys of one URL that are looked at. Slices have such keys too.
 const MAX_FORMS: usize = 65_536;
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
-/// What is done with the response to a request.
+/// An operation on one response, for an import or an export. The member that holds the response carries it out.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum HolderCall {
-    /// Store it, unless its body lacks one of the digests.
+    /// Store the response, unless its body fails one of the digests.
     Store {
-        /// Those of its head.
+        /// The header fields of the response.
         fields: Vec<(String, String)>,
-        /// That of its body.
+        /// The length of the body in bytes.
         len: u64,
-        /// As `ALGORITHM:HEX`.
+        /// The digests that the body must have, as `ALGORITHM:HEX`.
         digests: Vec<String>,
     },
     /// Store one slice of a striped body, or without `index` the head that makes this member's slices readable.
     StoreStriped {
-        /// Those of its head.
+        /// The header fields of the response.
         fields: Vec<(String, String)>,
-        /// That of the whole body.
+        /// The length of the whole body in bytes.
         len: u64,
-        /// The number in the keys of its slices, and their length.
+        /// The number in the keys of the slices, and the length of a slice in bytes.
         slices: (u64, u64),
-        /// That of the slice.
+        /// The index of the slice to store. `None` stores the head.
         index: Option<u64>,
     },
-    /// Look whether all of it is stored. A use keeps it from being evicted next.
+    /// Check whether the whole response is stored.
     Check {
-        /// `None`: any successful response will do.
+        /// The file that the response must be. `None`: any successful response will do.
         file: Option<WantedFile>,
-        /// Whether the look counts as a use.
+        /// Whether the check counts as a use, which delays the response's eviction.
         is_use: bool,
     },
-    /// Read it.
+    /// Read the response's body.
     Read,
-    /// Read a response for its URL, whichever login has fetched it: this file, or else a document after `skip` others.
+    /// Read a response for the request's URL, whichever login has fetched it: this file, or else a document after
+    /// `skip` others.
     ReadAny {
-        /// `None` for a document.
+        /// The file to read. `None` for a document.
         file: Option<WantedFile>,
-        /// The documents that were read already.
+        /// The number of documents that were read already.
         skip: usize,
     },
-    /// Look whether a keep covers it. Only a member of the previous release asks that.
+    /// Check whether a keep covers the response. Only a member of the previous release asks that.
     IsKept,
     /// Look whether the cache has room for these bytes beside the kept ones, and for the longest file among them.
     Room {
-        /// Those of all files.
+        /// The total length of all files in bytes.
         bytes: u64,
-        /// The length of one file.
+        /// The length of the longest file in bytes.
         longest: u64,
     },
 }
 
-/// What a stored file must be like.
+/// The digest and length that a stored file must have.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WantedFile {
-    /// `None`: the service states no digest.
+    /// The expected digest. `None`: the service states no digest.
     pub digest: Option<String>,
-    /// `None`: any length will do.
+    /// The expected length in bytes. `None`: any length will do.
     pub len: Option<u64>,
-    /// The key under which its body was last seen. If that is still right, no keys are searched.
+    /// The key under which the file's body was last seen. If that is still right, no keys are searched.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen_at: Option<String>,
 }
@@ -112,13 +113,14 @@ pub struct WantedFile {
 /// The length of a body, and its bytes. They end early if they cannot be read.
 pub type FoundBody = (u64, TransferStream<'static>);
 
-/// Makes the calls of one import or export.
+/// Stores and reads the responses of one import or export, on the members that hold them.
 #[derive(Debug)]
 pub struct ResponseHolders {
     pub(super) mirrors: Arc<MirrorService>,
-    /// `None`: all responses go to their owners.
+    /// Chooses the members for imported files. `None`: all responses go to their owners.
     pub placement: Option<Box<dyn ImportPlacement>>,
-    /// Connections live on the event loop that has opened them, and this is no network thread.
+    /// A separate client for calls to members. Connections live on the event loop that has opened them, and this is no
+    /// network thread.
     client: std::sync::OnceLock<OriginClient>,
 }
 
@@ -149,7 +151,7 @@ impl ResponseHolders {
         self.mirrors.cache.outdate_pointers(root).await;
     }
 
-    /// Makes a call of the owner. `None`: the response is not stored.
+    /// Sends a call to the response's owner. A read also tries other members. `None`: the response is not stored.
     pub async fn ask(
         &self,
         request: &ProxyRequest,
@@ -202,7 +204,7 @@ impl ResponseHolders {
         self.send(self.holder_of(request, 0..len), request, &call, Some(body)).await.map(drop)
     }
 
-    /// Makes a call of one node. `None`: the response is not stored there.
+    /// Sends a call to one node. `None`: the response is not stored there.
     pub async fn send(
         &self,
         holder: Holder,

@@ -25,21 +25,21 @@ pub struct BundleOperator {
     pub token: Option<HeaderValue>,
 }
 
-/// One mirror.
+/// The mirror that an import writes to, or an export reads from.
 #[derive(Debug)]
 pub struct MirrorSite {
     mirrors: Arc<MirrorService>,
     routes: Arc<Routes>,
-    /// A client without a login.
+    /// A request without a login, from which the requests for files are derived.
     client: ProxyRequest,
 }
 
 /// Which of the responses for a path is meant.
 #[derive(Debug, Clone)]
 pub enum ResponseForm {
-    /// The head that opens a file to everybody.
+    /// The name: a head that gives all clients access to a file.
     Name,
-    /// Any that has a body, whichever login has fetched it.
+    /// Any response that has a body, whichever login has fetched it.
     Any,
     /// The file with this digest and length.
     Bytes(Digest, u64),
@@ -92,7 +92,7 @@ impl MirrorSite {
         Ok(Self { mirrors: mirrors.clone(), routes: routes.clone(), client })
     }
 
-    /// Its route.
+    /// The mirror's route.
     pub fn route(&self) -> &Arc<Route> {
         &self.client.route
     }
@@ -102,17 +102,17 @@ impl MirrorSite {
         self.client.client_url().0
     }
 
-    /// The digest that the path of one of its requests promises.
+    /// The digest that the path of a request from [`Self::request`] promises.
     pub fn digest_in(request: &ProxyRequest) -> Option<Digest> {
         request.mirrored.as_ref()?.located.resource.digest.clone()
     }
 
-    /// The stem by which the response to one of its requests is placed.
+    /// The key prefix (stem) that decides which member stores the response to a request.
     pub fn stem_of(request: &ProxyRequest) -> &str {
         request.placement()
     }
 
-    /// How the URLs of the service begin that one of its requests is for.
+    /// The prefix of the keys of the service that a request is for.
     pub fn root_of(request: &ProxyRequest) -> Option<String> {
         Some(request.mirrored.as_ref()?.located.root.clone())
     }

@@ -14,17 +14,17 @@ use super::placement::Holder;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
 
-/// A file is striped if it would take more than this part of a cache, or if no member is to hold all of it.
+/// A file is striped if it would take more than a cache's size divided by this, or if no member is to hold all of it.
 const CACHE_PART: u64 = 4;
-/// Most slices by which the shares of the members are estimated. A bundle may state any length.
+/// Maximum number of slices by which the shares of the members are estimated. A bundle may state any length.
 const MAX_SAMPLES: u64 = 4096;
 
-/// What one member gets of one or more files.
+/// The share of one or more imported files that one member would store.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FileShare {
-    /// The bytes of its slices and whole files.
+    /// The bytes of the member's slices and whole files.
     pub bytes: u64,
-    /// The length that has to be within its limit on objects.
+    /// The length that has to be within the member's limit on objects.
     pub object_len: u64,
 }
 
@@ -74,7 +74,8 @@ impl ResponseHolders {
             && (len > bodies.store.largest_possible() / CACHE_PART || is_spread())
     }
 
-    /// The heads go last, so no client finds a slice before the whole body has passed its digests.
+    /// Stores a file in slices across the members. The heads go last, so no client finds a slice before the whole body
+    /// has passed its digests.
     pub(super) async fn store_striped(
         &self,
         request: &ProxyRequest,

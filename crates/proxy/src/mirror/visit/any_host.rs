@@ -21,7 +21,7 @@ impl Visit<'_> {
             && self.client.headers.get(WARMING).is_some_and(|value| value == FOR_ANY_HOST)
     }
 
-    /// Answers such a request.
+    /// Stores the service's unchanged text for `warm`, and answers with its links rewritten.
     pub(super) async fn fetch_for_any_host(&self) -> Answer {
         let Some(path) = self.unchanged_path() else { return self.answer().await };
         let request =

@@ -68,7 +68,7 @@ impl Visit<'_> {
         None
     }
 
-    /// A file that was fetched with a login is stored behind a name.
+    /// Whether a path is stored for this client. A file that was fetched with a login is stored behind a name.
     async fn is_stored(&self, path: &str) -> bool {
         let reader = self.reader();
         let Some(path) = reader.locate(path) else { return false };

@@ -19,7 +19,7 @@ use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{BodyName, MirrorStep, parsed};
 
-/// Most revisions in which a file is looked for, and most names that are tried as a proof of access.
+/// Maximum number of revisions in which a file is looked for, and most names that are tried as a proof of access.
 const MAX_TRIES: usize = 32;
 
 /// The extension of a response that is made from a list.
@@ -27,7 +27,7 @@ const MAX_TRIES: usize = 32;
 pub(in crate::mirror) struct FromList;
 
 impl Visit<'_> {
-    /// `None`: the node does not know the answer.
+    /// Answers from stored lists and from the names of other revisions. `None`: the node does not know the answer.
     pub(super) async fn known(&self) -> Option<ProxyResponse> {
         let hub = self.hub_request();
         match self.mirrored.located.resource.form {
@@ -127,7 +127,7 @@ impl Visit<'_> {
         request
     }
 
-    /// With the commit that a `HEAD` has bound the download to.
+    /// Parses the request as one to a hub, for the commit that an earlier `HEAD` has bound the download to, if any.
     pub(super) fn hub_request(&self) -> Option<HubRequest> {
         let preset = self.client.preset()?;
         let place = &self.mirrored.located.place;
@@ -194,7 +194,8 @@ impl Visit<'_> {
         Err(Some(listed))
     }
 
-    /// The list says that a file is absent. It also has the head of one, for a client that has been given another file of the repository.
+    /// Answers from the commit's list for a file without a stored name: with a 404, or with the head for a `HEAD` if
+    /// the client may read another file of the repository.
     async fn without_name(
         &self,
         pinned: &HubRequest,
@@ -256,7 +257,8 @@ impl Visit<'_> {
             .collect()
     }
 
-    /// The bytes of a name. Those without a SHA-256 lie under the path that has fetched them.
+    /// The stored body that a name identifies. A body without a SHA-256 is stored under the path that fetched it, so
+    /// each of `paths` is tried.
     pub(super) async fn stored_body(
         &self,
         named: ProxyResponse,

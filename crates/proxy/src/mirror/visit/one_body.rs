@@ -90,7 +90,8 @@ fn length(response: &ProxyResponse) -> Option<u64> {
     parsed(response.head.headers(), &CONTENT_LENGTH)
 }
 
-/// Some services give one tag to all forms of a file, so lengths are compared too where both are known.
+/// Whether two lengths are equal, or one is unknown. Lengths are compared because some services give one `ETag` to all
+/// forms of a file.
 fn may_be_equal(len: Option<u64>, other: Option<u64>) -> bool {
     len.zip(other).is_none_or(|(len, other)| len == other)
 }

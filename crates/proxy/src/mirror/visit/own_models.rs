@@ -32,19 +32,20 @@ const MAX_QUERY_BYTES: usize = 1 << 20;
 const ONLY_FILES: &str =
     "this model was imported from a folder, so the node only lists and sends its files";
 const NO_REVISION: &str = "this model was imported from a folder, and has no such revision";
-/// The next import may change any answer but that for the file of a commit.
+/// The `Cache-Control` for answers about an imported model. The next import may change any answer but that for the file
+/// of a commit.
 const CHANGING: HeaderValue = HeaderValue::from_static("no-cache");
 
 /// A client's request about an own model.
 struct OwnModelVisit<'a> {
-    /// Without the client's login, which means something only to the service.
+    /// Reads without the client's login, which means something only to the service.
     reader: OwnReader<'a>,
     preset: &'static dyn Preset,
     place: Place,
 }
 
 impl MirrorService {
-    /// Whether a request has to be kept from the service.
+    /// Whether a request is about a model that was imported from a folder, and so must not reach the service.
     pub(crate) async fn is_about_own_model(&self, request: &ProxyRequest) -> bool {
         let Some(kind) = request.preset().filter(|kind| kind.is_hub()) else { return false };
         let Some(source) = self.cache.record_source().filter(|source| source.may_have_own_models())
@@ -61,7 +62,7 @@ impl MirrorService {
         false
     }
 
-    /// Answers such a request. `body` is `None` for a plain `GET` or `HEAD`.
+    /// Answers a request about a model that was imported from a folder. `body` is `None` for a plain `GET` or `HEAD`.
     pub(crate) fn answer_own_model<'a>(
         self: &'a Arc<Self>,
         client: &'a ProxyRequest,

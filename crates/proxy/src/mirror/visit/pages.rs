@@ -39,15 +39,15 @@ const MAX_PAGE_BYTES: usize = 64 << 20;
 
 type Page = Box<dyn PackagePage>;
 
-/// What the records have done to a page.
+/// The result of adding recorded files to a package's page.
 struct AddedRecords {
     is_changed: bool,
-    /// Whether it now lists all their files.
+    /// Whether the page now lists all recorded files.
     has_each_file: bool,
 }
 
 impl Visit<'_> {
-    /// The page without the service. `None`: its last one will do, or nothing is known.
+    /// Builds a package's page without the service. `None` if the service's last page will do, or nothing is known.
     pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
         let client = self.client;
         let located = &self.mirrored.located;
@@ -60,7 +60,7 @@ impl Visit<'_> {
         Some(self.respond_with(made??))
     }
 
-    /// The page that the service has sent with these fields, if it lacks a kept file.
+    /// Adds the kept files to the page that the service has sent with these fields. `None` if none is added.
     pub(super) async fn with_kept_versions(&self, fields: &HeaderMap) -> Option<ProxyResponse> {
         let reader = self.reader();
         let path = self.node_path();
@@ -232,7 +232,7 @@ impl Visit<'_> {
         stored.values().any(|is_stored| !is_stored)
     }
 
-    /// For those links that lead to files of the mirror.
+    /// For each link that leads to a file of the mirror, whether that file is stored.
     async fn are_stored(
         &self,
         records: &RecordReader<'_>,

@@ -23,7 +23,7 @@ use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::route::Routed;
 
-/// The user of a token that only the service could check. The answer grants nothing.
+/// The user name shown for a token that only the service could check. The answer grants nothing.
 const UNVERIFIED: &str = "(unverified)";
 const NO_LOGIN: &str = "the request has no token; log in first";
 
@@ -65,7 +65,7 @@ impl PassedVisit<'_> {
         }
     }
 
-    /// The service never gets the route's credentials with such a request.
+    /// Passes the request on to the service, never with the route's credentials.
     async fn pass(&self) -> Answer {
         let passed = self.source.pass(&self.mirrors.cache, self.client).await?;
         Ok(finish(self.client, self.preset, passed))
@@ -88,7 +88,8 @@ impl PassedVisit<'_> {
         }
     }
 
-    /// `None`: no recorded version is open to this client, and only the hub knows whether it would refuse.
+    /// Answers the hub's `auth-check` from the records. `None`: no recorded version is open to this client, and only
+    /// the hub knows whether it would refuse.
     async fn auth_check(&self, request: &HubRequest) -> Option<ProxyResponse> {
         let mut credentials = self.preset.credentials(&as_client(self.client, ""));
         if let Some(credentials) = &mut credentials {
@@ -132,7 +133,8 @@ impl PassedVisit<'_> {
         }
     }
 
-    /// `None`: the node knows neither the file nor that it is absent.
+    /// Requests a file through the mirror, as this client. `None`: the node knows neither the file nor that it is
+    /// absent.
     async fn file(&self, path: &str, method: Method, fields: HeaderMap) -> Option<ProxyResponse> {
         let route = self.client.route.clone();
         let uri = format!("{}{path}", route.settings.path).parse().ok()?;
@@ -157,7 +159,8 @@ impl PassedVisit<'_> {
         is_about_file(&response).then_some(response)
     }
 
-    /// The JavaScript client learns the length of a file only from `Content-Range`.
+    /// Cuts a generated response to the client's range. The JavaScript client learns the length of a file only from
+    /// `Content-Range`.
     fn in_range(&self, mut whole: Response<String>) -> Option<Response<String>> {
         let len = whole.body().len() as u64;
         if let Some(asked) = self.client.headers.get(RANGE)

@@ -16,7 +16,8 @@ use crate::request::mirrored::{BodyName, DIGEST, MirrorStep, parsed};
 const MAX_LIST_BYTES: usize = 4 << 20;
 
 impl Visit<'_> {
-    /// `last` has the fields of the registry's last answer. `None` also if nothing has to be added to that.
+    /// Answers a request about an image from its records. `last` has the fields of the registry's last answer. `None`
+    /// if the records add nothing to it.
     pub(super) async fn recorded_image(
         &self,
         records: &RecordReader<'_>,
@@ -51,7 +52,7 @@ impl Visit<'_> {
         Some(from_list(self.client, list))
     }
 
-    /// Those of the registry's last list, and those whose manifests are stored for this client.
+    /// The tags in the registry's last list, and those whose manifests are stored for this client.
     async fn stored_tags(&self, records: &RecordReader<'_>) -> Option<BTreeSet<String>> {
         let mut tags = BTreeSet::from_iter(tags_in(&self.last_list().await.unwrap_or_default()));
         for (tag, digest) in records.tags().await?.iter() {
@@ -64,7 +65,8 @@ impl Visit<'_> {
         Some(tags).filter(|tags| !tags.is_empty())
     }
 
-    /// Never a 404 for a stored manifest, because a client that has once got a list takes that for an error.
+    /// The list of a manifest's referrers, from records and stored lists. It is never a 404 for a stored manifest,
+    /// because a client that has once got a list takes that for an error.
     async fn stored_referrers(
         &self,
         records: &RecordReader<'_>,

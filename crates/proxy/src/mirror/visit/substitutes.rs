@@ -24,11 +24,13 @@ use crate::reason::Reason;
 use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::upstream::{OriginError, StatusClass};
 
-/// A stored response for the URL itself goes first.
+/// How long a silent service is awaited before substitutes are tried. It exceeds [`SILENT_ORIGIN_TIMEOUT`], so that a
+/// stored response for the URL itself goes first.
 pub(in crate::mirror) const KNOWN_AFTER: Duration =
     SILENT_ORIGIN_TIMEOUT.saturating_add(Duration::from_millis(500));
 
-/// In the order in which they are tried. If none has an answer, the client gets its own, which may be the service's last one.
+/// The substitutes in the order in which they are tried. If none has an answer, the client gets the result of its own
+/// request, which may be a stale response.
 const SUBSTITUTES: [Substitute; 8] = [
     Substitute::Record,
     Substitute::OtherRevision,
@@ -42,13 +44,13 @@ const SUBSTITUTES: [Substitute; 8] = [
 
 #[derive(Clone, Copy)]
 enum Substitute {
-    /// What a service with just the recorded and stored artifacts would answer.
+    /// An answer made from the recorded and stored artifacts.
     Record,
     /// The same file under another name, or what the list of its commit says.
     OtherRevision,
     /// The same document for another `Accept`, or for another host.
     OtherForm,
-    /// What a client without a login gets. dockerd, for one, sends its login for Docker Hub to every mirror.
+    /// The response for a client without a login. dockerd, for one, sends its login for Docker Hub to every mirror.
     Public,
     /// A 404 that sends the client on to a stored form of an index at another path.
     Alternative,
@@ -60,24 +62,24 @@ enum Substitute {
     Absent,
 }
 
-/// What may be wrong with the answer to a client's own request.
+/// Why the answer to a client's own request may need a substitute.
 enum Shortfall {
     /// The service fails, is silent or is not asked, and has left no answer.
     Outage,
-    /// Likewise, but its last answer stands in, with this head.
+    /// The service fails or is not asked, and its last answer is served, with this status and these fields.
     Stale(StatusCode, HeaderMap),
-    /// It has removed or closed kept content with this status.
+    /// The service has removed or closed kept content with this status.
     Withdrawn(StatusCode),
-    /// It lacks the form that the client accepts.
+    /// The service lacks the form that the client accepts.
     NotAcceptable,
-    /// It refuses the client.
+    /// The service refuses the client.
     Refused,
-    /// It has sent a page with these fields, which may lack kept versions.
+    /// The service has sent a page with these fields, which may lack kept versions.
     Answered(HeaderMap),
 }
 
 impl Visit<'_> {
-    /// The client's response.
+    /// Answers the client, with a substitute if the service's answer falls short.
     pub(super) async fn answer(&self) -> Answer {
         let mut running = pin!(self.run());
         // A hit needs neither a timer nor the state of the other cases.
@@ -140,7 +142,7 @@ impl Visit<'_> {
         answer
     }
 
-    /// The ways to read an answer, the most likely one first.
+    /// The reasons for which an answer may need a substitute, the most likely first.
     fn shortfalls(&self, answer: &Answer) -> Vec<Shortfall> {
         let Ok(response) = answer else {
             return vec![if is_refusal(answer) { Shortfall::Refused } else { Shortfall::Outage }];
@@ -200,7 +202,7 @@ impl Visit<'_> {
         })
     }
 
-    /// `None`: it is no help against this.
+    /// The future that tries one substitute. `None` if that substitute does not apply to this shortfall.
     fn attempt<'b>(
         &'b self,
         substitute: Substitute,
@@ -237,7 +239,8 @@ impl Visit<'_> {
         })
     }
 
-    /// `last` has the fields of the service's last answer, unless that is an error. `None` also if that says the same.
+    /// Answers from the records of artifacts. `last` has the fields of the service's last answer, unless that is an
+    /// error. `None` if the records have no answer, or the same one.
     async fn recorded(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let located = &self.mirrored.located;
         let records = RecordReader::of(self.reader(), &located.place).await?;
@@ -268,7 +271,8 @@ impl Visit<'_> {
         everybody.answer().await.ok().filter(is_for_everybody)
     }
 
-    /// Outside `--offline`, such a 404 would send the client on to its next index.
+    /// A 404 for a document that clients probe for. Outside `--offline`, such a 404 would send the client on to its
+    /// next index.
     async fn absent(&self, why: &str) -> Option<ProxyResponse> {
         let located = &self.mirrored.located;
         let preset = self.client.preset()?;
@@ -294,7 +298,8 @@ impl Visit<'_> {
             .then(|| own_answer(self.client, preset, answer, Reason::OwnAnswer))
     }
 
-    /// The registry's 404 for the signature of a kept image has no replicas, so in a cluster the record stands for it.
+    /// A 404 for a signature that a recorded image does not have. The registry's 404 for the signature of a kept image
+    /// has no replicas, so in a cluster the record stands for it.
     async fn unsigned(&self) -> Option<ProxyResponse> {
         self.mirrors.origins.members.as_ref()?;
         let records = RecordReader::of(self.reader(), &self.mirrored.located.place).await?;
@@ -332,7 +337,8 @@ impl Visit<'_> {
         is_open
     }
 
-    /// A plain file for everybody may have a name beside it, which must not bring it back in the next outage.
+    /// Removes the name of a public file that the service has refused, so that the next outage does not bring the file
+    /// back.
     async fn forget_name(&self) {
         let is_beside = self.mirrored.located.resource.form == Form::File
             && self.mirrored.credentials.is_none();
@@ -345,7 +351,8 @@ impl Visit<'_> {
         }
     }
 
-    /// Otherwise nothing would ever be learned from a service that is always slow.
+    /// Continues the request in the background. Otherwise no response of a service that is always slow would ever be
+    /// stored.
     fn go_on_without_client(&self) {
         let cache = self.mirrors.cache.clone();
         let request = self.request(self.first_steps().0, None);

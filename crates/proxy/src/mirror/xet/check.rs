@@ -33,13 +33,14 @@ use crate::origin::peers::Peers;
 use crate::store::ledger_files::WRITE_TIMEOUT;
 use crate::upstream::OriginError;
 
-/// Terms that are read before a client asks for them. More would leave the page cache before that client reads them.
+/// The number of terms (Xet's ranges of a file) that are read before a client asks for them. More would leave the page
+/// cache before that client reads them.
 const TERMS_AHEAD: u64 = 2;
 /// How long the reading waits for a client to go on. Afterwards it has to begin again.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// After this time without a new checksum, a member asks whether another one still reads.
 const READER_PATIENCE: Duration = Duration::from_secs(1);
-/// Most calls of one member in an exchange. The longest file has 33 pages.
+/// Maximum number of calls of one member in an exchange. The longest file has 33 pages.
 const MAX_CALLS: usize = 40;
 /// How long a member looks for a ledger while others do not answer, as happens just after a start, and its pause between attempts.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,7 +49,7 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(200);
 /// The checksums of one version of a file. Once they are right, they serve all later downloads without a second read.
 #[derive(Debug)]
 pub(super) struct FileCheck {
-    /// The same on all members.
+    /// Identifies the version of the file, in the same way on all members.
     name: String,
     layout: TermLayout,
     bodies: Arc<BodyService>,
@@ -58,7 +59,7 @@ pub(super) struct FileCheck {
 /// Why a download gets no further list of terms.
 pub(super) enum MissingLedger {
     Lost,
-    /// A member that does not answer may have it.
+    /// A member that does not answer may have the ledger.
     Unreachable,
 }
 
@@ -78,7 +79,8 @@ struct ReadingTask {
 }
 
 impl FileCheck {
-    /// `lost_ms`: when the node may last have lost a ledger of the file.
+    /// Creates a check, and restores its saved ledger if there is one. `lost_ms`: when the node may last have lost a
+    /// ledger of the file.
     pub(super) fn new(
         name: String,
         layout: TermLayout,
@@ -96,8 +98,8 @@ impl FileCheck {
         Self { name, layout, bodies, state: watch::Sender::new(state) }
     }
 
-    /// The number for new URLs. `None`: the file has just been found wrong, or its ledger cannot be saved.
-    /// `starter` is a token that asks for the first byte.
+    /// The ledger's number, for the URLs of new terms. `None`: the file has just been found wrong, or its ledger cannot
+    /// be saved. `starter` is a token that asks for the first byte.
     pub(super) async fn number(self: &Arc<Self>, starter: Option<TokenId>) -> Option<u64> {
         self.exchange().await;
         let new = getrandom::u64().ok()?;
@@ -188,7 +190,8 @@ impl FileCheck {
         self.exchange().await;
     }
 
-    /// The checksum with which a wanted term may end. The timeouts of the origin limit the wait. `None`: the reading has failed.
+    /// Waits for the checksum that a term must have before its last bytes are sent. The timeouts of the origin limit
+    /// the wait. `None`: the reading has failed.
     pub(super) async fn sum(self: &Arc<Self>, number: u64, term: u64) -> Option<u64> {
         let is_decided = |CheckState { ledger, task, .. }: &CheckState| {
             term < ledger.known()
@@ -203,8 +206,8 @@ impl FileCheck {
         sum.filter(|_| self.has(number))
     }
 
-    /// Has the file read to its end, because a term differs from its checksum. That may be the wrong one of the two, and would then
-    /// stop all downloads before they reach the digest.
+    /// Makes the reader continue to the file's end, because a term differs from its checksum. The checksum may be the
+    /// wrong one, and would then stop all downloads before the digest is checked.
     pub(super) fn doubt(&self) {
         self.state.send_modify(|state| state.ledger.wanted = self.layout.count() - 1);
     }
@@ -231,7 +234,8 @@ impl FileCheck {
         is_complete
     }
 
-    /// Returns the answer that has settled the exchange.
+    /// Exchanges pages of the ledger with one member until both agree. Returns its last page, or `None` if the exchange
+    /// fails.
     async fn exchange_with(&self, member: u64) -> Option<LedgerPage> {
         let members = self.bodies.origins.members.as_ref()?;
         let mut last = None;
@@ -253,7 +257,8 @@ impl FileCheck {
         self.bodies.origins.members.as_ref().map(Peers::other_ids).unwrap_or_default()
     }
 
-    /// Follows [`SaveState::step`] for terms that have their checksums. Waits for at most two writes, which all callers share.
+    /// Saves the checksums of the first `terms` terms, as [`SaveState::step`] directs. Waits for at most two writes,
+    /// which all callers share.
     async fn save(self: &Arc<Self>, number: u64, terms: u64) {
         let mut states = self.state.subscribe();
         loop {
@@ -347,7 +352,7 @@ impl ReadingTask {
         false
     }
 
-    /// Whether this member has become the reader.
+    /// Tries to become the member that reads the file, and returns whether it has.
     async fn claim(&self) -> bool {
         let claim = ReaderClaim::Candidate(getrandom::u64().unwrap_or_default());
         self.change(|ledger| ledger.claim = claim);
@@ -398,7 +403,7 @@ impl ReadingTask {
         ledger.round != self.round || ledger.known() >= self.check.layout.count()
     }
 
-    /// Does nothing in a later round, which has a task of its own.
+    /// Changes the ledger. Does nothing in a later round, which has a task of its own.
     fn change(&self, change: impl FnOnce(&mut TermLedger)) {
         self.check.state.send_modify(|state| {
             if state.ledger.round == self.round {

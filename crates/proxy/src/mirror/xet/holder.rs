@@ -25,12 +25,12 @@ const MAX_PAGES: usize = 1000;
 /// The fields of a refusal that tell the client why.
 const OF_REFUSAL: [&str; 3] = ["www-authenticate", "x-error-code", "x-error-message"];
 
-/// Why a request of Xet is not answered as the client hopes.
+/// Why a Xet request fails.
 #[derive(Debug)]
 pub(super) enum XetRefusal {
-    /// By the node, for this reason.
+    /// The node refuses the request, with this status and reason.
     Own(StatusCode, &'static str),
-    /// By the hub, with these fields.
+    /// The hub refuses the request, with this status and these fields.
     OfHub(StatusCode, HeaderMap),
     Failed(ProxyError),
 }
@@ -48,7 +48,7 @@ impl From<ProxyError> for XetRefusal {
     }
 }
 
-/// A client with the login of its ticket.
+/// Makes requests to the mirror with the login from a client's Xet ticket.
 pub(super) struct TicketHolder<'a> {
     pub(super) mirrors: &'a Arc<MirrorService>,
     pub(super) request: &'a ProxyRequest,
@@ -58,7 +58,7 @@ pub(super) struct TicketHolder<'a> {
 /// Bytes of a file.
 pub(super) struct FilePart {
     pub(super) body: Delivery,
-    /// The offset of its first byte, which may lie before the range that was asked for.
+    /// The offset of the body's first byte, which may lie before the range that was asked for.
     pub(super) start: u64,
     pub(super) result: CacheResult,
 }
@@ -117,7 +117,7 @@ impl TicketHolder<'_> {
         Ok(FilePart { body, start: part.map_or(0, |part| part.bytes().start), result })
     }
 
-    /// The successful response of the mirror.
+    /// Sends a request to the mirror with the ticket's login. Fails unless the response is a success.
     async fn ask(
         &self,
         method: Method,

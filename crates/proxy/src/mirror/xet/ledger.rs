@@ -14,7 +14,8 @@ use super::tokens::CoveredTokens;
 
 /// Checksums in one page, so that its JSON fits into a call between members.
 const PAGE_SUMS: usize = 2048;
-/// A ledger has several numbers only if members have begun it at the same time.
+/// Maximum number of IDs (*numbers*) of one ledger. A ledger has several numbers only if members have begun it at the
+/// same time.
 const MAX_NUMBERS: usize = 64;
 
 #[derive(Debug, Default)]
@@ -25,13 +26,14 @@ pub(super) struct TermLedger {
     /// The numbers and tokens of the saved ledger that this one was restored from.
     dormant: BTreeSet<u64>,
     dormant_tokens: CoveredTokens,
-    /// The other members when that was saved.
+    /// The IDs of the other members when the restored ledger was saved.
     former_members: Vec<u64>,
-    /// Each checksum is mixed with the entry before it, so one equal entry shows that all earlier ones are equal.
+    /// The checksums of the terms. Each is mixed with the entry before it, so one equal entry shows that all earlier
+    /// ones are equal.
     chain: Vec<u64>,
     /// The highest term that a client has asked for.
     pub(super) wanted: u64,
-    /// This member's own. It is given up for a higher one of another member.
+    /// This member's claim to read the file. It is given up for a higher one of another member.
     pub(super) claim: ReaderClaim,
 }
 
@@ -40,7 +42,7 @@ pub(super) struct TermLedger {
 pub(super) enum ReaderClaim {
     #[default]
     None,
-    /// With a random rank.
+    /// The member asks to be the reader, with this random rank.
     Candidate(u64),
     Reading,
 }
@@ -50,7 +52,7 @@ pub(super) enum ReaderClaim {
 pub(super) struct LedgerPage {
     round: u64,
     numbers: BTreeSet<u64>,
-    /// Earlier versions save nothing.
+    /// The numbers that the sender restored from its saved ledger. Earlier versions send none.
     #[serde(default)]
     dormant: BTreeSet<u64>,
     #[serde(default)]
@@ -76,7 +78,7 @@ pub(super) struct SavedLedger {
 }
 
 impl SavedLedger {
-    /// Whether it has the number, and the checksums of the first `terms` terms.
+    /// Whether the saved ledger has the number, and the checksums of the first `terms` terms.
     pub(super) fn covers(&self, number: u64, terms: u64) -> bool {
         self.numbers.contains(&number) && terms <= self.chain.len() as u64
     }
@@ -148,7 +150,8 @@ impl TermLedger {
         *self = Self { round: self.round.saturating_add(1), ..Self::default() };
     }
 
-    /// The page for a member that has sent `last`. Without one, it is taken to lack at most the newest checksum.
+    /// The next page for a member whose last page was `last`. Without `last`, the member is assumed to lack at most the
+    /// newest checksum.
     pub(super) fn page(&self, last: Option<&LedgerPage>) -> LedgerPage {
         let Self { round, wanted, claim, .. } = self;
         let known = self.chain.len();
@@ -211,7 +214,7 @@ impl LedgerPage {
     }
 }
 
-/// A permutation of the last entry.
+/// Scrambles the last entry of a chain, for mixing with the next checksum. 0 for an empty chain.
 fn mixed(chain: &[u64]) -> u64 {
     chain.last().map_or(0, |last| last.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29))
 }

@@ -6,7 +6,7 @@ use super::tokens::CoveredTokens;
 
 /// A token that is issued this soon after wrong bytes may be the renewed one of a client that has them.
 const RENEWAL_MS: u64 = 120_000;
-/// One byte each.
+/// The number of slots in [`SeenFiles`], of one byte each.
 const FILE_SLOTS: usize = 1 << 18;
 
 #[derive(Debug)]
@@ -27,7 +27,7 @@ impl LedgerLoss {
         Self { lost_ms, round: ledger.round }
     }
 
-    /// To be called after changes of the ledger.
+    /// Updates the tokens that the ledger covers, and counts a new round as a loss. Call it after the ledger changes.
     pub(super) fn observe(&mut self, ledger: &mut TermLedger, now_ms: u64) {
         if self.round != ledger.round {
             *self = Self::new(now_ms + RENEWAL_MS, ledger);

@@ -18,7 +18,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 pub(super) struct SaveState {
     /// The content of the file.
     saved: SavedLedger,
-    /// `None`: not in this run.
+    /// When the file was last written. `None` if this run has not written it.
     written: Option<Instant>,
     /// When the last write has failed. `None` while one runs.
     failed: Option<Instant>,
@@ -32,7 +32,7 @@ pub(super) enum WriterState {
     Writing,
     /// The file can be neither replaced nor removed.
     Stuck,
-    /// No file has a number that is in use.
+    /// Terms do not wait for writes, because no file has a ledger number that is in use.
     Off,
 }
 
@@ -49,7 +49,8 @@ impl SaveState {
         Self { saved, written: None, failed: None, writer }
     }
 
-    /// The next step until a restart cannot bring back the number with fewer than `terms` checksums. The last resort is to end the number.
+    /// The next step towards saving at least `terms` checksums under a ledger's number. If the file can be neither
+    /// written nor removed, the ledger is voided.
     pub(super) fn step(&mut self, ledger: &mut TermLedger, number: u64, terms: u64) -> SaveStep {
         if !ledger.numbers.contains(&number) || self.saved.covers(number, terms) {
             return SaveStep::Done;
@@ -81,7 +82,7 @@ impl SaveState {
             || self.written.is_none_or(|then| now.duration_since(then) >= REWRITE_AFTER)
     }
 
-    /// The content of a write that begins. `None`: one is running.
+    /// Begins a write, and returns the content to write. `None` if a write is running.
     pub(super) fn begin(&mut self, ledger: &TermLedger, members: Vec<u64>) -> Option<SavedLedger> {
         let mut content = ledger.to_saved(members);
         if self.writer == WriterState::Idle {

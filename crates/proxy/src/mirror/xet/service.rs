@@ -39,7 +39,7 @@ const UNKNOWN_TOKEN: XetRefusal = XetRefusal::Own(
     StatusCode::UNAUTHORIZED,
     "the token has expired, or is of another node or cluster; ask for a new one",
 );
-/// After this status, clients ask for new URLs.
+/// The refusal of an expired or unknown URL. After this status, clients ask for new URLs.
 const UNKNOWN_URL: XetRefusal = XetRefusal::Own(
     StatusCode::FORBIDDEN,
     "the URL has expired, or is of another node or cluster; ask for the list of terms again",
@@ -59,16 +59,17 @@ const TOO_LONG: XetRefusal =
 
 type Answer = Result<ProxyResponse, XetRefusal>;
 
-/// Xet for all mirrors of the hub.
+/// Serves Xet's download protocol for all mirrors of a hub.
 #[derive(Debug)]
 pub(crate) struct XetService {
     mirrors: Arc<MirrorService>,
-    /// By the route, the tag and the length. The lock lets the first requests of a download find the same check.
+    /// The checks of files, by the route, the tag and the length. The lock lets the first requests of a download find
+    /// the same check.
     checks: Mutex<BoundedTable<Arc<FileCheck>, MAX_CHECKS>>,
     seen: Mutex<SeenFiles>,
 }
 
-/// What a request asks of Xet, if its route speaks that.
+/// Parses a request of the Xet protocol. `None` for another request, or if the route does not serve Xet.
 pub(crate) fn xet_request<'a>(
     route: &Route,
     method: &Method,
@@ -134,7 +135,8 @@ impl XetService {
         self.token(request, &XetTicket::new(file.target, TicketScope::File, holder.login))
     }
 
-    /// The token opens nothing by itself, because each file is asked for with its login. But clients explain only a refusal of the token.
+    /// Issues a token for a revision, unless the hub refuses the login. Access is checked again for each file, but
+    /// clients explain a refusal only if it is the token's.
     async fn revision_token(&self, request: &ProxyRequest, revision: &XetRevision) -> Answer {
         let holder = self.holder(request, login_of(request));
         // A gated repository lists its files for all clients, so only a file shows the right to read.
@@ -311,7 +313,8 @@ impl XetService {
         self.keys(route).next().and_then(|key| key.seal(ticket)).ok_or(TOO_LONG)
     }
 
-    /// The first one is of the cluster's oldest secret. The others open the tickets from before the members had agreed on that.
+    /// The keys for a route's tickets. The first comes from the cluster's oldest secret. The others open tickets from
+    /// before the members agreed on that secret.
     fn keys(&self, route: &Route) -> impl Iterator<Item = TicketKey> {
         let secrets = self.mirrors.store.all_secrets();
         let route = route_name(route);
@@ -324,7 +327,7 @@ fn file_name(route: &Route, tag: &str) -> String {
     hash([0; 16], &[route_name(route).as_bytes(), tag.as_bytes()])
 }
 
-/// Tells a route from the others, and outlasts a reload.
+/// A text that identifies a route across reloads: its host and path.
 fn route_name(route: &Route) -> String {
     let host = route.settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
     format!("{host}{}", route.settings.path)

@@ -27,7 +27,8 @@ struct TermReader {
     term: u64,
 }
 
-/// The body ends with an error in place of its last bytes, unless the check has read the same ones.
+/// Frames a term's bytes in Xet's chunks. The body ends with an error in place of its last bytes, unless the check has
+/// read the same ones.
 pub(super) fn framed(
     part: FilePart,
     layout: TermLayout,

@@ -9,21 +9,21 @@ use sha2::{Digest as _, Sha256};
 use super::tokens::TokenId;
 use crate::clock::now_ms;
 
-/// As long as the hub's own tokens last. Clients renew both kinds.
+/// How long a ticket is valid, which is as long as the hub's own tokens. Clients renew both tokens and URLs.
 const LIFETIME_SECONDS: u64 = 3600;
 /// Longest sealed ticket. Each URL in a list of terms repeats it.
 const MAX_BYTES: usize = 8 * 1024;
 
-/// What a client may read, and as whom.
+/// The content of a Xet token or URL: what its client may read, and with which login.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct XetTicket {
-    /// The path and query below the mirror's whose rights count.
+    /// The path and query, relative to the mirror's route, against which access is checked.
     pub(super) target: String,
     pub(super) scope: TicketScope,
     pub(super) login: TicketLogin,
-    /// In seconds since the Unix epoch.
+    /// When the ticket expires, in seconds since the Unix epoch.
     pub(super) expires: u64,
-    /// `None` in the tickets of earlier versions.
+    /// Identifies the token. `None` in the tickets of earlier versions.
     pub(super) id: Option<TokenId>,
 }
 
@@ -31,13 +31,13 @@ pub(super) struct XetTicket {
 pub(super) enum TicketScope {
     /// The list of terms of the file at the target.
     File,
-    /// That of each file in the revision whose tokens the target hands out.
+    /// The list of terms of each file in the revision whose tokens the target hands out.
     Revision,
     /// The terms of one version of the file at the target, as long as its ledger has this number.
     Terms { tag: String, len: u64, check: u64 },
 }
 
-/// The values of `Authorization`.
+/// The client's `Authorization` values, for the hub and for the node.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TicketLogin {
     pub(super) at_hub: Option<String>,
@@ -70,7 +70,7 @@ impl TicketKey {
         UnboundKey::new(&CHACHA20_POLY1305, &key.finalize()).ok().map(LessSafeKey::new).map(Self)
     }
 
-    /// `None`: the ticket is too long.
+    /// Encrypts a ticket into URL-safe text. `None`: the ticket is too long.
     pub(super) fn seal(&self, ticket: &XetTicket) -> Option<String> {
         let mut nonce = [0; NONCE_LEN];
         let mut bytes = serde_json::to_vec(ticket).ok()?;
@@ -81,7 +81,7 @@ impl TicketKey {
         Some(BASE64URL_NOPAD.encode(&bytes)).filter(|text| text.len() <= MAX_BYTES)
     }
 
-    /// `None`: this key has not sealed the text.
+    /// Decrypts a ticket. `None`: this key has not sealed the text.
     pub(super) fn open(&self, text: &str) -> Option<XetTicket> {
         let text = Some(text).filter(|text| text.len() <= MAX_BYTES)?;
         let mut bytes = BASE64URL_NOPAD.decode(text.as_bytes()).ok()?;

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// They have to fit into a call between members. The oldest is dropped, which ends its download.
+/// Maximum number of tokens that are listed one by one. They have to fit into a call between members. The oldest is
+/// dropped, which ends its download.
 const MAX_EARLIER: usize = 512;
 const RANDOM_BITS: u32 = 22;
 
@@ -16,7 +17,7 @@ pub(super) struct TokenId(u64);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CoveredTokens {
-    /// All later tokens are covered.
+    /// All tokens issued after this time, in Unix milliseconds, are covered.
     after_ms: Option<u64>,
     /// The other tokens that have asked for the first byte.
     earlier: BTreeSet<TokenId>,
@@ -38,7 +39,7 @@ impl CoveredTokens {
             || self.earlier.contains(&token)
     }
 
-    /// Returns whether the token is new.
+    /// Adds a token, and returns whether it is new.
     pub(super) fn insert(&mut self, token: TokenId) -> bool {
         let is_new = !self.contains(token) && self.earlier.insert(token);
         if self.earlier.len() > MAX_EARLIER {

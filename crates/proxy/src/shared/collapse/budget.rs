@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// Memory for all of them, in units of [`UNIT_BYTES`]: 384 MiB.
+/// Memory for all responses that are being stored, in units of [`UNIT_BYTES`]: 384 MiB.
 const ALL_UNITS: usize = 128 * MOST_UNITS as usize;
 pub(crate) const UNIT_BYTES: u64 = 64 * 1024;
 /// Units for a long response: its last MiB, and the bytes that are being written to the device.
@@ -19,8 +19,8 @@ const AHEAD_UNITS: usize = 1024;
 /// Bytes of complete bodies that may wait for the device before new responses wait too. Their clients have gone on to the next request,
 /// so nothing else slows them to the pace of the device, and each byte would pass through newly allocated memory.
 const MAX_BACKLOG_BYTES: u64 = 8 << 20;
-/// The same as a number of bodies: twice what the cache takes for one write. Each keeps its request and both heads in memory, and
-/// thousands of short ones would not fit into the processor's caches.
+/// Maximum number of complete bodies that may wait for the device: twice what the cache takes for one write. Each keeps
+/// its request and both heads in memory, and thousands of short ones would not fit into the processor's caches.
 const MAX_BACKLOG_BODIES: u64 = 512;
 
 /// How long a response waits for memory. A device that is slower than the origins frees some within this time.
@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// origin.
 const LAST_BYTES_WAIT: Duration = Duration::from_secs(2);
 
-/// The memory that is left.
+/// Limits the memory of the responses that are being stored.
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
     units: Arc<Semaphore>,
@@ -169,7 +169,8 @@ impl MemoryBudget {
         self.waited_in_vain.lock().is_none_or(|since| since.elapsed() >= PAUSE)
     }
 
-    /// Asks again and again. The semaphore's own queue is fair: there, a long response would hold up short ones that fit.
+    /// Polls for memory until the wait times out. The semaphore's own queue is fair: there, a long response would hold
+    /// up short ones that fit.
     async fn wait(&self, units: u32) -> Option<OwnedSemaphorePermit> {
         let begun = Instant::now();
         while begun.elapsed() < self.max_wait {

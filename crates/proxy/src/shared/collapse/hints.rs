@@ -5,7 +5,7 @@ use crate::bounded_table::BoundedTable;
 
 /// How long a hint holds.
 const LIFETIME: Duration = Duration::from_mins(2);
-/// Hints in one table.
+/// Maximum number of hints in one table.
 const MAX_HINTS: usize = 64 * 1024;
 
 /// A fact about the responses with one key.
@@ -13,7 +13,8 @@ const MAX_HINTS: usize = 64 * 1024;
 pub(crate) enum UrlHint {
     /// The response to a request with or without credentials was not stored, so such requests do not wait for each other.
     HitForPass { with_credentials: bool },
-    /// The same for an error. It does not hold while another member owns the response: that one may have a copy which stands in.
+    /// As `HitForPass`, after an error response. It does not hold while another member owns the response: that one may
+    /// have a copy which stands in.
     ErrorForPass { with_credentials: bool },
     /// Ranges go to the origin as the client sent them.
     KeepRange,
@@ -37,9 +38,9 @@ impl UrlHint {
 /// The hints, by a keyed hash. A collision costs an origin some requests, or a client its range.
 #[derive(Debug, Default)]
 pub(crate) struct UrlHints {
-    /// Those that only save requests. Any client can fill this table.
+    /// The hints that only save requests. Any client can fill this table.
     savings: Table,
-    /// Those without which a client could complete a wrong file.
+    /// The hints without which a client could complete a wrong file.
     wrong_digests: Table,
 }
 

@@ -38,8 +38,7 @@ pub(crate) enum FetchState {
 pub(crate) struct InFlight {
     /// The request of the leader.
     pub(crate) cause: Arc<ProxyRequest>,
-    /// A moment before the request is sent.
-    /// `None`: it entered the table with its response.
+    /// A moment before the request is sent. `None`: the fetch entered the table with its response.
     pub(crate) began: Option<Instant>,
     state: watch::Sender<FetchState>,
     mark: Arc<PurgeMark>,
@@ -90,19 +89,20 @@ pub(crate) struct InFlightTable {
 pub(crate) enum CollapseRole {
     /// This client sends the request.
     Leader(LeaderGuard),
-    /// Another client has sent it.
+    /// Another client has sent the request.
     Follower(Arc<InFlight>),
     /// Something was purged since the client looked for a stored response, so it must look again.
     Outdated,
 }
 
 impl InFlightTable {
-    /// To be read before a stored response is looked for.
+    /// The number of purges so far. Read it before looking for a stored response.
     pub(crate) fn purges(&self) -> u64 {
         self.purges.load(Ordering::Acquire)
     }
 
-    /// Joins a fetch that `fits`, or begins one. `purges`: as they were before the client looked for a stored response.
+    /// Joins a fetch that `fits`, or begins one. `purges` is the purge count before the client looked for a stored
+    /// response.
     pub(crate) fn enter(
         self: &Arc<Self>,
         key: &str,
@@ -191,7 +191,7 @@ impl LeaderGuard {
         });
     }
 
-    /// To be called with the head of the response before it is published.
+    /// Records the response's tags, so that purges by tag apply to it. Call it before publishing the response.
     pub(crate) fn learn_tags(&self, head: &Stored) {
         self.flight.mark.learn_tags(&[head]);
     }

@@ -17,7 +17,7 @@ const MIN_GAIN: f64 = 1.5;
 /// Requests for single slices overlap at least in pairs, so that the origin is not idle between two of them.
 const MIN_FOR_RANGES: usize = 2;
 
-/// What a fill has done so far.
+/// The progress of a fill, from which its speed is measured.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FillProgress {
     /// Bytes that have arrived.
@@ -41,7 +41,7 @@ pub(crate) struct ConnectionLimit {
 }
 
 impl ConnectionLimit {
-    /// `has_whole_response`: one response brings the whole body.
+    /// Starts with the lowest limit. `has_whole_response`: one response brings the whole body.
     pub(crate) fn new(ceiling: usize, has_whole_response: bool) -> Self {
         let current = if has_whole_response { 1 } else { MIN_FOR_RANGES };
         Self { current, ceiling: ceiling.max(1), before: None, sample: None, paused_until: None }

@@ -19,11 +19,11 @@ use crate::store::attributes::Slices;
 use crate::store::stored_response::SlicedBody;
 use crate::store::transient::TransientBody;
 
-/// Most requests of the node for slices at which no client waits.
+/// Maximum number of requests of the node for slices at which no client waits.
 const MAX_AHEAD: usize = 64;
 /// How long new fills keep to the number of requests that an origin has accepted.
 const THROTTLE_LIFETIME: Duration = Duration::from_mins(2);
-/// Most routes for which that number is kept.
+/// Maximum number of routes for which that number is kept.
 const MAX_THROTTLED: usize = 1024;
 
 /// The work on the missing slices of one body.
@@ -32,9 +32,10 @@ pub(crate) struct SliceFill {
     pub(crate) body: SlicedBody,
     /// Set if the body is not kept, so that each slice is removed once the readers have passed it.
     pub(crate) transient: Option<TransientBody>,
-    /// Most slices that are fetched ahead of a reader, and by which a reader may be ahead of the check of the digest.
+    /// Maximum number of slices that are fetched ahead of a reader, and by which a reader may be ahead of the check of
+    /// the digest.
     pub(crate) window: u64,
-    /// Most slices that stay pinned ahead of a reader. A faster reader may have had more fetched.
+    /// Maximum number of slices that stay pinned ahead of a reader. A faster reader may have had more fetched.
     pub(crate) reach: u64,
     pub(crate) state: Mutex<FillState>,
     /// Notified after each change of the state.
@@ -60,15 +61,16 @@ pub(crate) struct FillState {
 #[derive(Debug)]
 pub(crate) struct FetchedSlice {
     pub(crate) body: Arc<SharedBody>,
-    /// Its bytes, if there was memory to spare the readers the disk.
+    /// The slice's bytes, if there was memory to spare the readers the disk.
     pub(crate) kept: Option<(KeptBytes, OwnedSemaphorePermit)>,
-    /// Pins it once it is stored, because the origin may have another version by the time that a reader is there.
+    /// Pins the slice once it is stored, because the origin may have another version by the time that a reader is
+    /// there.
     pub(crate) object: Option<Object>,
-    /// Whether it is known if it is stored.
+    /// Whether the attempt to store the slice has ended.
     pub(crate) is_settled: bool,
-    /// Set while it arrives: since when.
+    /// When the slice began to arrive. `None` once it no longer arrives.
     pub(crate) began: Option<Instant>,
-    /// Has the rest requested on a new connection. `None`: that has happened.
+    /// The signal that makes the slice's rest be requested on a new connection. `None` after it was used.
     pub(crate) repeat: Option<Arc<Notify>>,
 }
 
@@ -81,7 +83,7 @@ pub(crate) enum DigestCheck {
     /// The slices have the digest. They have this CRC-64 together, by which a reader knows that it got the same bytes.
     Right(u64),
     Wrong,
-    /// A slice could not be had.
+    /// The check was abandoned, because a slice could not be fetched or read.
     GivenUp,
 }
 
@@ -119,13 +121,13 @@ impl SliceFill {
 /// The fills of a node.
 #[derive(Debug, Default)]
 pub(crate) struct FillTable {
-    /// By the number of their slices. Locked before the state of a fill.
+    /// The running fills, by the number in their slices' keys. Locked before the state of a fill.
     pub(crate) fills: Mutex<HashMap<u64, Arc<SliceFill>>>,
     /// The fills whose heads are being stored, by the same number. Each channel closes once its fill has begun.
     announced: Mutex<HashMap<u64, watch::Receiver<()>>>,
-    /// Fills that have requests running.
+    /// The number of fills that have requests running.
     busy: AtomicUsize,
-    /// Requests of all fills.
+    /// The number of running requests of all fills.
     running: AtomicUsize,
     /// The routes whose origins have refused requests: how many they accepted.
     throttled: BoundedTable<usize, MAX_THROTTLED>,
@@ -145,8 +147,8 @@ impl Drop for FillAnnouncement<'_> {
 }
 
 impl FillTable {
-    /// To be held from before a head is stored until its fill has begun. A client that finds the head meanwhile would otherwise ask for
-    /// the slices of the response that has brought it.
+    /// Announces a fill. Hold the result from before a head is stored until its fill has begun. A client that finds the
+    /// head meanwhile would otherwise ask for the slices of the response that has brought it.
     pub(crate) fn announce(&self, number: u64) -> FillAnnouncement<'_> {
         let (open, closed) = watch::channel(());
         self.announced.lock().insert(number, closed);

@@ -30,7 +30,8 @@ pub(crate) const READING: u64 = u64::MAX;
 #[derive(Debug)]
 pub(crate) struct RangeLedger {
     pub(crate) stage: LedgerStage,
-    /// Set while a task of this member wants to read the whole file. It falls to 0 when another member has a higher one.
+    /// This member's bid to read the whole file, while one of its tasks wants to. It falls to 0 when another member
+    /// bids higher.
     pub(crate) claim: Option<u64>,
     /// Whether a client has got the file's last byte by a range, so that any other range may complete its download.
     pub(crate) has_sent_end: bool,
@@ -56,7 +57,7 @@ pub(crate) enum LedgerStage {
     Unused,
     /// Clients have bytes that are not known to be right.
     Open,
-    /// It has the right checksum of each block.
+    /// The ledger has the right checksum of each block.
     Settled,
     /// Clients may have wrong bytes. A new ledger takes its place at this time.
     Refusing(Instant),
@@ -67,16 +68,17 @@ pub(crate) enum LedgerStage {
 pub(crate) struct BlockSums {
     pub(crate) first: u64,
     pub(crate) sums: Vec<u64>,
-    /// Whether they are of a download with the digest. An empty list behind the last block says that all members have compared them.
+    /// Whether the checksums come from a read that matched the digest. An empty list behind the last block says that
+    /// all members have compared them.
     pub(crate) are_right: bool,
 }
 
-/// What a member tells the others about its ledger.
+/// The state of a member's ledger, as it is sent to the other members.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct LedgerNews {
     pub(crate) is_open: bool,
     has_sent_end: bool,
-    /// The rest of the refusal, or zero.
+    /// How much longer ranges are refused, or zero.
     refusal: Duration,
     claim: Option<u64>,
 }
@@ -107,12 +109,13 @@ impl RangeLedger {
         self.used_at = self.used_at.max(now);
     }
 
-    /// Whether its refusal is over.
+    /// Whether the ledger was refusing ranges, and that period is over.
     pub(super) fn has_ended(&self, now: Instant) -> bool {
         matches!(self.stage, LedgerStage::Refusing(until) if until <= now)
     }
 
-    /// A client may resume its download at any time, so checksums stay while there is room.
+    /// Whether the ledger is worth keeping. A client may resume its download at any time, so checksums stay while there
+    /// is room.
     pub(super) fn is_needed(&self, now: Instant) -> bool {
         match self.stage {
             LedgerStage::Open | LedgerStage::Settled => true,
@@ -176,7 +179,7 @@ impl RangeLedger {
         is_admitted
     }
 
-    /// To be called before unverified bytes are sent.
+    /// Marks an unused ledger as open. Call it before sending unverified bytes.
     pub(crate) fn open(&mut self) {
         if self.stage == LedgerStage::Unused {
             self.stage = LedgerStage::Open;

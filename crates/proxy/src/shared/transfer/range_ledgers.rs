@@ -13,13 +13,14 @@ use tokio::time::Instant;
 use super::range_ledger::{BlockSums, LedgerNews, LedgerStage, PAGE_SUMS, RangeLedger};
 use crate::store::journal_file::JournalFile;
 
-/// 32 MiB of checksums, for 1 TiB of files.
+/// Maximum number of pages in all ledgers: 32 MiB of checksums, for 1 TiB of files.
 const MAX_PAGES: usize = 65_536;
-/// Each takes less than 1 KiB beside its pages.
+/// Maximum number of ledgers. Each takes less than 1 KiB beside its pages.
 const MAX_LEDGERS: usize = 8192;
 /// The limits are enforced after this many new pages or ledgers.
 const SWEEP_AFTER: usize = 512;
-/// No download of one file lasts longer, so a start need not parse older entries of the journal.
+/// The age beyond which entries of the journal are ignored. No download of one file lasts longer, so a start need not
+/// parse older entries of the journal.
 const MAX_AGE: Duration = Duration::from_hours(24);
 
 /// A hash of a file's key, and the file's length.
@@ -75,7 +76,8 @@ impl RangeLedgers {
         new
     }
 
-    /// To be called for all checksums that a ledger takes, and after each change of its stage.
+    /// Queues a ledger's change for the journal. Call it for all checksums that a ledger takes, and after each change
+    /// of its stage.
     pub(crate) fn save(
         &self,
         name: LedgerName,

@@ -14,25 +14,26 @@ use super::connection_limit::{ConnectionLimit, FillProgress};
 const MAX_REFUSALS: u32 = 3;
 /// The longest `Retry-After` for which readers wait while no request runs.
 const MAX_IDLE_PAUSE: Duration = Duration::from_secs(5);
-/// The same once they have bytes and no stream near them, because a request of their own would be refused too, and cut them.
+/// The longest `Retry-After` for which readers wait once they have bytes and no stream is near. Their own request would
+/// be refused too, and would end their download.
 const MAX_PAUSE_UNDER_WAY: Duration = Duration::from_mins(1);
 /// Times that a slice is requested again after a failure, and the pause before that.
 const MAX_RETRIES: u32 = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
-/// Finished slices whose median time tells what is slow.
+/// The number of finished slices whose median time is the measure for a slow one.
 const TIMED_SLICES: usize = 15;
-/// A shorter delay is not worth a new connection.
+/// The minimum delay of a slice, beyond the median time, that justifies a new connection.
 const MIN_DELAY: Duration = Duration::from_millis(500);
 
-/// How far a slice is.
+/// The progress of one slice in a fill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SliceState {
     Missing,
     Requested,
     Arriving,
-    /// It has arrived, or was stored before.
+    /// The slice has arrived, or was stored before.
     Complete,
-    /// The fill does not try it again unless another client needs it.
+    /// The fill does not try the slice again unless another client needs it.
     Failed,
 }
 
@@ -40,16 +41,16 @@ pub(crate) enum SliceState {
 #[derive(Debug, Clone)]
 pub(crate) struct ReaderInterest {
     pub(crate) slices: Range<u64>,
-    /// Whether it began as one in the whole body.
+    /// Whether the reader originally wanted the whole body.
     pub(crate) is_whole: bool,
-    /// Whether no client reads them. It moves on by itself, and ends at the first failure.
+    /// Whether no client reads the slices. Such an interest moves on by itself, and ends at the first failure.
     pub(crate) is_background: bool,
 }
 
-/// What the stream does next.
+/// The next action of a fill's stream, which is its response with the whole body.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum StreamTurn {
-    /// It skips to this slice, and receives it.
+    /// Skip to this slice, and receive it.
     Take(u64),
     Wait,
     End,
@@ -60,7 +61,7 @@ pub(crate) enum StreamTurn {
 pub(crate) enum SliceFailure {
     /// The origin has too many requests, and wants this pause.
     Throttled(Duration),
-    /// Likewise by a 503, which may also be a short outage.
+    /// The origin has answered 503 and wants this pause. It may have too many requests, or a short outage.
     Overloaded(Duration),
     /// The origin or the cache has failed.
     Unavailable,
@@ -70,27 +71,28 @@ pub(crate) enum SliceFailure {
 
 #[derive(Debug)]
 struct Stream {
-    /// The slice at its place, or behind the one that it receives.
+    /// The index of the next slice in the stream, after any that it is receiving.
     next: u64,
-    /// Whether it is kept unread once ranges have taken over, in case that they are refused or of another version.
+    /// Whether the stream is kept unread once ranges have taken over, in case that they are refused or of another
+    /// version.
     is_reserve: bool,
 }
 
-/// The state of one fill.
+/// Decides which slices of a body a fill requests next.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct SliceSchedule {
     /// The states that are known, by the index of the slice.
     states: BTreeMap<u64, SliceState>,
-    /// By the number of the reader.
+    /// The slices that each reader has yet to read, by the reader's number.
     pub(crate) interests: BTreeMap<u64, ReaderInterest>,
-    /// Most slices that are fetched ahead of a reader.
+    /// Maximum number of slices that are fetched ahead of a reader.
     window: u64,
     limit: ConnectionLimit,
     stream: Option<Stream>,
     /// Requests for ranges that wait for their response or receive it.
     ranges: usize,
-    /// Whether ranges are of no use.
+    /// Whether the fill has given up on range requests to the origin.
     are_ranges_useless: bool,
     paused_until: Option<Instant>,
     refusals: u32,
@@ -319,7 +321,7 @@ impl SliceSchedule {
         }
     }
 
-    /// Returns how many requests for this slice have failed.
+    /// Counts a failed request for a slice, and returns how many have failed.
     fn count_failure(&mut self, index: u64) -> u32 {
         let failures = self.failures.entry(index).or_default();
         *failures += 1;
@@ -362,12 +364,12 @@ impl SliceSchedule {
         })
     }
 
-    /// The requests that take a place at the origin.
+    /// The number of requests that occupy the origin.
     pub(crate) fn running(&self) -> usize {
         self.ranges + usize::from(self.is_streaming() || self.is_stream_receiving())
     }
 
-    /// Those of them that take a place at the node: not a stream that waits for a slow client.
+    /// The number of requests that count against the node's limit. A stream that waits for a slow client does not.
     pub(crate) fn active(&self) -> usize {
         self.ranges + usize::from(self.is_stream_receiving())
     }

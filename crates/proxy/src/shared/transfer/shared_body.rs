@@ -11,7 +11,7 @@ use straightway_caching::Stored;
 use super::purge_mark::PurgeMark;
 use crate::store::responses::ResponseStore;
 
-/// Bytes that arrive sooner than the response to another request.
+/// The distance in bytes beyond which a new request is faster than waiting for an arriving body.
 const FAR_BYTES: u64 = 16 << 20;
 
 /// The body of a response, or one slice of it, while it arrives.
@@ -74,7 +74,7 @@ impl SharedBody {
         self.arrival.has_ended() || self.len == Some(self.arrived())
     }
 
-    /// Whether it is known if the body is in the cache. Later requests look there.
+    /// Whether the attempt to store the body has ended. Later requests then look in the cache.
     pub(crate) fn is_settled(&self) -> bool {
         self.arrival.outcome().is_some()
     }
@@ -89,7 +89,7 @@ impl SharedBody {
         self.is_refused.load(Ordering::Acquire)
     }
 
-    /// Has eviction take other objects first, once it is stored.
+    /// Makes eviction take other objects before this body, once it is stored.
     pub(crate) fn favor(&self) {
         self.store.favor(&self.own_key);
     }

@@ -20,7 +20,7 @@ pub(crate) struct CheckProgress {
     /// The number of requests for a check, and of those that a finished one has covered.
     pub(crate) asked: u64,
     pub(crate) answered: u64,
-    /// Whether a task answers them.
+    /// Whether a task is running the requested checks.
     pub(crate) is_running: bool,
     pub(crate) stage: CheckStage,
     /// Whether a reader has had a slice stored since the last check began.
@@ -35,7 +35,7 @@ pub(crate) struct CheckProgress {
     pub(crate) right_sums: Option<Arc<[u32]>>,
 }
 
-/// What the task of a body is doing.
+/// The current activity of the task that checks a striped body.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum CheckStage {
     #[default]
@@ -74,7 +74,7 @@ impl StripeChecks {
         new
     }
 
-    /// That of the version which was read last. The calls of other members name no version.
+    /// The check of the body's version that was read last. The calls of other members name no version.
     pub(crate) fn latest(&self, key: &str) -> Option<watch::Sender<CheckProgress>> {
         self.0.lock().get(key).map(|(progress, _)| progress)
     }

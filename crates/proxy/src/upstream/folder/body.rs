@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 use super::version::FileVersion;
 
-/// Most bytes that are read at once.
+/// Maximum number of bytes that are read at once.
 const PIECE_BYTES: u64 = 256 * 1024;
 
 /// The bytes of a file, or a short text.

@@ -15,7 +15,7 @@ const INDEX: &str = "index.html";
 pub(super) struct OpenedFile {
     pub(super) file: File,
     pub(super) version: FileVersion,
-    /// Its name, for the media type.
+    /// The file's name, for the media type.
     pub(super) name: String,
 }
 

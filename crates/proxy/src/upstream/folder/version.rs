@@ -19,7 +19,7 @@ impl FileVersion {
         Ok(Self { len: metadata.len(), modified })
     }
 
-    /// Weak while the file may still change without a new time.
+    /// The file's `ETag`. It is weak while the file may still change without a new time.
     pub(super) fn etag(self, now: Duration) -> String {
         let mark = if now < self.modified + RESOLUTION { "W/" } else { "" };
         format!("{mark}\"{:x}-{:x}\"", self.len, self.modified.as_nanos())
