@@ -180,8 +180,8 @@ impl VersionTables {
     ) -> Option<NotedIndex> {
         let (id, mut noted) = self.apply(&note)?;
         let Some(members) = members else { return Some(noted) };
-        let reported = self.reported.get((id, note.is_stale));
-        let left = reported.and_then(|((), age)| NOTE_INTERVAL.checked_sub(age));
+        let last_report = self.reported.get((id, note.is_stale));
+        let left = last_report.and_then(|((), age)| NOTE_INTERVAL.checked_sub(age));
         noted.is_new = false;
         noted.next_note = left.or(Some(NOTE_INTERVAL));
         if left.is_none_or(|left| left.is_zero()) {

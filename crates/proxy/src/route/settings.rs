@@ -257,13 +257,13 @@ enum KeyHosts {
 }
 
 /// Whether a host fits both patterns.
-fn meet(network: Option<&HostPattern>, other: Option<&HostPattern>) -> bool {
-    match (network, other) {
+fn meet(first: Option<&HostPattern>, other: Option<&HostPattern>) -> bool {
+    match (first, other) {
         (None, _) | (_, None) => true,
         (Some(pattern), Some(HostPattern::Exact(host)))
         | (Some(HostPattern::Exact(host)), Some(pattern)) => pattern.fits(host),
-        (Some(HostPattern::Below(network)), Some(HostPattern::Below(other))) => {
-            network.ends_with(other.as_str()) || other.ends_with(network.as_str())
+        (Some(HostPattern::Below(first)), Some(HostPattern::Below(other))) => {
+            first.ends_with(other.as_str()) || other.ends_with(first.as_str())
         }
     }
 }

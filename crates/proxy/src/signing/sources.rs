@@ -73,7 +73,7 @@ fn variables() -> StaticEnv {
 }
 
 /// The log message for a source that gave no key. Of the causes, only those of [`Files`] and of the sender are named.
-/// That of a parser may quote a secret.
+/// A parser's error may quote a secret.
 fn failure(source_gives: &str, error: &Error) -> String {
     let mut causes =
         std::iter::successors(std::error::Error::source(error), |cause| cause.source());

@@ -69,7 +69,7 @@ impl ResponseStore {
     /// Adds exported soft purges to those in force. If they cannot be read, all responses are stale.
     ///
     /// # Errors
-    /// They hold, but are not in the file.
+    /// The purges are in force, but are not in the file.
     pub async fn import_soft_purges(&self, exported: &[u8]) -> io::Result<()> {
         self.soft_purges.import(exported).await
     }

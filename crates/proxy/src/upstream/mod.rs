@@ -224,10 +224,8 @@ impl OriginClient {
                                 .is_none_or(|earlier| is_missing(earlier.status()))
                         {
                             if !goes_on {
-                                return Ok(marked(
-                                    response,
-                                    failed.iter().any(|other| *other < index),
-                                ));
+                                let is_from_backup = failed.iter().any(|other| *other < index);
+                                return Ok(marked(response, is_from_backup));
                             }
                             passed_over = Some(Box::new(response));
                         }

@@ -44,19 +44,19 @@ impl LargestPrefixes {
         self.groups[group].prefixes.insert(prefix.into(), amount);
     }
 
-    /// The groups, with at most `max_groups` prefixes together.
-    pub(super) fn into_groups(mut self, max_groups: usize) -> Vec<PrefixGroup> {
-        self.keep(max_groups);
+    /// The groups, with at most `max_prefixes` prefixes together.
+    pub(super) fn into_groups(mut self, max_prefixes: usize) -> Vec<PrefixGroup> {
+        self.keep(max_prefixes);
         self.groups
     }
 
-    fn keep(&mut self, max_groups: usize) {
+    fn keep(&mut self, max_prefixes: usize) {
         let all = self.groups.iter().flat_map(|group| group.prefixes.values());
         let mut sizes: Vec<_> = all.map(|amount| Reverse(amount.bytes)).collect();
-        if sizes.len() <= max_groups {
+        if sizes.len() <= max_prefixes {
             return;
         }
-        let (kept, &mut Reverse(edge), _) = sizes.select_nth_unstable(max_groups);
+        let (kept, &mut Reverse(edge), _) = sizes.select_nth_unstable(max_prefixes);
         let mut kept_at_edge = kept.iter().filter(|size| size.0 == edge).count();
         for PrefixGroup { prefixes, rest } in &mut self.groups {
             prefixes.retain(|prefix, amount| {

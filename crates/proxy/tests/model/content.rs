@@ -19,7 +19,7 @@ const USUAL_BYTES: usize = 2 << 20;
 
 /// Each body is another window of these bytes.
 static BYTES: LazyLock<Vec<u8>> = LazyLock::new(|| bytes_for(USUAL_BYTES));
-/// The same for longer bodies. It takes a second to make.
+/// The bytes for longer bodies. They take a second to make.
 static LONG_BYTES: LazyLock<Vec<u8>> = LazyLock::new(|| bytes_for(MAX_BODY_BYTES));
 
 /// One body of the resource.

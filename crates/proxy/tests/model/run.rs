@@ -28,11 +28,11 @@ use crate::threads;
 
 const CACHE_BYTES: u64 = 64 << 20;
 
-/// What scenarios share, because it is slow to make. Each scenario has its own URL.
+/// The setup that scenarios share, because it is slow to make. Each scenario has its own URL.
 pub(crate) struct Bench {
     /// Each is opened when a scenario first needs it.
     caches: BTreeMap<Disk, RawDiskCache>,
-    /// Those of the first small cache.
+    /// The slices in the first small cache.
     slices: Arc<StoredSlices>,
     tls: Arc<rustls::ClientConfig>,
     runs: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Bench {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Disk {
     Roomy,
-    /// That of this member.
+    /// The small cache of this member.
     Small(usize),
     Full,
     Failing,

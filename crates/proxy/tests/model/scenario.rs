@@ -26,7 +26,7 @@ pub(crate) struct Scenario {
     pub(crate) steps: Vec<(Step, Then)>,
 }
 
-/// What the origin gives its connections. By default it has no limits.
+/// The limits of the origin's connections. By default there are none.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub(crate) struct Link {
     /// How long a connection takes for [`SLICE_BYTES`].
@@ -60,7 +60,7 @@ pub(crate) enum Caching {
     MaxAgeZero,
     /// Older than its `max-age` when it arrives.
     Expired,
-    /// The same, but within its `stale-while-revalidate`.
+    /// Expired, but within its `stale-while-revalidate`.
     Revalidating,
     Private,
     NoStore,
@@ -174,13 +174,13 @@ pub(crate) enum Step {
 /// The numbers are members.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum ClusterEvent {
-    /// It applies no purges, and these wait for it.
+    /// This member applies no purges, and these wait for it.
     Lag(usize),
-    /// It applies no purges and loses its serve lease, so these are answered without it.
+    /// This member applies no purges and loses its serve lease, so these are answered without it.
     CutOff(usize),
     /// All members apply the log again.
     CatchUp,
-    /// It becomes the owner of all keys, for the members that apply the log.
+    /// This member becomes the owner of all keys, for the members that apply the log.
     Own(usize),
     /// The connections between the members break.
     Sever,
@@ -223,7 +223,7 @@ pub(crate) enum User {
     BearerA,
     BearerB,
     ApiKey,
-    /// Its signature covers the range and the conditions.
+    /// The client's signature covers the range and the conditions.
     Signed,
 }
 
@@ -388,7 +388,7 @@ impl Fault {
 }
 
 impl Validator {
-    /// Whether it tells that two responses have the same bytes.
+    /// Whether the validator proves that two responses have the same bytes.
     pub(crate) fn is_safe(self) -> bool {
         !matches!(self, Self::None | Self::Weak | Self::WeakAndDate)
     }

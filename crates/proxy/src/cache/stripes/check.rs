@@ -202,7 +202,8 @@ impl BodySums {
         }
         let sums = self.finished.iter().copied().chain([self.current.take()]).collect();
         progress.send_modify(|state| {
-            (state.right_sums, state.has_unhashed_slice) = (Some(sums), false)
+            state.right_sums = Some(sums);
+            state.has_unhashed_slice = false;
         });
         Ok(())
     }

@@ -168,7 +168,10 @@ impl StripeReader {
                 Some(Err(error)) if self.breaks >= MAX_BREAKS => return Err(error),
                 None if self.breaks >= MAX_BREAKS => return Err(ProxyError::NotStored),
                 // The end of a slice counts too, and the first byte of the next one resets the count.
-                _ => (self.open, self.breaks) = (None, self.breaks + 1),
+                _ => {
+                    self.open = None;
+                    self.breaks += 1;
+                }
             }
         }
         Ok(None)

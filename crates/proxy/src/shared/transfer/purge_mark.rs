@@ -41,7 +41,7 @@ impl PurgeMark {
             MarkState::Unknown(purged) if purged.len() < MAX_PURGED_TAGS => {
                 purged.push(tag.to_owned());
             }
-            MarkState::Tagged(carried) if !carried.iter().any(|carried| carried == tag) => {}
+            MarkState::Tagged(known) if !known.iter().any(|carried| carried == tag) => {}
             _ => *state = MarkState::Purged,
         }
     }

@@ -46,7 +46,7 @@ struct View {
 }
 
 impl Log {
-    /// For members with these data listeners.
+    /// Creates the log for members with these data listeners.
     pub(crate) fn new(listeners: impl Iterator<Item = SocketAddr>) -> Self {
         let member = |(id, address): (u64, SocketAddr)| PeerMember {
             id,

@@ -10,9 +10,9 @@ use http::StatusCode;
 use http_body_util::BodyExt as _;
 use site::{Fault, LEN, Site, WRONG_AT};
 
-/// With these slices, a cluster stripes the file.
+/// A slice length with which a cluster stripes the file.
 const SHORT_SLICE: u64 = 256 << 10;
-/// With these it does not, and short ranges go past the cache.
+/// A slice length with which the file is not striped, and short ranges go past the cache.
 const LONG_SLICE: u64 = 2 << 20;
 /// Members and slices.
 const SITES: [(u64, u64); 3] = [(1, SHORT_SLICE), (3, SHORT_SLICE), (3, LONG_SLICE)];
