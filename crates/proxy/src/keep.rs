@@ -10,7 +10,7 @@ use thiserror::Error;
 use crate::error::ProxyError;
 use crate::proxy::Proxy;
 use crate::request::{ClientInfo, ProxyRequest, WARMING, looks_signed};
-use crate::route::{Located, Route, Routed, Routes, spelling};
+use crate::route::{LocatedResource, MirrorRouting, Route, Routes, spelling};
 
 pub use crate::store::kept::{KEPT_ELSEWHERE, StemContent, StoredPart};
 pub use crate::store::key_secret::KeySecret;
@@ -27,7 +27,7 @@ pub struct KeepablePath {
     host: String,
     uri: Uri,
     /// The resource that the path names, if its route is a mirror.
-    located: Option<Box<Located>>,
+    located: Option<Box<LocatedResource>>,
 }
 
 /// Why a path was not fetched.
@@ -48,7 +48,7 @@ impl KeepablePath {
         let route = routes.choose(host, uri.path()).ok()??.clone();
         let located = match route.locate(&uri, "") {
             _ if route.settings.origins.is_empty() || !route.settings.cache => return None,
-            Routed::Cached(located) => Some(located),
+            MirrorRouting::Cached(located) => Some(located),
             _ if route.settings.mirror.is_some() => return None,
             _ => None,
         };
@@ -58,7 +58,7 @@ impl KeepablePath {
     /// Resolves a path relative to a mirror's route. `None`: the mirror does not store its responses.
     pub fn below(route: &Arc<Route>, path: &str) -> Option<Self> {
         let uri: Uri = format!("{}{path}", route.settings.path).parse().ok()?;
-        let Routed::Cached(located) = route.locate(&uri, "") else { return None };
+        let MirrorRouting::Cached(located) = route.locate(&uri, "") else { return None };
         Some(Self { route: route.clone(), host: String::new(), uri, located: Some(located) })
     }
 
@@ -171,7 +171,7 @@ impl KeepablePath {
 }
 
 /// The next page of a hub's list. Only the first one reads as a request about its repository.
-fn next_page(located: &Located, content: &StemContent) -> Option<String> {
+fn next_page(located: &LocatedResource, content: &StemContent) -> Option<String> {
     let (api, commit) = located.place.path.strip_prefix("api/")?.rsplit_once("/tree/")?;
     let repository = HubRepository::named(api.strip_prefix("models/").unwrap_or(api));
     let fields = HeaderMap::from_iter([(LINK, content.link.as_ref()?.try_into().ok()?)]);

@@ -15,7 +15,7 @@ use straightway_mirrors::Hasher;
 use crate::body::service::BodyService;
 use crate::extent::part_of;
 use crate::origin::response::OriginResponse;
-use crate::origin::service::Via;
+use crate::origin::service::FirstHop;
 use crate::ranges::range_field;
 use crate::request::mirrored::{DIGEST, witnesses_agree};
 use crate::request::{CONDITIONS, ProxyRequest};
@@ -45,7 +45,7 @@ const VOLATILE: [&str; 9] = [
 
 /// Requests the rest of one version of a response from the origin, after the first source was lost.
 #[derive(Debug, Clone)]
-pub(crate) struct Fallback {
+pub(crate) struct OriginFallback {
     pub(crate) bodies: Arc<BodyService>,
     pub(crate) request: Arc<ProxyRequest>,
     pub(crate) head: Arc<Stored>,
@@ -57,7 +57,7 @@ pub(crate) struct Fallback {
 
 /// A new response body from the origin that contains the next byte that a reader needs.
 #[derive(Debug)]
-pub(crate) struct Continuation {
+pub(crate) struct ResumedBody {
     pub(crate) body: OriginBody,
     /// The offset of the body's first byte. The bytes before the wanted one are to be skipped.
     pub(crate) start: u64,
@@ -86,7 +86,7 @@ enum Way {
     Whole,
 }
 
-impl Fallback {
+impl OriginFallback {
     pub(crate) fn new(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
@@ -114,7 +114,7 @@ impl Fallback {
         wanted: Range<u64>,
         at: u64,
         on_outage: OnOutage,
-    ) -> Result<Continuation, OriginError> {
+    ) -> Result<ResumedBody, OriginError> {
         let attempts = if self.attempts.0 == at { self.attempts.1 } else { 0 };
         if attempts >= MAX_ATTEMPTS {
             return Err(OriginError::Broken("it breaks off at the same place each time".into()));
@@ -137,7 +137,7 @@ impl Fallback {
                 break;
             }
             let response = loop {
-                let error = match self.ask(self.fields(way, &wanted), Via::Origin).await {
+                let error = match self.ask(self.fields(way, &wanted), FirstHop::Origin).await {
                     Ok(response) if !is_unavailable(response.head.status) => break response,
                     Ok(response) => {
                         OriginError::Broken(format!("it answers {}", response.head.status).into())
@@ -160,7 +160,7 @@ impl Fallback {
                 let is_shareable = response.may_extend(&self.request, &self.head);
                 self.attempts = (at, attempts + 1);
                 let has_same_head = self.has_same_head(&response.head.headers);
-                return Ok(Continuation {
+                return Ok(ResumedBody {
                     body: response.body,
                     start: bytes.start,
                     is_shareable,
@@ -176,7 +176,7 @@ impl Fallback {
     pub(crate) async fn ask_for(
         &self,
         wanted: &Range<u64>,
-        via: Via,
+        via: FirstHop,
     ) -> Result<OriginResponse, OriginError> {
         self.ask(self.fields(Way::Rest, wanted), via).await
     }
@@ -194,7 +194,7 @@ impl Fallback {
         })
     }
 
-    async fn ask(&self, fields: HeaderMap, via: Via) -> Result<OriginResponse, OriginError> {
+    async fn ask(&self, fields: HeaderMap, via: FirstHop) -> Result<OriginResponse, OriginError> {
         // The origin may no longer have this version.
         if self.bodies.may_ask_holders(&self.request)
             && self.request.method == Method::GET

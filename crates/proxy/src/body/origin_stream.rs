@@ -19,13 +19,13 @@ use straightway_mirrors::Hasher;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::body::fallback::{Continuation, Fallback, OnOutage};
+use crate::body::fallback::{OnOutage, OriginFallback, ResumedBody};
 use crate::body::progress::{BodyProgress, new_checksum};
 use crate::body::service::BodyService;
 use crate::checksums::{RightSums, SumCheck};
 use crate::extent::{is_part, part_of};
 use crate::origin::response::{HadBody, OriginResponse};
-use crate::origin::service::Via;
+use crate::origin::service::FirstHop;
 use crate::request::ProxyRequest;
 use crate::upstream::{BodyReader, OriginBody, OriginError};
 
@@ -44,7 +44,7 @@ pub(crate) struct OriginStream {
     pub(crate) bodies: Arc<BodyService>,
     request: Arc<ProxyRequest>,
     /// Requests the rest after a break. `None` if the request cannot be repeated.
-    fallback: Option<Fallback>,
+    fallback: Option<OriginFallback>,
     /// Whether the bytes are for the store, and so for all clients.
     is_shared: bool,
     body: BodyReader,
@@ -91,7 +91,7 @@ impl OriginStream {
     }
 
     /// Creates a stream of a whole body that will be stored.
-    pub(crate) fn whole(fallback: Fallback, mut response: OriginResponse) -> Self {
+    pub(crate) fn whole(fallback: OriginFallback, mut response: OriginResponse) -> Self {
         let hasher = fallback.hasher();
         let end = fallback.complete_len().unwrap_or(u64::MAX);
         response.sums.take_if(|sums| sums.bytes != (0..end));
@@ -105,7 +105,11 @@ impl OriginStream {
 
     /// Creates a stream of a range that will be stored in slices. The response must begin with that range. The fill
     /// checks the digest.
-    pub(crate) fn slices(fallback: Fallback, response: OriginResponse, bytes: Range<u64>) -> Self {
+    pub(crate) fn slices(
+        fallback: OriginFallback,
+        response: OriginResponse,
+        bytes: Range<u64>,
+    ) -> Self {
         let from = (fallback.bodies.clone(), fallback.request.clone());
         let sums = response
             .sums
@@ -163,13 +167,16 @@ impl OriginStream {
             stream.progress.keep_checksum(new_checksum);
         }
         let len = part.map_or(own_len, |part| Some(part.complete_len()));
-        Self { fallback: Some(Fallback::new(bodies, request, Arc::new(version), len)), ..stream }
+        Self {
+            fallback: Some(OriginFallback::new(bodies, request, Arc::new(version), len)),
+            ..stream
+        }
     }
 
     /// Requests the rest of a body that a client began to read from another source. With a `hasher`, the origin's body
     /// is hashed from its start.
     pub(crate) async fn taking_over(
-        fallback: Fallback,
+        fallback: OriginFallback,
         progress: BodyProgress,
         hasher: Option<Box<Hasher>>,
         on_outage: OnOutage,
@@ -338,7 +345,7 @@ impl OriginStream {
         };
         // The fallback limits the attempts at one offset.
         loop {
-            let Continuation { body, start, is_shareable, has_same_head } =
+            let ResumedBody { body, start, is_shareable, has_same_head } =
                 fallback.resume(from..rest.end, rest.start, on_outage).await?;
             // The client has the old head, which must not get the body of another version.
             let may_differ = !has_same_head && rest.start - from < MIN_COMPARED_BYTES;
@@ -380,7 +387,7 @@ impl OriginStream {
         let rest = &self.progress.rest;
         if let Some(fallback) = &self.fallback
             && let Ok(Ok(response)) =
-                timeout(REPLACEMENT_TIMEOUT, fallback.ask_for(rest, Via::Owner)).await
+                timeout(REPLACEMENT_TIMEOUT, fallback.ask_for(rest, FirstHop::Owner)).await
             && response.head.status == StatusCode::PARTIAL_CONTENT
             && fallback.bytes_in(&response).is_some_and(|bytes| bytes.start == rest.start)
             && response.may_extend(&self.request, &fallback.head)

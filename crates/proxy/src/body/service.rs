@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::bounded_table::BoundedTable;
 use crate::origin::service::OriginService;
-use crate::reason::refusals::Refusals;
+use crate::reason::refusals::RefusalTable;
 use crate::reason::too_large::TooLarge;
 use crate::request::ProxyRequest;
 use crate::request::listed::IndexStanding;
@@ -37,7 +37,7 @@ pub(crate) struct BodyService {
     pub(crate) in_flight: Arc<InFlightTable>,
     pub(crate) fills: FillTable,
     pub(crate) hints: UrlHints,
-    pub(crate) refusals: Refusals,
+    pub(crate) refusals: RefusalTable,
     pub(crate) memory: MemoryBudget,
     pub(crate) background: BackgroundTasks,
     too_large: TooLarge,
@@ -68,7 +68,7 @@ impl BodyService {
             in_flight: Arc::default(),
             fills: FillTable::default(),
             hints: UrlHints::default(),
-            refusals: Refusals::default(),
+            refusals: RefusalTable::default(),
             memory: MemoryBudget::default(),
             background: BackgroundTasks::default(),
             too_large: TooLarge::default(),

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::body::fallback::Fallback;
+use crate::body::fallback::OriginFallback;
 use crate::body::origin_stream::OriginStream;
 use crate::body::service::BodyService;
 use crate::boxed;
@@ -73,7 +73,7 @@ pub(crate) struct BodyWriter {
     following: Following,
     writer: TimedWriter,
     guard: LeaderGuard,
-    fallback: Fallback,
+    fallback: OriginFallback,
     /// The body's share of the memory budget, held until the body is stored.
     memory: OwnedSemaphorePermit,
     seen: Option<Timestamp>,
@@ -83,7 +83,7 @@ impl BodyWriter {
     /// Prepares for `len` bytes of the response of `fallback`, which `writer` stores under `own_key`.
     pub(crate) fn new(
         guard: LeaderGuard,
-        fallback: Fallback,
+        fallback: OriginFallback,
         len: Option<u64>,
         (mut writer, own_key): (TimedWriter, String),
         memory: OwnedSemaphorePermit,
@@ -148,7 +148,7 @@ impl BodyWriter {
     /// Receives the body and stores it, unless it is longer than `left` bytes.
     async fn run(self, mut upstream: Transfer, left: u64, is_for_client: bool) {
         let Self { shared, publisher, following, writer, guard, fallback, mut memory, seen } = self;
-        let Fallback { bodies, request, .. } = &fallback;
+        let OriginFallback { bodies, request, .. } = &fallback;
         let len = shared.len;
         let is_whole = upstream.rest.is_none();
         let is_summed = (!is_whole || len.is_none_or(|len| len > MAX_UNSUMMED_BYTES))
@@ -344,7 +344,7 @@ struct Storing<'a> {
     /// The number of bytes that may still be written before the body is too long.
     left: u64,
     guard: &'a LeaderGuard,
-    fallback: &'a Fallback,
+    fallback: &'a OriginFallback,
     own_key: &'a str,
     seen: Option<Timestamp>,
     /// The running checksum. Set only for a body with a digest.
@@ -425,7 +425,7 @@ impl Sink<Received> for Storing<'_> {
             writer.finish_unstored().await?;
             return Err(NotStored::Purged);
         }
-        let Fallback { bodies, request, head, .. } = self.fallback;
+        let OriginFallback { bodies, request, head, .. } = self.fallback;
         if let Some(mut sum) = self.sum {
             self.kind.store_sum(&mut writer, request.policy(), head, sum.take());
         }
@@ -443,7 +443,7 @@ impl Sink<Received> for Storing<'_> {
 async fn finish_kept(
     writer: TimedWriter,
     own_key: &str,
-    Fallback { bodies, request, head, .. }: &Fallback,
+    OriginFallback { bodies, request, head, .. }: &OriginFallback,
     seen: Option<Timestamp>,
 ) -> Result<(), NotStored> {
     let is_error = head.status().as_u16() >= 400;

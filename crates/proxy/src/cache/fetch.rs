@@ -24,7 +24,7 @@ use straightway_caching::{
 use self::refused::StoreObstacle;
 use self::step::{FetchStep, FirstBytes, ObtainedResponse};
 use self::store_decision::StoreDecision;
-use crate::body::fallback::Fallback;
+use crate::body::fallback::OriginFallback;
 use crate::body::writer::{BodyWriter, warn_of_dropped_store};
 use crate::cache::plan::FetchPlan;
 use crate::cache::respond::respond;
@@ -431,7 +431,7 @@ impl OriginFetch {
         let begun = self.cache.store.begin(&self.request, &head, len.filter(|_| is_admitted)).await;
         let (writer, own_key) = begun.inspect_err(|error| dropped(error)).ok()?;
         self.replace_stale(&own_key).await;
-        let fallback = Fallback::new(&self.cache.bodies, &self.request, Arc::new(head), len);
+        let fallback = OriginFallback::new(&self.cache.bodies, &self.request, Arc::new(head), len);
         let writer = BodyWriter::new(self.guard.take()?, fallback, len, (writer, own_key), memory);
         Some(writer.replacing(self.seen))
     }

@@ -11,7 +11,7 @@ use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::origin::response::{HadBody, OriginResponse};
-use crate::origin::service::Via;
+use crate::origin::service::FirstHop;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::route::Routes;
@@ -48,7 +48,7 @@ impl HttpCache {
         let mut outgoing = request.to_origin(request.method.clone(), request.forwarded(), body);
         *outgoing.extensions_mut() = extensions;
         let purges = self.bodies.in_flight.purges();
-        let mut response = self.origins.send(&request, outgoing, Via::Origin).await?;
+        let mut response = self.origins.send(&request, outgoing, FirstHop::Origin).await?;
         response.head.extensions.insert(HadBody);
         let purges = purges + self.invalidate_after(&routes, &request, &response).await;
         let is_read = matches!(request.method, Method::GET | Method::HEAD);

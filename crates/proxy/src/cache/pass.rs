@@ -7,7 +7,7 @@ use straightway_caching::Forward;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
-use crate::origin::service::Via;
+use crate::origin::service::FirstHop;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::shared::collapse::hints::UrlHint;
@@ -34,7 +34,7 @@ impl HttpCache {
         let mut outgoing =
             request.to_origin(request.method.clone(), request.forwarded(), no_body());
         *outgoing.extensions_mut() = extensions;
-        let response = self.origins.send(request, outgoing, Via::Origin).await?;
+        let response = self.origins.send(request, outgoing, FirstHop::Origin).await?;
         let result = CacheResult::bypass(why, Reason::of_pass(request, why));
         Ok(ProxyResponse::passed(&self.bodies, request, response, result))
     }

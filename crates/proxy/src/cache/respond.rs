@@ -17,7 +17,7 @@ use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::VERIFIED;
-use crate::request::stripe::{STRIPED, StripeRole, Stripes};
+use crate::request::stripe::{STRIPED, StripeLayout, StripeRole};
 use crate::shared::sharing::{CachedBody, Grant};
 use crate::store::responses::now;
 
@@ -34,7 +34,7 @@ struct Responder<'a> {
     fields: HeaderMap,
     result: CacheResult,
     /// Set if the bytes come from several members.
-    stripes: Option<Stripes>,
+    stripes: Option<StripeLayout>,
 }
 
 /// Answers a request from a cached response that the rules of sharing have granted to it.
@@ -97,8 +97,10 @@ pub(crate) async fn respond(
         }
         _ if for_member.is_some() => {
             to.fields.insert(CONTENT_LENGTH, 0.into());
-            to.fields
-                .insert(STRIPED, for_member.and_then(Stripes::to_value).ok_or(UnusableResponse)?);
+            to.fields.insert(
+                STRIPED,
+                for_member.and_then(StripeLayout::to_value).ok_or(UnusableResponse)?,
+            );
             (head.status(), ProxyBody::Empty)
         }
         _ => {
@@ -122,14 +124,14 @@ fn stripes_of(
     request: &ProxyRequest,
     grant: &Grant,
     result: CacheResult,
-) -> Option<Stripes> {
+) -> Option<StripeLayout> {
     match grant.body() {
         CachedBody::Striped(stripes) => Some(*stripes),
         CachedBody::Stored(entry) if !request.stripe.is_slice() => {
             let body = cache.striped_body(entry)?;
             // Another member reads from all, so that a member with a copy of each slice does not send more than its share.
             (request.stripe == StripeRole::TakesHead || !cache.store.has_each_slice(&body))
-                .then(|| Stripes { is_new: result.served == Served::Miss, ..body.stripes() })
+                .then(|| StripeLayout { is_new: result.served == Served::Miss, ..body.stripes() })
         }
         _ => None,
     }
@@ -230,7 +232,7 @@ impl Responder<'_> {
     /// As [`Self::open`], for a striped body. Like a relayed one it is no hit here, because only the owners of its slices know that.
     async fn open_stripes(
         &mut self,
-        stripes: Stripes,
+        stripes: StripeLayout,
         range: Range<u64>,
     ) -> Result<Delivery, UnusableResponse> {
         let opened = self.cache.read_stripes(self.request, (self.grant.head(), stripes), range);

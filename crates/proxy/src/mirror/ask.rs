@@ -12,17 +12,19 @@ use http_body::Body as _;
 use straightway_caching::resolve_reference;
 use straightway_mirrors::{Digest, Form, Preset};
 
-use super::index::{self, Unread};
-use super::send::{Destination, ServiceCall};
+use super::index::{self, IndexReadError};
+use super::send::{RequestDestination, ServiceCall};
 use super::{document, fields, former, keys};
 use crate::mirror::service::MirrorService;
 use crate::origin::verdict::{AnswerVerdict, is_withdrawal};
 use crate::request::mirrored::{
-    BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, WITNESS, parsed, set,
+    BodyName, DIGEST, LENGTH, MirrorRequest, MirrorStep, WITNESS, parsed, set,
 };
-use crate::request::{CONDITIONS, Origin, ProxyRequest};
+use crate::request::{CONDITIONS, ProxyRequest, StepOrigin};
 use crate::upstream::fields::change_response;
-use crate::upstream::{Followed, FromBackup, OriginBody, OriginError, StatusClass, advice_in};
+use crate::upstream::{
+    FollowedResponse, FromBackup, OriginBody, OriginError, StatusClass, advice_in,
+};
 
 type Answer = Result<Response<OriginBody>, OriginError>;
 
@@ -30,11 +32,11 @@ type Answer = Result<Response<OriginBody>, OriginError>;
 struct Ask<'a> {
     mirrors: &'a Arc<MirrorService>,
     request: &'a ProxyRequest,
-    mirrored: &'a Mirrored,
+    mirrored: &'a MirrorRequest,
     preset: &'static dyn Preset,
 }
 
-impl Origin for MirrorService {
+impl StepOrigin for MirrorService {
     fn send(
         self: Arc<Self>,
         request: &ProxyRequest,
@@ -53,13 +55,13 @@ impl Origin for MirrorService {
             let sent = Instant::now();
             let mut answer = match Box::pin(ask.run_for_version(method, headers)).await {
                 Ok(response) => Ok(response),
-                Err(Unread::Status(status)) => Ok(bare(status)),
-                Err(Unread::Outage(status, advice)) => {
+                Err(IndexReadError::Status(status)) => Ok(bare(status)),
+                Err(IndexReadError::Outage(status, advice)) => {
                     let mut response = bare(status);
                     response.headers_mut().extend(advice);
                     Ok(response)
                 }
-                Err(Unread::Error(error)) => Err(error),
+                Err(IndexReadError::Error(error)) => Err(error),
             };
             if mirrored.is_personal()
                 && store.has_keeps()
@@ -103,7 +105,7 @@ impl Ask<'_> {
         &self,
         method: Method,
         sent: HeaderMap,
-    ) -> Result<Response<OriginBody>, Unread> {
+    ) -> Result<Response<OriginBody>, IndexReadError> {
         let MirrorStep::Body(BodyName { versioned_path: Some(path), .. }) = &self.mirrored.step
         else {
             return self.run(method, sent).await;
@@ -111,7 +113,7 @@ impl Ask<'_> {
         let current = Box::pin(self.run(method.clone(), sent.clone())).await;
         let status = match &current {
             Ok(response) => response.status(),
-            Err(Unread::Status(status)) => *status,
+            Err(IndexReadError::Status(status)) => *status,
             Err(_) => return current,
         };
         let may_have_moved = matches!(status.as_u16(), 403 | 404 | 409 | 410 | 416);
@@ -119,7 +121,7 @@ impl Ask<'_> {
             .then(|| self.request.route.moved(&self.mirrored.located, path.clone()))
             .flatten();
         let Some(located) = moved.map(Arc::new) else { return current };
-        let mirrored = &Mirrored { located, ..self.mirrored.clone() };
+        let mirrored = &MirrorRequest { located, ..self.mirrored.clone() };
         // After a failure, the current version is better than none.
         match Box::pin(Ask { mirrored, ..*self }.run(method, sent)).await {
             Ok(bound) if !fields::is_outage(bound.status()) => Ok(bound),
@@ -131,7 +133,7 @@ impl Ask<'_> {
         &self,
         method: Method,
         mut sent: HeaderMap,
-    ) -> Result<Response<OriginBody>, Unread> {
+    ) -> Result<Response<OriginBody>, IndexReadError> {
         let step = &self.mirrored.step;
         let resource = &self.mirrored.located.resource;
         let asked_tag = sent.get(IF_NONE_MATCH).cloned();
@@ -145,7 +147,7 @@ impl Ask<'_> {
         call.has_name = matches!(step, MirrorStep::Name) && asked_tag.is_some();
         let destination = self.destination().await?;
         let followed = self.send(&call, &destination, &method, &sent).await;
-        let mut followed = followed.map_err(Unread::Error)?;
+        let mut followed = followed.map_err(IndexReadError::Error)?;
         if let Some(other) = self.second_try(followed.response.status(), destination, &mut sent)
             && let Ok(second) = Box::pin(self.send(&call, &other, &method, &sent)).await
             && (StatusClass::of(second.response.status()) == StatusClass::Found
@@ -164,15 +166,15 @@ impl Ask<'_> {
                 former::carry(self.mirrors, self.request, self.mirrored, &mut kept).await;
             }
         }
-        let Followed { mut response, url, .. } = followed;
+        let FollowedResponse { mut response, url, .. } = followed;
         *response.headers_mut() = kept;
         match (step, resource.form) {
             (_, Form::Document(rewrite)) => {
                 document::receive(self.request, rewrite, asked_tag, url, response)
-                    .map_err(Unread::Error)
+                    .map_err(IndexReadError::Error)
             }
             (MirrorStep::Name, _) => Ok(as_name(response)),
-            _ => self.check_empty(&method, response).map_err(Unread::Error),
+            _ => self.check_empty(&method, response).map_err(IndexReadError::Error),
         }
     }
 
@@ -194,28 +196,30 @@ impl Ask<'_> {
         }
     }
 
-    async fn destination(&self) -> Result<Destination, Unread> {
+    async fn destination(&self) -> Result<RequestDestination, IndexReadError> {
         let located = &*self.mirrored.located;
         if located.resource.is_located_by_index {
             let link = self.entry().await?.link.as_ref();
             let root = self.request.route.url_of(&located.root).parse().unwrap_or_default();
             let url = link.and_then(|link| resolve_reference(&root, link.as_bytes()));
-            return url.map(Destination::Url).ok_or(Unread::Status(StatusCode::NOT_FOUND));
+            return url
+                .map(RequestDestination::Url)
+                .ok_or(IndexReadError::Status(StatusCode::NOT_FOUND));
         }
         if located.needs_link && !self.is_linked().await? {
             let host = located.place.host.clone().unwrap_or_default();
-            return Err(Unread::Error(OriginError::NotLinked(host)));
+            return Err(IndexReadError::Error(OriginError::NotLinked(host)));
         }
-        Ok(Destination::of(located))
+        Ok(RequestDestination::of(located))
     }
 
     async fn send(
         &self,
         call: &ServiceCall<'_>,
-        destination: &Destination,
+        destination: &RequestDestination,
         method: &Method,
         sent: &HeaderMap,
-    ) -> Result<Followed, OriginError> {
+    ) -> Result<FollowedResponse, OriginError> {
         if matches!(self.mirrored.step, MirrorStep::Name) || method == Method::HEAD {
             call.probe(destination, sent.clone()).await
         } else {
@@ -227,13 +231,13 @@ impl Ask<'_> {
     fn second_try(
         &self,
         status: StatusCode,
-        first: Destination,
+        first: RequestDestination,
         sent: &mut HeaderMap,
-    ) -> Option<Destination> {
+    ) -> Option<RequestDestination> {
         match status.as_u16() {
             403 | 404 | 410 => {
                 let usual = self.request.route.in_usual_spelling(&self.mirrored.located)?;
-                (!fields::is_signed(&usual)).then(|| Destination::of(&usual))
+                (!fields::is_signed(&usual)).then(|| RequestDestination::of(&usual))
             }
             // Some servers fail on a condition, and the stored response would stand in for ever.
             500 | 501 => {
@@ -248,16 +252,16 @@ impl Ask<'_> {
     async fn get(
         &self,
         call: &ServiceCall<'_>,
-        destination: &Destination,
+        destination: &RequestDestination,
         sent: &HeaderMap,
-    ) -> Result<Followed, OriginError> {
+    ) -> Result<FollowedResponse, OriginError> {
         let located = &*self.mirrored.located;
         let digest = self.mirrored.step.digest();
         let lasting =
             digest.and_then(|digest| self.preset.lasting_path(&located.place.path, digest));
         let lasting = lasting.filter(|path| *path != located.place.path);
         if let Some(moved) = lasting.and_then(|path| self.request.route.moved(located, path)) {
-            let followed = call.get(&Destination::of(&moved), sent).await?;
+            let followed = call.get(&RequestDestination::of(&moved), sent).await?;
             if !matches!(followed.response.status().as_u16(), 400..=405 | 410 | 500 | 501) {
                 return Ok(followed);
             }
@@ -265,19 +269,23 @@ impl Ask<'_> {
         call.get(destination, sent).await
     }
 
-    async fn entry(&self) -> Result<&straightway_mirrors::Entry, Unread> {
+    async fn entry(&self) -> Result<&straightway_mirrors::Entry, IndexReadError> {
         index::entry(self.mirrors, self.request, self.mirrored, self.preset).await
     }
 
     /// Whether the origin's index links to the path that the client has asked for.
-    async fn is_linked(&self) -> Result<bool, Unread> {
+    async fn is_linked(&self) -> Result<bool, IndexReadError> {
         Ok(self.entry().await?.link.as_ref().is_some_and(|link| self.request.is_target_of(link)))
     }
 
     /// Derives a file's digest and validator from a successful response, and keeps a page, such as a login form, from
     /// replacing the file.
-    async fn examine_file(&self, followed: &Followed, kept: &mut HeaderMap) -> Result<(), Unread> {
-        let Mirrored { located, step, credentials, .. } = self.mirrored;
+    async fn examine_file(
+        &self,
+        followed: &FollowedResponse,
+        kept: &mut HeaderMap,
+    ) -> Result<(), IndexReadError> {
+        let MirrorRequest { located, step, credentials, .. } = self.mirrored;
         let stated = followed.own_fields().find_map(|fields| self.preset.promised_digest(fields));
         let relayed = fields::relayed_digest(self.preset, followed);
         // The digest of an object of Git LFS only repeats the one that the client has named.
@@ -309,10 +317,10 @@ impl Ask<'_> {
     /// which opens no stored body. Fails with 409 if the file is not the one that its name stands for.
     async fn identify(
         &self,
-        followed: &Followed,
+        followed: &FollowedResponse,
         (stated, relayed): (Option<Digest>, Option<Digest>),
         kept: &mut HeaderMap,
-    ) -> Result<(), Unread> {
+    ) -> Result<(), IndexReadError> {
         let message = followed.response.headers();
         let in_path = &self.mirrored.located.resource.digest;
         let is_name = matches!(self.mirrored.step, MirrorStep::Name);
@@ -328,14 +336,20 @@ impl Ask<'_> {
             kept.insert(ETAG, name.etag.clone());
             kept.insert(WITNESS, fields::witness(message));
             name.describe(kept);
-            return if is_other { Err(Unread::Status(StatusCode::CONFLICT)) } else { Ok(()) };
+            return if is_other {
+                Err(IndexReadError::Status(StatusCode::CONFLICT))
+            } else {
+                Ok(())
+            };
         }
         let digest = match promised {
             Some(digest) => Some(digest),
             None => match self.entry().await {
                 Ok(entry) => entry.digest.clone(),
                 // The client may not read the index, so it is promised nothing.
-                Err(Unread::Status(status)) if StatusClass::of(status) == StatusClass::Denied => {
+                Err(IndexReadError::Status(status))
+                    if StatusClass::of(status) == StatusClass::Denied =>
+                {
                     None
                 }
                 // The file is delivered, but only stored once it can be verified.
@@ -369,7 +383,7 @@ impl Ask<'_> {
         &self,
         kept: &HeaderMap,
         former: Option<&HeaderValue>,
-    ) -> Result<(), Unread> {
+    ) -> Result<(), IndexReadError> {
         let path = &self.mirrored.located.place.path;
         let moved = BodyName::of(kept).filter(|name| {
             former.is_some_and(|former| former != name.etag)
@@ -379,13 +393,13 @@ impl Ask<'_> {
                     .is_some_and(|digest| self.preset.lasting_path(path, digest).is_some())
         });
         let Some(name) = moved else { return Ok(()) };
-        let body = Mirrored { step: MirrorStep::Body(name), ..self.mirrored.clone() };
+        let body = MirrorRequest { step: MirrorStep::Body(name), ..self.mirrored.clone() };
         let at = self.request.original.path_and_query.clone();
         let request =
             keys::request(self.mirrors, self.request, at, body, Method::GET, HeaderMap::new());
         let head = self.mirrors.cache.get(&Arc::new(request), Extensions::new).await?.head;
         if fields::is_outage(head.status()) {
-            return Err(Unread::Outage(head.status(), advice_in(head.headers())));
+            return Err(IndexReadError::Outage(head.status(), advice_in(head.headers())));
         }
         Ok(())
     }

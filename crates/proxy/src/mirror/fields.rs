@@ -11,9 +11,9 @@ use straightway_mirrors::{Class, Digest, Form, Preset, Resource};
 
 use super::keys::only;
 use crate::request::looks_signed;
-use crate::request::mirrored::{MirrorStep, Mirrored, parsed, set};
-use crate::route::{Located, Route};
-use crate::upstream::{FOREVER, Followed, StatusClass, advice_in};
+use crate::request::mirrored::{MirrorRequest, MirrorStep, parsed, set};
+use crate::route::{LocatedResource, Route};
+use crate::upstream::{FOREVER, FollowedResponse, StatusClass, advice_in};
 
 /// The fields that are kept of the last response. All others describe a server or a session.
 pub(super) const OF_CONTENT: [&str; 8] = [
@@ -46,8 +46,8 @@ const SHORT: Duration = Duration::from_secs(30);
 pub(super) fn kept(
     route: &Route,
     preset: &dyn Preset,
-    mirrored: &Mirrored,
-    followed: &Followed,
+    mirrored: &MirrorRequest,
+    followed: &FollowedResponse,
 ) -> HeaderMap {
     let status = followed.response.status();
     let last = followed.response.headers();
@@ -123,8 +123,8 @@ pub(super) fn set_lifetime(
 /// not be stored.
 fn lifetime(
     policy: &Policy,
-    mirrored: &Mirrored,
-    followed: &Followed,
+    mirrored: &MirrorRequest,
+    followed: &FollowedResponse,
 ) -> Option<(Duration, Option<u64>)> {
     let response = &followed.response;
     let is_body = matches!(mirrored.step, MirrorStep::Body(_));
@@ -167,12 +167,12 @@ fn lifetime(
 }
 
 /// Whether the query looks like a signature that grants access to the resource.
-pub(super) fn is_signed(located: &Located) -> bool {
+pub(super) fn is_signed(located: &LocatedResource) -> bool {
     located.place.query.as_deref().is_some_and(looks_signed)
 }
 
 /// The digest that another server states in the service's own terms, as the hub does behind a mirror that redirects to it.
-pub(super) fn relayed_digest(preset: &dyn Preset, followed: &Followed) -> Option<Digest> {
+pub(super) fn relayed_digest(preset: &dyn Preset, followed: &FollowedResponse) -> Option<Digest> {
     let of_preset = preset.about().kept_headers;
     let is_of_service =
         |message: &&HeaderMap| of_preset.iter().any(|name| message.contains_key(*name));
@@ -180,7 +180,7 @@ pub(super) fn relayed_digest(preset: &dyn Preset, followed: &Followed) -> Option
 }
 
 /// Whether the response for a file is a page, as a login in front of the service sends it for any path.
-pub(super) fn is_page(located: &Located, followed: &Followed) -> bool {
+pub(super) fn is_page(located: &LocatedResource, followed: &FollowedResponse) -> bool {
     let fields = followed.response.headers();
     let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media_type = content_type.and_then(|value| value.split(';').next()).unwrap_or_default();

@@ -10,7 +10,9 @@ use super::fields::OF_CONTENT;
 use super::keys::{self, only};
 use super::service::MirrorService;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, DIGEST, FORMER, LENGTH, MirrorStep, Mirrored, parsed};
+use crate::request::mirrored::{
+    BodyName, DIGEST, FORMER, LENGTH, MirrorRequest, MirrorStep, parsed,
+};
 
 /// The fields that describe a response, and not the version that it names.
 const OF_RESPONSE: [HeaderName; 5] = [AGE, CACHE_CONTROL, CACHE_STATUS, DATE, FORMER];
@@ -19,7 +21,7 @@ const OF_RESPONSE: [HeaderName; 5] = [AGE, CACHE_CONTROL, CACHE_STATUS, DATE, FO
 pub(super) async fn carry(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
-    mirrored: &Mirrored,
+    mirrored: &MirrorRequest,
     new: &mut HeaderMap,
 ) {
     let store = mirrors.store.uncounted();
@@ -29,7 +31,7 @@ pub(super) async fn carry(
     let old = stored.head.headers();
     let has_moved = old.get(ETAG) != new.get(ETAG);
     let has_body = |name: BodyName| async {
-        let body = Mirrored { step: MirrorStep::Body(name), ..mirrored.clone() };
+        let body = MirrorRequest { step: MirrorStep::Body(name), ..mirrored.clone() };
         let fields = [(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))];
         let at = request.original.path_and_query.clone();
         let fields = fields.into_iter().collect();

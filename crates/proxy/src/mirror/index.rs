@@ -13,13 +13,13 @@ use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, Mirrored};
-use crate::route::{Located, Routed, spelling};
+use crate::request::mirrored::{MirrorRequest, MirrorStep};
+use crate::route::{LocatedResource, MirrorRouting, spelling};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{OriginError, StatusClass, advice_in};
 
 /// Why the index cannot be read now.
-pub(super) enum Unread {
+pub(super) enum IndexReadError {
     /// The origin refuses the client with this status.
     Status(StatusCode),
     /// The origin fails with this status, and these fields tell the client what to do.
@@ -27,7 +27,7 @@ pub(super) enum Unread {
     Error(OriginError),
 }
 
-impl From<ProxyError> for Unread {
+impl From<ProxyError> for IndexReadError {
     fn from(error: ProxyError) -> Self {
         if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error {
             match &**cause {
@@ -46,9 +46,9 @@ impl From<ProxyError> for Unread {
 pub(super) async fn entry<'a>(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
-    mirrored: &'a Mirrored,
+    mirrored: &'a MirrorRequest,
     preset: &dyn Preset,
-) -> Result<&'a Entry, Unread> {
+) -> Result<&'a Entry, IndexReadError> {
     let lookups = || {
         let wanted = spelling::path(request.original.path_and_query.path());
         // The index is asked for as the client spells the name, if the preset reads that spelling.
@@ -105,20 +105,20 @@ enum Source {
 async fn search(
     mirrors: &Arc<MirrorService>,
     client: &ProxyRequest,
-    mirrored: &Mirrored,
+    mirrored: &MirrorRequest,
     Lookup { path, resource, mut search }: Lookup,
     entry: &mut Entry,
     source: Source,
-) -> Result<Option<Source>, Unread> {
+) -> Result<Option<Source>, IndexReadError> {
     let route = &client.route;
     let Ok(at) = format!("{}{path}", route.settings.path).parse::<PathAndQuery>() else {
         return Ok(None);
     };
-    let Routed::Cached(located) = route.locate(&at.clone().into(), resource.accept) else {
+    let MirrorRouting::Cached(located) = route.locate(&at.clone().into(), resource.accept) else {
         return Ok(None);
     };
-    let document = Mirrored {
-        located: Arc::new(Located { resource, ..*located }),
+    let document = MirrorRequest {
+        located: Arc::new(LocatedResource { resource, ..*located }),
         step: MirrorStep::Whole,
         credentials: mirrored.credentials.clone(),
         listed: Arc::default(),
@@ -139,9 +139,9 @@ async fn search(
     let served = response.result.served;
     match StatusClass::of(status) {
         StatusClass::Outage => {
-            return Err(Unread::Outage(status, advice_in(response.head.headers())));
+            return Err(IndexReadError::Outage(status, advice_in(response.head.headers())));
         }
-        StatusClass::Denied => return Err(Unread::Status(status)),
+        StatusClass::Denied => return Err(IndexReadError::Status(status)),
         _ => {}
     }
     // Another member does not say where its response comes from.

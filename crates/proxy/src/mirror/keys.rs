@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use straightway_mirrors::{Algorithm, Form, Resource, Rewrite};
 
 use crate::mirror::service::MirrorService;
-use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ProxyRequest, WARMING};
 use crate::route::Target;
 use crate::upstream::OWN_AGENT;
@@ -23,7 +23,7 @@ pub(super) fn request(
     mirrors: &Arc<MirrorService>,
     client: &ProxyRequest,
     at: PathAndQuery,
-    mirrored: Mirrored,
+    mirrored: MirrorRequest,
     method: Method,
     mut fields: HeaderMap,
 ) -> ProxyRequest {
@@ -42,7 +42,11 @@ pub(super) fn only(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
 }
 
 /// The key of a step. Earlier versions stored it in the client's spelling, and such a response stays in use until it is removed.
-pub(super) fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mirrored) -> String {
+pub(super) fn key(
+    mirrors: &MirrorService,
+    client: &ProxyRequest,
+    mirrored: &MirrorRequest,
+) -> String {
     let current = key_at(mirrors, client, mirrored, &mirrored.located.target.key, None);
     let store = &mirrors.store;
     match &mirrored.located.spelled {
@@ -58,7 +62,7 @@ pub(super) fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mir
 pub(super) fn ends(
     mirrors: &MirrorService,
     client: &ProxyRequest,
-    mirrored: &Mirrored,
+    mirrored: &MirrorRequest,
 ) -> Vec<String> {
     let secrets = mirrors.store.all_secrets().into_iter();
     secrets
@@ -70,7 +74,7 @@ pub(super) fn ends(
 fn key_at(
     mirrors: &MirrorService,
     client: &ProxyRequest,
-    mirrored: &Mirrored,
+    mirrored: &MirrorRequest,
     url: &str,
     secret: Option<[u8; 16]>,
 ) -> String {
@@ -112,7 +116,7 @@ pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> Strin
 /// The identity that the origin sees, as input for a key's hash. `None` for an anonymous request. The route stands for
 /// its own credentials, so that a new password keeps what is stored. It also counts for a host that the client has
 /// named, whose URLs another route may have stored for its own clients.
-fn reader(client: &ProxyRequest, mirrored: &Mirrored) -> Option<Vec<u8>> {
+fn reader(client: &ProxyRequest, mirrored: &MirrorRequest) -> Option<Vec<u8>> {
     let settings = &client.route.settings;
     let route_counts = mirrored.located.elsewhere.is_some() || settings.has_own_keys();
     let route = route_counts.then(|| client.route.key_path().into_bytes());

@@ -22,8 +22,8 @@ use super::service::MirrorService;
 use super::steps::StepSource;
 use crate::origin::verdict::is_withdrawal;
 use crate::records::Revocation;
-use crate::request::mirrored::{DIGEST, FORMER, MirrorStep, Mirrored, WITNESS, parsed, set};
-use crate::request::{Origin, ProxyRequest};
+use crate::request::mirrored::{DIGEST, FORMER, MirrorRequest, MirrorStep, WITNESS, parsed, set};
+use crate::request::{ProxyRequest, StepOrigin};
 use crate::upstream::{FOREVER, OriginBody, OriginError};
 
 /// How long a list that is too long is not asked for again.
@@ -37,7 +37,7 @@ struct Lesson {
     preset: &'static dyn Preset,
     /// The step that was answered.
     request: ProxyRequest,
-    mirrored: Mirrored,
+    mirrored: MirrorRequest,
     hub: Option<HubRequest>,
     status: StatusCode,
     fields: HeaderMap,
@@ -104,7 +104,7 @@ impl MirrorService {
     pub(super) async fn forget_names(
         self: &Arc<Self>,
         request: &ProxyRequest,
-        mirrored: &Mirrored,
+        mirrored: &MirrorRequest,
     ) {
         let Some(preset) = request.preset() else { return };
         let located = &mirrored.located;
@@ -164,7 +164,7 @@ impl Lesson {
             set(&mut fields, CACHE_CONTROL, format!("max-age={}, immutable", FOREVER.as_secs()));
         }
         let plain = reader.request(&path, MirrorStep::Name, Method::GET, HeaderMap::new());
-        let mirrored = Mirrored { located: path.located, ..self.mirrored.clone() };
+        let mirrored = MirrorRequest { located: path.located, ..self.mirrored.clone() };
         let step = (mirrored, Arc::new(SameName(fields)) as _);
         let target = plain.target.clone();
         let fields = plain.headers.clone();
@@ -229,7 +229,11 @@ async fn fetch_pointer(reader: OwnReader<'_>, file: &HubRequest, commit: &str) {
 }
 
 /// The path by digest for a name that may change. The service has to state the digest itself.
-fn lasting_path(preset: &dyn Preset, mirrored: &Mirrored, fields: &HeaderMap) -> Option<String> {
+fn lasting_path(
+    preset: &dyn Preset,
+    mirrored: &MirrorRequest,
+    fields: &HeaderMap,
+) -> Option<String> {
     let located = &mirrored.located;
     // A query may hold the secret that has opened it.
     let may_move = located.resource.class == Class::Revalidate
@@ -242,18 +246,18 @@ fn lasting_path(preset: &dyn Preset, mirrored: &Mirrored, fields: &HeaderMap) ->
 fn reader<'a>(
     mirrors: &'a Arc<MirrorService>,
     client: &'a ProxyRequest,
-    mirrored: &'a Mirrored,
+    mirrored: &'a MirrorRequest,
 ) -> OwnReader<'a> {
     let host = mirrored.located.place.host.as_deref();
     let credentials = mirrored.credentials.as_ref();
     OwnReader { mirrors, client, host, credentials, source: &StepSource::Cache }
 }
 
-fn path_of(request: &ProxyRequest, mirrored: &Mirrored) -> NodePath {
+fn path_of(request: &ProxyRequest, mirrored: &MirrorRequest) -> NodePath {
     NodePath { at: request.original.path_and_query.clone(), located: mirrored.located.clone() }
 }
 
-impl Origin for SameName {
+impl StepOrigin for SameName {
     fn send(
         self: Arc<Self>,
         _request: &ProxyRequest,

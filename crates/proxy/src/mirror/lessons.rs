@@ -1,4 +1,4 @@
-//! [`Lessons`]: the state of the requests that a mirror makes to learn about a repository.
+//! [`LearningState`]: the state of the requests that a mirror makes to learn about a repository.
 use std::hash::Hash;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,7 +18,7 @@ const MAX_LISTS: usize = 4;
 type Attempt = Arc<OnceCell<(bool, Duration)>>;
 
 #[derive(Debug)]
-pub(super) struct Lessons {
+pub(super) struct LearningState {
     /// The background tasks. They are separate from the cache's tasks, so that a silent service does not crowd out
     /// revalidations.
     pub(super) tasks: BackgroundTasks,
@@ -29,7 +29,7 @@ pub(super) struct Lessons {
     awaited: Mutex<Vec<Weak<str>>>,
 }
 
-impl Default for Lessons {
+impl Default for LearningState {
     fn default() -> Self {
         let [fetches, searches] = [MAX_LISTS; 2].map(Semaphore::new);
         let (attempts, awaited) = Default::default();
@@ -37,7 +37,7 @@ impl Default for Lessons {
     }
 }
 
-impl Lessons {
+impl LearningState {
     /// Runs `attempt`, unless one with this key is running or its result is still valid. Returns whether the attempt
     /// succeeded.
     pub(super) async fn once(

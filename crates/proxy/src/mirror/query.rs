@@ -11,7 +11,7 @@ use super::service::MirrorService;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::error::ProxyError;
 use crate::origin::response::HadBody;
-use crate::origin::service::Via;
+use crate::origin::service::FirstHop;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::upstream::RequestBody;
@@ -47,7 +47,7 @@ impl MirrorService {
         }
         let bodies = &self.bodies;
         let outgoing = request.to_origin(Method::POST, fields, body);
-        let mut response = bodies.origins.send(request, outgoing, Via::Origin).await?;
+        let mut response = bodies.origins.send(request, outgoing, FirstHop::Origin).await?;
         response.head.extensions.insert(HadBody);
         let fields = &mut response.head.headers;
         // A commit that copies a file needs its Xet hash, and only a client with a login of its own can commit.

@@ -12,8 +12,8 @@ use super::service::MirrorService;
 use super::steps::StepSource;
 use crate::cache::response::ProxyResponse;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, Mirrored, parsed};
-use crate::route::{Located, Routed};
+use crate::request::mirrored::{MirrorRequest, MirrorStep, parsed};
+use crate::route::{LocatedResource, MirrorRouting};
 
 /// Maximum number of keys that are looked at below one path.
 const MAX_KEYS: usize = 4096;
@@ -34,7 +34,7 @@ pub(super) struct OwnReader<'a> {
 #[derive(Clone)]
 pub(super) struct NodePath {
     pub(super) at: PathAndQuery,
-    pub(super) located: Arc<Located>,
+    pub(super) located: Arc<LocatedResource>,
 }
 
 /// Why a body was not read.
@@ -65,7 +65,9 @@ impl OwnReader<'_> {
     pub(super) fn locate_anywhere(self, path: &str) -> Option<NodePath> {
         let route = &self.client.route;
         let at: PathAndQuery = format!("{}{path}", route.settings.path).parse().ok()?;
-        let Routed::Cached(located) = route.locate(&at.clone().into(), "") else { return None };
+        let MirrorRouting::Cached(located) = route.locate(&at.clone().into(), "") else {
+            return None;
+        };
         Some(NodePath { at, located: located.into() })
     }
 
@@ -79,7 +81,7 @@ impl OwnReader<'_> {
     ) -> ProxyRequest {
         let located = path.located.clone();
         let credentials = self.credentials.cloned();
-        let mirrored = Mirrored { located, step, credentials, listed: Arc::default() };
+        let mirrored = MirrorRequest { located, step, credentials, listed: Arc::default() };
         let mut request =
             keys::request(self.mirrors, self.client, path.at.clone(), mirrored, method, fields);
         // It begins at this member, and may go to the one that has sent the client's request.
@@ -131,7 +133,7 @@ impl OwnReader<'_> {
         keys::ends(
             self.mirrors,
             self.client,
-            &Mirrored { located, step, credentials, listed: Arc::default() },
+            &MirrorRequest { located, step, credentials, listed: Arc::default() },
         )
     }
 

@@ -44,7 +44,7 @@ pub(super) struct RecentAnswers {
 }
 
 /// A result that can be remembered.
-pub(super) trait Weighed: Clone {
+pub(super) trait CacheableResult: Clone {
     /// The memory of the result's texts, in bytes.
     fn text_bytes(&self) -> usize;
 }
@@ -59,7 +59,7 @@ pub(super) struct StoredRevision {
 
 /// When a result may be used again. By default, never.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Reuse {
+pub(super) struct ReusePolicy {
     /// The revision from before any stored response was read. `None`: the result is not remembered.
     revision: Option<StoredRevision>,
     /// How long the result lasts while the revision stays the same.
@@ -68,7 +68,7 @@ pub(super) struct Reuse {
     may_lag: bool,
 }
 
-impl Reuse {
+impl ReusePolicy {
     /// Chooses how long a result is reused. `may_lag`: the result may briefly miss a store or an eviction. A member
     /// reuses only such results.
     pub(super) fn new(revision: Option<StoredRevision>, is_member: bool, may_lag: bool) -> Self {
@@ -106,7 +106,7 @@ struct RecentResult<V> {
 #[derive(Debug, Clone)]
 struct ByBytes;
 
-impl<V: Weighed> Default for RecentResults<V> {
+impl<V: CacheableResult> Default for RecentResults<V> {
     fn default() -> Self {
         Self {
             hasher: RandomState::new(),
@@ -116,13 +116,13 @@ impl<V: Weighed> Default for RecentResults<V> {
     }
 }
 
-impl<V: Weighed> RecentResults<V> {
+impl<V: CacheableResult> RecentResults<V> {
     /// The result of `make`, or of an earlier call with this key. The key has to change with each import, purge and reload.
     /// `None` is not remembered.
     pub(super) async fn get(
         &self,
         key: impl Hash,
-        Reuse { revision, max_age, may_lag }: Reuse,
+        ReusePolicy { revision, max_age, may_lag }: ReusePolicy,
         make: impl Future<Output = Option<V>>,
     ) -> Option<V> {
         let key = self.hasher.hash_one(key);
@@ -159,19 +159,19 @@ impl<V> RecentResult<V> {
     }
 }
 
-impl<V: Weighed> Weighter<u64, RecentResult<V>> for ByBytes {
+impl<V: CacheableResult> Weighter<u64, RecentResult<V>> for ByBytes {
     fn weight(&self, _key: &u64, result: &RecentResult<V>) -> u64 {
         (RESULT_BYTES + result.value.text_bytes()) as u64
     }
 }
 
-impl Weighed for Option<Response<Bytes>> {
+impl CacheableResult for Option<Response<Bytes>> {
     fn text_bytes(&self) -> usize {
         self.as_ref().map_or(0, |page| page.body().len())
     }
 }
 
-impl Weighed for Arc<BTreeMap<String, String>> {
+impl CacheableResult for Arc<BTreeMap<String, String>> {
     fn text_bytes(&self) -> usize {
         self.iter().map(|(tag, version)| 4 * size_of::<String>() + tag.len() + version.len()).sum()
     }
@@ -187,7 +187,7 @@ mod tests {
         let opening = straightway_cache::RawDiskCache::builder(folder.path().join("cache"));
         let disks = straightway_cache::Disks::from(opening.size(16 << 20).open().await.unwrap());
         let revision = StoredRevision { cache: disks.revision(), purges: 0 };
-        let reuse = Reuse::new(Some(revision), false, false);
+        let reuse = ReusePolicy::new(Some(revision), false, false);
         let pages = RecentAnswers::default().pages;
         let is_made = async |spent, has_failed: bool| {
             let mut is_made = false;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::bounded_table::BoundedTable;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::upstream::LastRedirect;
 
 const MAX_BODIES: usize = 1024;
@@ -21,7 +21,7 @@ impl BodyRedirects {
     pub(super) fn of_body(
         &self,
         request: &ProxyRequest,
-        mirrored: &Mirrored,
+        mirrored: &MirrorRequest,
     ) -> Option<Arc<LastRedirect>> {
         let MirrorStep::Body(_) = mirrored.step else { return None };
         let key = (

@@ -8,14 +8,14 @@ use straightway_mirrors::Algorithm;
 use super::keys;
 use super::service::MirrorService;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, MirrorStep, Mirrored, seems_imported};
+use crate::request::mirrored::{BodyName, MirrorRequest, MirrorStep, seems_imported};
 use crate::upstream::OriginBody;
 
 /// Turns the redirect that answers the probe for a name into the head of the file, if it states the digest and the length of an imported one.
 pub(super) async fn shorten_probe(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
-    mirrored: &Mirrored,
+    mirrored: &MirrorRequest,
     redirect: &mut Response<OriginBody>,
 ) {
     let Some(len) = imported_len(mirrors, request, mirrored, redirect.headers()).await else {
@@ -31,7 +31,7 @@ pub(super) async fn shorten_probe(
 async fn imported_len(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
-    mirrored: &Mirrored,
+    mirrored: &MirrorRequest,
     redirect: &HeaderMap,
 ) -> Option<HeaderValue> {
     let len = redirect.get("x-linked-size")?;
@@ -41,7 +41,7 @@ async fn imported_len(
         .filter(|digest| digest.algorithm() == Algorithm::Sha256)?;
     let etag = format!("\"{}\"", digest.hex()).try_into().ok()?;
     let name = BodyName { etag, digest: Some(digest), len: None, versioned_path: None };
-    let body = Mirrored { step: MirrorStep::Body(name), ..mirrored.clone() };
+    let body = MirrorRequest { step: MirrorStep::Body(name), ..mirrored.clone() };
     let fields =
         HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))]);
     let at = request.original.path_and_query.clone();

@@ -9,23 +9,23 @@ use super::lfs_links::LinkScope;
 use super::service::MirrorService;
 use super::{former, lfs, seeded};
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, Mirrored};
-use crate::route::{Located, Target};
+use crate::request::mirrored::{MirrorRequest, MirrorStep};
+use crate::route::{LocatedResource, Target};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{
-    Followed, NoToken, OriginBody, OriginClient, OriginError, RedirectRights, StatusClass,
+    FollowedResponse, NoToken, OriginBody, OriginClient, OriginError, RedirectRights, StatusClass,
     TokenLogin, as_head, ask_for_first_byte, no_body, refuses_first_byte,
 };
 
 /// Where a request goes.
-pub(super) enum Destination {
+pub(super) enum RequestDestination {
     /// To the route's origins.
     Origin(Target),
     Url(Uri),
 }
 
-impl Destination {
-    pub(super) fn of(located: &Located) -> Self {
+impl RequestDestination {
+    pub(super) fn of(located: &LocatedResource) -> Self {
         located.elsewhere.clone().map_or_else(|| Self::Origin(located.target.clone()), Self::Url)
     }
 }
@@ -35,7 +35,7 @@ pub(super) struct ServiceCall<'a> {
     mirrors: &'a Arc<MirrorService>,
     client: &'a OriginClient,
     request: &'a ProxyRequest,
-    mirrored: &'a Mirrored,
+    mirrored: &'a MirrorRequest,
     login: TokenLogin<'a>,
     /// Whether the step revalidates a stored name.
     pub(super) has_name: bool,
@@ -45,7 +45,7 @@ impl<'a> ServiceCall<'a> {
     pub(super) fn new(
         mirrors: &'a Arc<MirrorService>,
         request: &'a ProxyRequest,
-        mirrored: &'a Mirrored,
+        mirrored: &'a MirrorRequest,
     ) -> Self {
         let route = &*request.route;
         let located = &*mirrored.located;
@@ -64,9 +64,9 @@ impl<'a> ServiceCall<'a> {
     /// Asks for the body. A range goes straight to the end of the last redirects.
     pub(super) async fn get(
         &self,
-        destination: &Destination,
+        destination: &RequestDestination,
         sent: &HeaderMap,
-    ) -> Result<Followed, OriginError> {
+    ) -> Result<FollowedResponse, OriginError> {
         let request = self.request;
         let ask = self.send(destination, &Method::GET, sent.clone());
         let shared = self.mirrors.redirects.of_body(request, self.mirrored);
@@ -78,9 +78,9 @@ impl<'a> ServiceCall<'a> {
     /// for clients that send `GET`.
     pub(super) async fn probe(
         &self,
-        destination: &Destination,
+        destination: &RequestDestination,
         sent: HeaderMap,
-    ) -> Result<Followed, OriginError> {
+    ) -> Result<FollowedResponse, OriginError> {
         let hints = &self.mirrors.bodies.hints;
         let url = &self.mirrored.located.target.key;
         let mut is_head_refused = false;
@@ -110,7 +110,7 @@ impl<'a> ServiceCall<'a> {
     }
 
     /// Whether the answer to a `HEAD` may be about the method.
-    fn may_refuse_head(&self, followed: &Followed) -> bool {
+    fn may_refuse_head(&self, followed: &FollowedResponse) -> bool {
         let response = &followed.response;
         let status = followed.response.status();
         // An error in the service's own terms, such as the hub's `X-Error-Code`, comes from code that has looked for the file.
@@ -126,10 +126,10 @@ impl<'a> ServiceCall<'a> {
     /// Asks the service, or takes the link that it has just given this login for an object of Git LFS.
     async fn send(
         &self,
-        destination: &Destination,
+        destination: &RequestDestination,
         method: &Method,
         sent: HeaderMap,
-    ) -> Result<Followed, OriginError> {
+    ) -> Result<FollowedResponse, OriginError> {
         let route = &*self.request.route;
         let links = &self.mirrors.lfs_links;
         if let Some((repository, object)) = route.lfs_object(&self.mirrored.located.place.path)
@@ -152,16 +152,18 @@ impl<'a> ServiceCall<'a> {
     /// Logs in if the service wants that, and follows its redirects.
     async fn follow(
         &self,
-        destination: &Destination,
+        destination: &RequestDestination,
         lfs_link: Option<&str>,
         method: &Method,
         mut sent: HeaderMap,
-    ) -> Result<Followed, OriginError> {
+    ) -> Result<FollowedResponse, OriginError> {
         let route = &*self.request.route;
         let at_centre = self.at_centre(destination).await;
         let destination = at_centre.as_ref().unwrap_or(destination);
         let elsewhere = match destination {
-            Destination::Url(url) if !route.is_origin(url) && !self.mirrored.is_login_linked() => {
+            RequestDestination::Url(url)
+                if !route.is_origin(url) && !self.mirrored.is_login_linked() =>
+            {
                 Some(url)
             }
             _ => None,
@@ -170,7 +172,7 @@ impl<'a> ServiceCall<'a> {
         let mut response =
             self.client.send_with_login(route, (&self.login, elsewhere), &mut sent, send).await?;
         // A registry that stands in for the centre ignores `ns`, and would send its image of the same name.
-        if matches!(at_centre, Some(Destination::Origin(_)))
+        if matches!(at_centre, Some(RequestDestination::Origin(_)))
             && response.status().is_success()
             && !has_passed_node(response.headers())
         {
@@ -195,18 +197,18 @@ impl<'a> ServiceCall<'a> {
     }
 
     /// The destination that takes the place of a URL, if the origin is a centre.
-    async fn at_centre(&self, destination: &Destination) -> Option<Destination> {
-        let Destination::Url(url) = destination else { return None };
+    async fn at_centre(&self, destination: &RequestDestination) -> Option<RequestDestination> {
+        let RequestDestination::Url(url) = destination else { return None };
         let route = &*self.request.route;
         if route.is_origin(url) {
-            return Some(Destination::Url(route.with_configured_address(url.clone())));
+            return Some(RequestDestination::Url(route.with_configured_address(url.clone())));
         }
         let credentials =
             self.mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
         if !is_origin_centre(self.mirrors, self.request, credentials).await {
             return None;
         }
-        route.target_at_centre(url).map(Destination::Origin)
+        route.target_at_centre(url).map(RequestDestination::Origin)
     }
 
     /// Turns a redirect that confirms the stored name into the answer that it would lead to.
@@ -223,17 +225,17 @@ impl<'a> ServiceCall<'a> {
 
     async fn send_once(
         &self,
-        destination: &Destination,
+        destination: &RequestDestination,
         lfs_link: Option<&str>,
         method: &Method,
         mut sent: HeaderMap,
     ) -> Result<Response<OriginBody>, OriginError> {
         let route = &self.request.route;
         match destination {
-            Destination::Url(url) => {
+            RequestDestination::Url(url) => {
                 self.client.send_to(route, url, method.clone(), sent, true).await
             }
-            Destination::Origin(target) => {
+            RequestDestination::Origin(target) => {
                 let place = &self.mirrored.located.place;
                 if place.host.is_none()
                     && let Some(object) = route.lfs_object(&place.path)

@@ -2,11 +2,11 @@
 use std::sync::Arc;
 
 use super::document_reader::DocumentReader;
-use super::lessons::Lessons;
+use super::lessons::LearningState;
 use super::lfs_links::RecentLinks;
 use super::page_spans::PageSpans;
 use super::pulls::PullTable;
-use super::recent::{RecentAnswers, Reuse, StoredRevision};
+use super::recent::{RecentAnswers, ReusePolicy, StoredRevision};
 use super::recorded_lists::RecordedLists;
 use super::redirects::BodyRedirects;
 use super::revoked::DeniedLogins;
@@ -16,7 +16,7 @@ use crate::cache::service::HttpCache;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::store::responses::ResponseStore;
-use crate::upstream::Tokens;
+use crate::upstream::TokenCache;
 
 /// The mirrors of a node.
 #[derive(Debug)]
@@ -29,10 +29,10 @@ pub(crate) struct MirrorService {
     pub(crate) pulls: PullTable,
     pub(super) recent: RecentAnswers,
     pub(super) recorded_lists: RecordedLists,
-    pub(super) tokens: Tokens,
+    pub(super) tokens: TokenCache,
     pub(super) denials: DeniedLogins,
     pub(super) documents: DocumentReader,
-    pub(super) lessons: Lessons,
+    pub(super) lessons: LearningState,
     pub(super) lfs_links: RecentLinks,
     pub(super) redirects: BodyRedirects,
     pub(crate) versions: VersionTables,
@@ -49,11 +49,11 @@ impl MirrorService {
             pulls: PullTable::default(),
             recent: RecentAnswers::default(),
             recorded_lists: RecordedLists::new(),
-            tokens: Tokens::default(),
+            tokens: TokenCache::default(),
             redirects: BodyRedirects::default(),
             denials: DeniedLogins::default(),
             documents: DocumentReader::new(),
-            lessons: Lessons::default(),
+            lessons: LearningState::default(),
             lfs_links: RecentLinks::default(),
             versions: VersionTables::default(),
         }
@@ -76,8 +76,8 @@ impl MirrorService {
 
     /// The rule for reusing a result that is about to be made. Call it before reading any stored response for that
     /// result.
-    pub(super) fn reuse(&self, may_lag: bool) -> Reuse {
-        Reuse::new(self.settled_revision(), self.origins.members.is_some(), may_lag)
+    pub(super) fn reuse(&self, may_lag: bool) -> ReusePolicy {
+        ReusePolicy::new(self.settled_revision(), self.origins.members.is_some(), may_lag)
     }
 
     /// The number of running background tasks, including those of the cache.

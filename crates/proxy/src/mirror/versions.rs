@@ -20,16 +20,18 @@ use super::keys;
 use super::served::{IndexFinding, IndexNote, ServedIndex, reader};
 use super::service::MirrorService;
 use super::steps::StepSource;
-use super::visit::Visit;
+use super::visit::MirrorVisit;
 use super::visit::forms::OtherForm;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::reason::served::Served;
-use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ClientInfo, ProxyRequest, looks_signed};
-use crate::route::{FileListing, IndexPage, LifetimeRule, Located, Routed, spelling};
+use crate::route::{
+    FileListing, IndexPage, LifetimeRule, LocatedResource, MirrorRouting, spelling,
+};
 use crate::upstream::OriginError;
 
 /// How long a client waits for an index that it has got before, and for the member files of a new one.
@@ -47,7 +49,7 @@ impl MirrorService {
         self: &'a Arc<Self>,
         client: &'a Arc<ProxyRequest>,
         preset: &'static dyn Preset,
-        mut located: Located,
+        mut located: LocatedResource,
         ties: PathTies,
     ) -> BoxFuture<'a, Answer> {
         Box::pin(async move {
@@ -108,7 +110,7 @@ impl MirrorService {
     pub(super) async fn current_entry(
         self: &Arc<Self>,
         request: &ProxyRequest,
-        mirrored: &Mirrored,
+        mirrored: &MirrorRequest,
         is_doubted: bool,
     ) -> Option<Entry> {
         let located = &mirrored.located;
@@ -151,7 +153,7 @@ impl MirrorService {
     pub(super) fn add_known_listing(
         &self,
         client: &ProxyRequest,
-        located: &mut Located,
+        located: &mut LocatedResource,
         ties: &PathTies,
     ) {
         let wanted = &*spelling::path(client.original.path_and_query.path());
@@ -169,7 +171,7 @@ impl MirrorService {
     async fn link_holds(
         self: &Arc<Self>,
         client: &ProxyRequest,
-        located: &Located,
+        located: &LocatedResource,
         index: &ServedIndex,
     ) -> bool {
         let page = &index.page;
@@ -185,7 +187,7 @@ impl MirrorService {
             let preset = client.preset()?;
             let source = StepSource::Origin;
             let (request, at) = page_request(client, reader(client).1, page)?;
-            let (visit, _) = Visit::new(self, &request, preset, *at, source.clone());
+            let (visit, _) = MirrorVisit::new(self, &request, preset, *at, source.clone());
             // Past the cache, because other clients hold the links of the stored page.
             match source.get(self.cache.clone(), visit.request(MirrorStep::Whole, None)).await {
                 Ok(answer) if answer.head.status() == StatusCode::OK => {
@@ -211,7 +213,7 @@ impl MirrorService {
         self: &Arc<Self>,
         client: &ProxyRequest,
         preset: &dyn Preset,
-        located: &Located,
+        located: &LocatedResource,
         families: &[String],
     ) -> Option<FileListing> {
         let may_change = located.resource.class == Class::Revalidate;
@@ -248,7 +250,7 @@ impl MirrorService {
     fn listed(
         &self,
         client: &ProxyRequest,
-        located: &Located,
+        located: &LocatedResource,
         index: &ServedIndex,
         digest: Option<String>,
         query: Option<[u8; 16]>,
@@ -286,7 +288,7 @@ impl MirrorService {
         self: &Arc<Self>,
         client: &ProxyRequest,
         preset: &dyn Preset,
-        located: &Located,
+        located: &LocatedResource,
         index: &ServedIndex,
     ) -> Option<IndexFinding> {
         let wanted = &*spelling::path(client.original.path_and_query.path());
@@ -326,7 +328,7 @@ impl MirrorService {
         self: &Arc<Self>,
         client: &ProxyRequest,
         preset: &dyn Preset,
-        located: &Located,
+        located: &LocatedResource,
         ties: &PathTies,
         duty: NodeDuty,
     ) -> Option<ProxyResponse> {
@@ -436,12 +438,12 @@ impl MirrorService {
     /// Whether this node may have a response for a path that the client can read.
     fn may_hold(&self, client: &ProxyRequest, path: &str) -> bool {
         let uri = format!("{}{path}", client.route.settings.path).parse().unwrap_or_default();
-        let Routed::Cached(located) = client.route.locate(&uri, "") else { return false };
+        let MirrorRouting::Cached(located) = client.route.locate(&uri, "") else { return false };
         let located = Arc::from(located);
         let personal = reader(client).1.map(|login| (MirrorStep::Name, Some(login.clone())));
         [(MirrorStep::Whole, None)].into_iter().chain(personal).any(|(step, credentials)| {
             let located = Arc::clone(&located);
-            let mirrored = Mirrored { located, step, credentials, listed: Arc::default() };
+            let mirrored = MirrorRequest { located, step, credentials, listed: Arc::default() };
             self.store.may_hold(&keys::key(self, client, &mirrored))
         })
     }
@@ -470,7 +472,7 @@ fn may_doubt(client: &ProxyRequest, index: &ServedIndex) -> bool {
     !index.is_stale || reader(client).1.is_some()
 }
 
-fn page_of(client: &ProxyRequest, located: &Located) -> IndexPage {
+fn page_of(client: &ProxyRequest, located: &LocatedResource) -> IndexPage {
     IndexPage {
         target: client.original.path_and_query.path().to_owned(),
         path: located.place.path.clone(),
@@ -483,9 +485,9 @@ fn page_request(
     client: &ProxyRequest,
     credentials: Option<&HeaderValue>,
     page: &IndexPage,
-) -> Option<(Arc<ProxyRequest>, Box<Located>)> {
+) -> Option<(Arc<ProxyRequest>, Box<LocatedResource>)> {
     let request = own_request(client, credentials, &page.target, &page.accept)?;
-    let Routed::Cached(located) = request.route.locate(&request.uri, &page.accept) else {
+    let MirrorRouting::Cached(located) = request.route.locate(&request.uri, &page.accept) else {
         return None;
     };
     Some((request, located))

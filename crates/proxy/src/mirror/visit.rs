@@ -37,9 +37,9 @@ use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    BodyName, COMPARED, LENGTH, MirrorStep, Mirrored, ONLY_VERIFIED, name_opens, set,
+    BodyName, COMPARED, LENGTH, MirrorRequest, MirrorStep, ONLY_VERIFIED, name_opens, set,
 };
-use crate::route::{CENTRE_PROBE, Located, MIRROR_URL, Routed, spelling};
+use crate::route::{CENTRE_PROBE, LocatedResource, MIRROR_URL, MirrorRouting, spelling};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FromBackup, OriginError, StatusClass};
 
@@ -52,11 +52,11 @@ const BY_DATE: [&str; 3] = ["if-match", "if-modified-since", "if-unmodified-sinc
 type Answer = Result<ProxyResponse, ProxyError>;
 
 /// One client's request for a resource that the mirror caches. It is answered in *steps*, each a request to the cache.
-pub(super) struct Visit<'a> {
+pub(super) struct MirrorVisit<'a> {
     mirrors: &'a Arc<MirrorService>,
     client: &'a ProxyRequest,
     /// The resource and the client's credentials, as a template for each step.
-    mirrored: Mirrored,
+    mirrored: MirrorRequest,
     source: StepSource,
 }
 
@@ -84,14 +84,15 @@ impl MirrorService {
         client: &ProxyRequest,
         hit: &MirrorHit,
     ) -> Option<Arc<ProxyRequest>> {
-        let (preset, Routed::Cached(mut located)) = (client.preset()?, locate(client)) else {
+        let (preset, MirrorRouting::Cached(mut located)) = (client.preset()?, locate(client))
+        else {
             return None;
         };
         if let Some(ties) = preset.ties(&located.place.path) {
             self.add_known_listing(client, &mut located, &ties);
         }
         let (step, has_login) = hit.step.clone()?;
-        let (mut visit, _) = Visit::new(self, client, preset, *located, StepSource::Cache);
+        let (mut visit, _) = MirrorVisit::new(self, client, preset, *located, StepSource::Cache);
         visit.mirrored.credentials.take_if(|_| !has_login);
         Some(visit.request(step, None))
     }
@@ -112,12 +113,12 @@ impl MirrorService {
                 return self.answer_own_model(request, None, source).await;
             }
             let mut located = match locate(request) {
-                Routed::Cached(located) => *located,
-                Routed::Passed => {
+                MirrorRouting::Cached(located) => *located,
+                MirrorRouting::Passed => {
                     let visit = PassedVisit { mirrors: self, client: request, preset, source };
                     return Box::pin(visit.answer()).await;
                 }
-                Routed::Refused(host) => {
+                MirrorRouting::Refused(host) => {
                     if let Some(file) = Box::pin(self.file_of_other_site(request, &source)).await {
                         return Ok(finish(request, preset, file));
                     }
@@ -167,10 +168,10 @@ impl MirrorService {
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
         preset: &'static dyn Preset,
-        located: Located,
+        located: LocatedResource,
         source: StepSource,
     ) -> Answer {
-        let (visit, of_member) = Visit::new(self, request, preset, located, source);
+        let (visit, of_member) = MirrorVisit::new(self, request, preset, located, source);
         if let Some(step) = of_member {
             return visit.for_member(step).await;
         }
@@ -210,13 +211,13 @@ pub(crate) fn answer_without_origin(
     Some(own_answer(request, preset, preset.refusal(client.path, &why), Reason::Denied))
 }
 
-impl<'a> Visit<'a> {
+impl<'a> MirrorVisit<'a> {
     /// Begins a visit. If another member sent the request, also returns the one step that it asks for.
     pub(super) fn new(
         mirrors: &'a Arc<MirrorService>,
         client: &'a ProxyRequest,
         preset: &dyn Preset,
-        mut located: Located,
+        mut located: LocatedResource,
         source: StepSource,
     ) -> (Self, Option<MirrorStep>) {
         let of_member =
@@ -229,7 +230,7 @@ impl<'a> Visit<'a> {
         if let Some(credentials) = &mut credentials {
             credentials.set_sensitive(true);
         }
-        let mirrored = Mirrored {
+        let mirrored = MirrorRequest {
             located: Arc::new(located),
             step: MirrorStep::Whole,
             credentials,
@@ -246,7 +247,7 @@ impl<'a> Visit<'a> {
     async fn for_member(&self, step: MirrorStep) -> Answer {
         let mut fields = self.selection(&step);
         fields.extend(only(&self.client.headers, &["cache-control"]));
-        let mirrored = Mirrored { step, ..self.mirrored.clone() };
+        let mirrored = MirrorRequest { step, ..self.mirrored.clone() };
         let mut request = self.step_request(mirrored, fields);
         request.stripe = self.client.stripe;
         request.needs_verified = self.client.headers.contains_key(ONLY_VERIFIED);
@@ -279,7 +280,7 @@ impl<'a> Visit<'a> {
     }
 
     /// The first step, and the one without credentials whose stored response may take its place.
-    pub(super) fn first_steps(&self) -> (MirrorStep, Option<Mirrored>) {
+    pub(super) fn first_steps(&self) -> (MirrorStep, Option<MirrorRequest>) {
         let is_personal = self.mirrored.credentials.is_some();
         let (first_step, for_all) = match self.mirrored.located.resource.form {
             Form::Blob => (MirrorStep::Name, is_personal.then_some(MirrorStep::Name)),
@@ -290,7 +291,7 @@ impl<'a> Visit<'a> {
         };
         (
             first_step,
-            for_all.map(|step| Mirrored { step, credentials: None, ..self.mirrored.clone() }),
+            for_all.map(|step| MirrorRequest { step, credentials: None, ..self.mirrored.clone() }),
         )
     }
 
@@ -421,7 +422,7 @@ impl<'a> Visit<'a> {
     async fn get_in_time(
         &self,
         step: MirrorStep,
-        anonymous: Option<Mirrored>,
+        anonymous: Option<MirrorRequest>,
     ) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
         let request = self.request(step.clone(), None);
         let mut getting = Box::pin(self.source.clone().get(self.mirrors.cache.clone(), request));
@@ -448,11 +449,12 @@ impl<'a> Visit<'a> {
     async fn last_good(
         &self,
         client_step: Option<&MirrorStep>,
-        anonymous: Option<&Mirrored>,
+        anonymous: Option<&MirrorRequest>,
     ) -> Option<(MirrorStep, ProxyResponse)> {
         if let Some(step) = client_step
-            && let Some(response) =
-                self.stored(Mirrored { step: step.clone(), ..self.mirrored.clone() }, true).await
+            && let Some(response) = self
+                .stored(MirrorRequest { step: step.clone(), ..self.mirrored.clone() }, true)
+                .await
         {
             return Some((step.clone(), response));
         }
@@ -464,7 +466,7 @@ impl<'a> Visit<'a> {
     /// The stored body that a name with these fields opens.
     async fn stored_body_of(&self, named: &HeaderMap) -> Option<ProxyResponse> {
         let step = MirrorStep::Body(BodyName::of(named)?);
-        let body = self.stored(Mirrored { step, ..self.mirrored.clone() }, false).await?;
+        let body = self.stored(MirrorRequest { step, ..self.mirrored.clone() }, false).await?;
         name_opens(named, body.head.headers()).then_some(body)
     }
 
@@ -480,7 +482,7 @@ impl<'a> Visit<'a> {
     }
 
     /// The response for a step, if it needs no origin.
-    async fn stored(&self, mirrored: Mirrored, may_be_stale: bool) -> Option<ProxyResponse> {
+    async fn stored(&self, mirrored: MirrorRequest, may_be_stale: bool) -> Option<ProxyResponse> {
         let seconds = stale_seconds(self.client.policy());
         let stale = if may_be_stale { format!(", max-stale={seconds}") } else { String::new() };
         let mut fields = self.selection(&mirrored.step);
@@ -506,14 +508,18 @@ impl<'a> Visit<'a> {
         fields.extend(
             directive.map(|directive| (CACHE_CONTROL, HeaderValue::from_static(directive))),
         );
-        self.request_with(Mirrored { step, ..self.mirrored.clone() }, fields)
+        self.request_with(MirrorRequest { step, ..self.mirrored.clone() }, fields)
     }
 
-    pub(super) fn request_with(&self, mirrored: Mirrored, fields: HeaderMap) -> Arc<ProxyRequest> {
+    pub(super) fn request_with(
+        &self,
+        mirrored: MirrorRequest,
+        fields: HeaderMap,
+    ) -> Arc<ProxyRequest> {
         Arc::new(self.step_request(mirrored, fields))
     }
 
-    fn step_request(&self, mirrored: Mirrored, fields: HeaderMap) -> ProxyRequest {
+    fn step_request(&self, mirrored: MirrorRequest, fields: HeaderMap) -> ProxyRequest {
         // A name is stored as the response to a `GET`.
         let is_name = matches!(mirrored.step, MirrorStep::Name);
         let method = if is_name { Method::GET } else { self.client.method.clone() };
@@ -549,7 +555,7 @@ impl<'a> Visit<'a> {
 }
 
 /// What the mirror does with a client's `GET` or `HEAD`.
-pub(super) fn locate(request: &ProxyRequest) -> Routed {
+pub(super) fn locate(request: &ProxyRequest) -> MirrorRouting {
     let accept = request.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     request.route.locate(&request.uri, accept.unwrap_or_default())
 }

@@ -13,7 +13,7 @@ use crate::extent::part_of;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::VERIFIED;
-use crate::request::stripe::{STRIPED, Stripes};
+use crate::request::stripe::{STRIPED, StripeLayout};
 use crate::store::responses::now;
 use crate::upstream::{OriginBody, SignedIn};
 
@@ -30,7 +30,7 @@ pub(crate) struct OriginResponse {
     /// The ID of the member that sent the response. `None` for an origin.
     pub(crate) owner: Option<u64>,
     /// Set if a member has sent only the head, because the body is striped.
-    pub(crate) stripes: Option<Stripes>,
+    pub(crate) stripes: Option<StripeLayout>,
     /// The checksums of the bytes, if a member that has verified them sends them.
     pub(crate) sums: Option<Box<RightSums>>,
 }
@@ -54,7 +54,7 @@ impl OriginResponse {
         }
         request.own_fields.note_cookies(&head.headers);
         let stripes = head.headers.remove(STRIPED).filter(|_| owner.is_some());
-        let stripes = stripes.as_ref().and_then(Stripes::parse);
+        let stripes = stripes.as_ref().and_then(StripeLayout::parse);
         if let Some(stripes) = stripes {
             head.headers.insert(CONTENT_LENGTH, stripes.len.into());
         }

@@ -38,7 +38,7 @@ pub(crate) struct OriginService {
 
 /// Where a request goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Via {
+pub(crate) enum FirstHop {
     /// To the member of the cluster that owns the response, if that is another one.
     Owner,
     /// To the owner, which sends only the head of a striped body.
@@ -70,12 +70,12 @@ impl OriginService {
         &self,
         request: &ProxyRequest,
         outgoing: Request<RequestBody>,
-        via: Via,
+        via: FirstHop,
     ) -> Result<OriginResponse, OriginError> {
-        if via != Via::Origin
+        if via != FirstHop::Origin
             && self.members.is_some()
             && let Some(response) =
-                Box::pin(self.send_to_owner(request, &outgoing, via == Via::OwnerOfHead)).await
+                Box::pin(self.send_to_owner(request, &outgoing, via == FirstHop::OwnerOfHead)).await
         {
             return Ok(response);
         }

@@ -35,9 +35,9 @@ pub struct Refusal {
 
 /// The latest unstored response for each key, with the version of the routing table at that time.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals(BoundedTable<(Refusal, u64), MAX_KEYS>);
+pub(crate) struct RefusalTable(BoundedTable<(Refusal, u64), MAX_KEYS>);
 
-impl Refusals {
+impl RefusalTable {
     /// Notes a response, unless its reason says nothing about the next `GET`.
     pub(crate) fn note(
         &self,
@@ -129,7 +129,7 @@ mod tests {
         };
         let long = "no-store, ".repeat(100).parse().unwrap();
         let fields = HeaderMap::from_iter([(http::header::CACHE_CONTROL, long)]);
-        let refusals = Refusals::default();
+        let refusals = RefusalTable::default();
         for number in 0..2 * MAX_KEYS {
             refusals.note(&request(number), Reason::NoStore, StatusCode::OK, &fields, None);
         }

@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use straightway_mirrors::{Digest, Entry, Form, Hasher};
 use tokio::sync::OnceCell;
 
-use crate::route::Located;
+use crate::route::LocatedResource;
 
 /// The header with the digest that the origin promises for the body.
 pub(crate) const DIGEST: HeaderName = HeaderName::from_static("straightway-digest");
@@ -42,8 +42,8 @@ const LISTING: HeaderName = HeaderName::from_static("straightway-listing");
 
 /// One request that a mirror makes of the cache, on behalf of a client.
 #[derive(Debug, Clone)]
-pub(crate) struct Mirrored {
-    pub(crate) located: Arc<Located>,
+pub(crate) struct MirrorRequest {
+    pub(crate) located: Arc<LocatedResource>,
     pub(crate) step: MirrorStep,
     /// The client's `Authorization`. It is not among the fields: the key holds it instead, or a name has shown the right to read.
     pub(crate) credentials: Option<HeaderValue>,
@@ -113,7 +113,7 @@ impl BodyName {
     }
 }
 
-impl Mirrored {
+impl MirrorRequest {
     /// Whether the response is for these credentials alone.
     pub(crate) fn is_personal(&self) -> bool {
         self.credentials.is_some() && !matches!(self.step, MirrorStep::Body(_))
@@ -157,7 +157,7 @@ impl MirrorStep {
     }
 
     /// Parses the step that another member asks for. That member may want a document without its rewriting.
-    pub(crate) fn of_member(fields: &HeaderMap, located: &mut Located) -> Option<Self> {
+    pub(crate) fn of_member(fields: &HeaderMap, located: &mut LocatedResource) -> Option<Self> {
         if let Some(Ok(listing)) =
             fields.get(LISTING).map(|value| serde_json::from_slice(value.as_bytes()))
         {

@@ -24,7 +24,7 @@ use straightway_mirrors::{Hasher, Preset};
 
 pub use self::client::ClientInfo;
 use crate::redact::redacted;
-use crate::request::mirrored::{COMPARED, MirrorStep, Mirrored, ONLY_VERIFIED};
+use crate::request::mirrored::{COMPARED, MirrorRequest, MirrorStep, ONLY_VERIFIED};
 use crate::request::own_fields::OwnFields;
 use crate::request::stripe::{OPTIONAL, STRIPE, StripeRole};
 use crate::route::{BucketSettings, OriginAddress, Route, Target, has_host_characters};
@@ -45,7 +45,7 @@ pub const FOR_ANY_HOST: &str = "any-host";
 const MAX_HOST_BYTES: usize = 260;
 
 /// Answers the requests of a step in place of the servers of its route.
-pub(crate) trait Origin: std::fmt::Debug + Send + Sync {
+pub(crate) trait StepOrigin: std::fmt::Debug + Send + Sync {
     /// Sends a request. Returns when the head of the response is here.
     fn send(
         self: Arc<Self>,
@@ -71,7 +71,7 @@ pub struct ProxyRequest {
     /// The cookies and rate limits from all responses that this request has caused.
     pub(crate) own_fields: OwnFields,
     /// Set if a mirror makes the request on behalf of a client.
-    pub(crate) mirrored: Option<Box<Mirrored>>,
+    pub(crate) mirrored: Option<Box<MirrorRequest>>,
     /// The request's role in reading a striped body. Only a member can set it.
     pub(crate) stripe: StripeRole,
     /// Whether only stored and verified slices may answer the request, because its reader does not check their bytes.
@@ -79,7 +79,7 @@ pub struct ProxyRequest {
     /// Whether a member reads the whole body before the download with this range completes, so that the range need not have it hashed.
     pub(crate) precedes_whole: bool,
     /// The mirror that answers this request's misses. `None`: the servers of the route are asked.
-    origin: Option<Arc<dyn Origin>>,
+    origin: Option<Arc<dyn StepOrigin>>,
     /// Where the origin has last redirected this request.
     pub(crate) redirect: LastRedirect,
     /// The fields for the origin. They are made on first use, because most hits do not need them.
@@ -193,7 +193,7 @@ impl ProxyRequest {
         &self,
         at: PathAndQuery,
         target: Target,
-        (mirrored, origin): (Mirrored, Arc<dyn Origin>),
+        (mirrored, origin): (MirrorRequest, Arc<dyn StepOrigin>),
         method: Method,
         headers: HeaderMap,
     ) -> Self {
@@ -258,7 +258,7 @@ impl ProxyRequest {
     }
 
     /// The mirror that answers the request in place of its route's servers, if any.
-    pub(crate) fn origin(&self) -> Option<Arc<dyn Origin>> {
+    pub(crate) fn origin(&self) -> Option<Arc<dyn StepOrigin>> {
         self.origin.clone()
     }
 

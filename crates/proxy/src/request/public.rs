@@ -4,7 +4,7 @@ use http::header::{ACCEPT, RANGE};
 use straightway_mirrors::Rewrite;
 
 use super::ProxyRequest;
-use crate::route::Routed;
+use crate::route::MirrorRouting;
 
 impl ProxyRequest {
     /// The address to put before the node's paths in a text that is made for this client and never stored.
@@ -19,7 +19,8 @@ impl ProxyRequest {
             return None;
         }
         let accept = self.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
-        let Routed::Cached(located) = self.route.locate(&self.uri, accept.unwrap_or_default())
+        let MirrorRouting::Cached(located) =
+            self.route.locate(&self.uri, accept.unwrap_or_default())
         else {
             return None;
         };

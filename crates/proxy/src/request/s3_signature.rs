@@ -2,7 +2,7 @@
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method, Uri};
 
-use crate::route::{Route, Routed};
+use crate::route::{MirrorRouting, Route};
 
 /// The parameters of a URL with Signature Version 2.
 const OF_VERSION_2: [&str; 3] = ["AWSAccessKeyId=", "Signature=", "Expires="];
@@ -23,7 +23,7 @@ pub(super) fn remove(route: &Route, method: &Method, uri: &mut Uri, fields: &mut
     // The hub itself signs the URLs of uploads, and those on its storage hosts.
     if let Some(unsigned) = without_signature(uri)
         && method.is_safe()
-        && !matches!(route.locate(uri, ""), Routed::Cached(located) if located.elsewhere.is_some())
+        && !matches!(route.locate(uri, ""), MirrorRouting::Cached(located) if located.elsewhere.is_some())
     {
         *uri = unsigned;
     }

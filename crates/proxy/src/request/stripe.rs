@@ -4,7 +4,7 @@ use http::{HeaderName, HeaderValue};
 /// In a request of a member: its [`StripeRole`]. Earlier versions also remove a client's field with such a name, and would pass on
 /// any other one as their own.
 pub(crate) const STRIPE: HeaderName = HeaderName::from_static("x-forwarded-stripe");
-/// In a response to a member: the [`Stripes`]. The response has the fields of the whole body, and none of its bytes.
+/// In a response to a member: the [`StripeLayout`]. The response has the fields of the whole body, and none of its bytes.
 pub(crate) const STRIPED: HeaderName = HeaderName::from_static("straightway-striped");
 /// In a request of a member with `only-if-cached`: a miss is the usual case, so it is answered 204 and counts as no error.
 pub(crate) const OPTIONAL: HeaderName = HeaderName::from_static("straightway-optional");
@@ -37,7 +37,7 @@ pub(crate) enum StripeRole {
 
 /// How a striped body is cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stripes {
+pub(crate) struct StripeLayout {
     /// Length of the whole body in bytes.
     pub(crate) len: u64,
     /// Length of each slice but the last. Never 0.
@@ -102,7 +102,7 @@ impl StripeRole {
     }
 }
 
-impl Stripes {
+impl StripeLayout {
     pub(crate) fn parse(value: &HeaderValue) -> Option<Self> {
         let mut words = value.to_str().ok()?.split(' ');
         let len = words.next()?.parse().ok()?;
@@ -137,9 +137,9 @@ mod tests {
             assert_eq!(StripeRole::parse(&role.to_value().unwrap()), Some(role));
         }
         for is_new in [true, false] {
-            let stripes = Stripes { len: 100, slice_len: 8, is_new };
-            assert_eq!(Stripes::parse(&stripes.to_value().unwrap()), Some(stripes));
+            let stripes = StripeLayout { len: 100, slice_len: 8, is_new };
+            assert_eq!(StripeLayout::parse(&stripes.to_value().unwrap()), Some(stripes));
         }
-        assert_eq!(Stripes::parse(&HeaderValue::from_static("100 0")), None);
+        assert_eq!(StripeLayout::parse(&HeaderValue::from_static("100 0")), None);
     }
 }

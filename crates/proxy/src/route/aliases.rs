@@ -2,13 +2,14 @@
 use http::Uri;
 use straightway_mirrors::Origin;
 
-use super::{Route, Routed, without_default_port};
+use super::{MirrorRouting, Route, without_default_port};
 
 impl Route {
     /// The paths at this node that stand for the resource which a `GET` of `uri` reads, beginning with the one that the mirror uses.
     /// Empty unless the route is a mirror.
     pub fn aliases(&self, uri: &Uri) -> Vec<String> {
-        let (Some(mirror), Routed::Cached(located)) = (&self.settings.mirror, self.locate(uri, ""))
+        let (Some(mirror), MirrorRouting::Cached(located)) =
+            (&self.settings.mirror, self.locate(uri, ""))
         else {
             return self.aliases_as_forwarded(uri);
         };

@@ -11,7 +11,7 @@ use super::without_default_port;
 
 /// Why a route may ask a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum ServerTrust {
     /// The server is an origin of the route.
     Origin,
     /// `allow_hosts` names the server.
@@ -22,20 +22,21 @@ pub(crate) enum Reach {
 
 impl RouteSettings {
     /// Whether the route may ask the server of a URL that its origin has named.
-    pub(crate) fn reach(&self, url: &Uri) -> Option<Reach> {
+    pub(crate) fn reach(&self, url: &Uri) -> Option<ServerTrust> {
         let scheme = url.scheme()?;
         let authority = url.authority()?;
         if authority.as_str().contains('@') {
             return None;
         }
         if self.origins.iter().any(|origin| origin.is_at(scheme, authority)) {
-            return Some(Reach::Origin);
+            return Some(ServerTrust::Origin);
         }
         if self.allow_hosts.iter().any(|allowed| self.allows(allowed, scheme, authority)) {
-            return Some(Reach::Named);
+            return Some(ServerTrust::Named);
         }
         let address = authority.host().trim_matches(['[', ']']).parse();
-        (*scheme == Scheme::HTTPS && address.ok().is_none_or(is_public)).then_some(Reach::Public)
+        (*scheme == Scheme::HTTPS && address.ok().is_none_or(is_public))
+            .then_some(ServerTrust::Public)
     }
 
     /// The scheme with which `allow_hosts` names a host.
@@ -152,15 +153,15 @@ mod tests {
         let allowed = ["files.example", "https://*.cdn.example", "10.0.0.5:9000", "[::1]"];
         route.allow_hosts = allowed.map(|host| host.parse().expect(host)).into();
         for (url, expected) in [
-            ("http://ORIGIN:81/a", Some(Reach::Origin)),
+            ("http://ORIGIN:81/a", Some(ServerTrust::Origin)),
             ("http://origin/a", None),
-            ("https://origin:81/a", Some(Reach::Public)),
-            ("http://files.example.:80/a", Some(Reach::Named)),
+            ("https://origin:81/a", Some(ServerTrust::Public)),
+            ("http://files.example.:80/a", Some(ServerTrust::Named)),
             ("http://files.example:81/a", None),
-            ("https://a.cdn.example/a", Some(Reach::Named)),
+            ("https://a.cdn.example/a", Some(ServerTrust::Named)),
             ("http://a.cdn.example/a", None),
-            ("http://10.0.0.5:9000/a", Some(Reach::Named)),
-            ("http://[::1]/a", Some(Reach::Named)),
+            ("http://10.0.0.5:9000/a", Some(ServerTrust::Named)),
+            ("http://[::1]/a", Some(ServerTrust::Named)),
             ("https://10.0.0.5/a", None),
             ("https://[::1]/a", None),
             ("https://me@other.example/a", None),

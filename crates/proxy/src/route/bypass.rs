@@ -1,7 +1,7 @@
 //! The warning for links and redirects that send a mirror's clients past the node.
 use http::Uri;
 
-use super::{Reach, Route};
+use super::{Route, ServerTrust};
 
 /// Maximum number of servers that the log names for one route.
 const MAX_WARNINGS: usize = 32;
@@ -13,7 +13,7 @@ impl Route {
         if path.is_none()
             && let Some((scheme @ ("http" | "https"), authority)) =
                 url.scheme_str().zip(url.authority())
-            && matches!(self.settings.reach(url), None | Some(Reach::Public))
+            && matches!(self.settings.reach(url), None | Some(ServerTrust::Public))
         {
             let host = authority.as_str().rsplit('@').next().unwrap_or_default();
             let server = format!("{scheme}://{host}");

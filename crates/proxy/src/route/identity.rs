@@ -1,7 +1,7 @@
 //! What purges and writes name in a mirror, however they are spelled.
 use http::Uri;
 
-use super::{Route, Routed, Routes, spelling};
+use super::{MirrorRouting, Route, Routes, spelling};
 
 impl Routes {
     /// The other keys, or beginnings of keys, under which mirrors store the URL that `typed` spells.
@@ -27,7 +27,9 @@ impl Route {
     /// As [`Self::key`], in the spelling of the target. Earlier versions stored a mirror's responses under it, and
     /// [`Routes::identities`] leads from it to the current key.
     pub fn spelled_key(&self, host: &str, uri: &Uri) -> String {
-        let Routed::Cached(located) = self.locate(uri, "") else { return self.key(host, uri) };
+        let MirrorRouting::Cached(located) = self.locate(uri, "") else {
+            return self.key(host, uri);
+        };
         // A key that was too long no longer tells its URL.
         let spelled = located.spelled.map(|spelled| spelled.key).filter(|key| !key.contains('#'));
         spelled.unwrap_or(located.target.key)

@@ -7,7 +7,7 @@ use http::{HeaderValue, Uri};
 use sha2::{Digest as _, Sha256};
 use straightway_mirrors::{Origin, Place, Preset, Resource, Service};
 
-use super::allow::Reach;
+use super::allow::ServerTrust;
 use super::listing::FileListing;
 use super::settings::{HostHeader, MirrorSettings, OriginAddress, RouteSettings};
 use super::{Route, Routes, Target, has_host_characters, shorten, spelling, without_default_port};
@@ -16,8 +16,8 @@ use super::{Route, Routes, Target, has_host_characters, shorten, spelling, witho
 const DEFAULT_TTL: Duration = Duration::from_mins(1);
 
 /// What a mirror does with a path.
-pub(crate) enum Routed {
-    Cached(Box<Located>),
+pub(crate) enum MirrorRouting {
+    Cached(Box<LocatedResource>),
     /// The request goes to the origin unchanged.
     Passed,
     /// The path names this host, which the mirror may not ask.
@@ -26,7 +26,7 @@ pub(crate) enum Routed {
 
 /// A resource of a mirror, and where it is.
 #[derive(Debug, Clone)]
-pub(crate) struct Located {
+pub(crate) struct LocatedResource {
     pub(crate) resource: Resource,
     /// The resource's host, path and query, in the one spelling that all clients share.
     pub(crate) place: Place,
@@ -53,7 +53,7 @@ pub(crate) struct ClientSpelling {
     pub(crate) key: String,
 }
 
-impl Located {
+impl LocatedResource {
     /// The path of `place` as the origin gets it.
     pub(crate) fn spelled_path(&self) -> &str {
         self.spelled.as_ref().map_or(&self.place.path, |spelled| &spelled.path)
@@ -167,10 +167,10 @@ impl Routes {
             let reach = route
                 .settings
                 .reach(&url)
-                .or(route.url_of(key).starts_with(&route.key_start).then_some(Reach::Origin));
+                .or(route.url_of(key).starts_with(&route.key_start).then_some(ServerTrust::Origin));
             // The keys of blobs continue the root of their service. Only pages end with a slash, and no link leads to one.
             let may_be_page =
-                !mirror.preset.about().has_large_files && reach != Some(Reach::Public);
+                !mirror.preset.about().has_large_files && reach != Some(ServerTrust::Public);
             reach.is_some() && (may_be_page || !key.ends_with('/'))
         })
     }
@@ -180,17 +180,17 @@ impl Route {
     /// The key that a purge of this target names. In a mirror, keys that continue with `#` belong to it too.
     pub fn key(&self, host: &str, uri: &Uri) -> String {
         match self.locate(uri, "") {
-            Routed::Cached(located) => located.target.key,
-            Routed::Passed | Routed::Refused(_) => self.target(host, uri).key,
+            MirrorRouting::Cached(located) => located.target.key,
+            MirrorRouting::Passed | MirrorRouting::Refused(_) => self.target(host, uri).key,
         }
     }
 
     /// Resolves the target of a `GET` to a resource of the mirror, given the client's `Accept`.
-    pub(crate) fn locate(&self, uri: &Uri, accept: &str) -> Routed {
+    pub(crate) fn locate(&self, uri: &Uri, accept: &str) -> MirrorRouting {
         let (Some(mirror), Some(OriginAddress::Server { authority, .. })) =
             (&self.settings.mirror, self.settings.origins.first())
         else {
-            return Routed::Passed;
+            return MirrorRouting::Passed;
         };
         let typed = uri.path().strip_prefix(&self.settings.path).unwrap_or_default();
         let origin = Origin { host: authority.as_str(), path: &mirror.origin_path };
@@ -200,12 +200,12 @@ impl Route {
             Some(preset.locate(path, query, origin))
         });
         match routed {
-            Some(Routed::Refused(host)) => self
+            Some(MirrorRouting::Refused(host)) => self
                 .locate_by(mirror, target, accept, |path, query| {
                     preset.locate_at_origin(path, query, origin)
                 })
-                .unwrap_or(Routed::Refused(host)),
-            routed => routed.unwrap_or(Routed::Passed),
+                .unwrap_or(MirrorRouting::Refused(host)),
+            routed => routed.unwrap_or(MirrorRouting::Passed),
         }
     }
 
@@ -216,7 +216,7 @@ impl Route {
         (typed, typed_query): (&str, Option<&str>),
         accept: &str,
         read: impl Fn(&str, Option<&str>) -> Option<Place>,
-    ) -> Option<Routed> {
+    ) -> Option<MirrorRouting> {
         let preset = mirror.preset;
         let is_simple = spelling::is_simple(typed);
         let path = if is_simple { typed.into() } else { spelling::path(typed) };
@@ -249,7 +249,7 @@ impl Route {
         let host = place.host.clone();
         let Some(mut located) = resource.and_then(|resource| self.located(mirror, place, resource))
         else {
-            return Some(host.map_or(Routed::Passed, Routed::Refused));
+            return Some(host.map_or(MirrorRouting::Passed, MirrorRouting::Refused));
         };
         if let Some(as_typed) =
             spelled.and_then(|as_typed| self.located(mirror, as_typed, located.resource.clone()))
@@ -262,7 +262,7 @@ impl Route {
             }));
         }
         located.is_ambiguous = !preset.is_unambiguous(located.spelled_path());
-        Some(Routed::Cached(Box::new(located)))
+        Some(MirrorRouting::Cached(Box::new(located)))
     }
 
     /// Drops a host that only stands for an origin.
@@ -286,13 +286,13 @@ impl Route {
     }
 
     /// The same place with another path.
-    pub(crate) fn moved(&self, located: &Located, path: String) -> Option<Located> {
+    pub(crate) fn moved(&self, located: &LocatedResource, path: String) -> Option<LocatedResource> {
         let place = Place { path, ..located.place.clone() };
         self.located(self.settings.mirror.as_ref()?, place, located.resource.clone())
     }
 
     /// The resource as the service's own clients spell it. `None`: this client does so too, or that may mean another file.
-    pub(crate) fn in_usual_spelling(&self, located: &Located) -> Option<Located> {
+    pub(crate) fn in_usual_spelling(&self, located: &LocatedResource) -> Option<LocatedResource> {
         let preset = self.settings.mirror.as_ref()?.preset;
         let path = &located.place.path;
         let usual = preset.usual_spelling(path).unwrap_or_else(|| path.clone());
@@ -307,13 +307,13 @@ impl Route {
         mirror: &MirrorSettings,
         place: Place,
         resource: Resource,
-    ) -> Option<Located> {
+    ) -> Option<LocatedResource> {
         let query = place.query.as_ref().map(|query| format!("?{query}")).unwrap_or_default();
         let Some(host) = &place.host else {
             let uri = format!("{}{}{query}", self.settings.path, place.path).parse().ok()?;
             let root = self.root()?;
             let target = self.target("", &uri);
-            return Some(Located {
+            return Some(LocatedResource {
                 resource,
                 place,
                 target,
@@ -346,7 +346,7 @@ impl Route {
         let path_and_query = url.path_and_query()?.clone();
         let host = host.try_into().ok()?;
         let target = Target { path_and_query, host, key };
-        Some(Located {
+        Some(LocatedResource {
             resource,
             place,
             target,
@@ -373,7 +373,9 @@ impl Route {
         let rest = url.path_and_query()?.as_str().strip_prefix(preset.base_of_others())?;
         let host = without_default_port(authority.as_str(), scheme.as_str()).to_ascii_lowercase();
         let path = format!("{route_path}{}", preset.path_on(&host, rest));
-        let Routed::Cached(located) = self.locate(&path.parse().ok()?, "") else { return None };
+        let MirrorRouting::Cached(located) = self.locate(&path.parse().ok()?, "") else {
+            return None;
+        };
         let is_same =
             self.origin_scheme(authority).is_some() || located.elsewhere?.scheme() == Some(scheme);
         is_same.then_some(path)
@@ -394,7 +396,7 @@ impl Route {
 
     /// Whether a URL is on the server of an origin, for which credentials are meant.
     pub(crate) fn is_origin(&self, url: &Uri) -> bool {
-        self.settings.reach(url) == Some(Reach::Origin)
+        self.settings.reach(url) == Some(ServerTrust::Origin)
     }
 
     fn origin_scheme(&self, authority: &Authority) -> Option<Scheme> {

@@ -45,7 +45,7 @@ use thiserror::Error;
 
 use crate::signing::KeyCache;
 
-pub(crate) use allow::{Reach, is_public};
+pub(crate) use allow::{ServerTrust, is_public};
 pub use bucket::NoObject;
 pub(crate) use bucket::{FolderQuery, path_of_name};
 use centre::OriginFinding;
@@ -53,11 +53,11 @@ pub(crate) use centre::{CENTRE_PROBE, Centre, MIRROR_URL};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
 pub use keys::MirrorKeys;
 pub(crate) use listing::{FileListing, IndexPage, LifetimeRule};
-pub(crate) use mirror::{Located, Routed};
+pub(crate) use mirror::{LocatedResource, MirrorRouting};
 pub use name_rules::{NamePattern, NameRules};
-use names::Names;
 pub use names::RouteId;
-pub use owners::{Owner, Owners, place_of};
+use names::RouteNames;
+pub use owners::{KeyOwner, Owners, place_of};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
 pub use settings::{
@@ -92,7 +92,7 @@ pub struct Routes {
     longest_path: usize,
     /// Whether it matters how an origin resolves a path: a route has a path, or an origin has one.
     by_path: bool,
-    names: Names,
+    names: RouteNames,
 }
 
 /// The path of a request belongs to one route as it stands, and to another one, or to none, as an origin may read it. Or it leads out

@@ -17,9 +17,9 @@ impl RouteId {
 
 /// The names of the routes that a node has had, in the order of their numbers.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Names(Vec<Arc<str>>);
+pub(super) struct RouteNames(Vec<Arc<str>>);
 
-impl Names {
+impl RouteNames {
     /// The number of a name, which is added if it is new.
     pub(super) fn id(&mut self, name: &Arc<str>) -> RouteId {
         let at = self.0.iter().position(|known| known == name).unwrap_or(self.0.len());
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn a_name_keeps_its_number_and_the_table_is_bounded() {
-        let mut names = Names((0..MAX_NAMES - 1).map(|n| format!("/{n}/").into()).collect());
+        let mut names = RouteNames((0..MAX_NAMES - 1).map(|n| format!("/{n}/").into()).collect());
         let last = names.id(&"/last/".into());
         assert_eq!(&*names.name(last), "/last/");
         assert_eq!(names.id(&"/one-more/".into()), RouteId::OTHER);

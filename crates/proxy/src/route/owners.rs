@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use http::Uri;
 use straightway_mirrors::{Place, Service};
 
-use super::allow::Reach;
+use super::allow::ServerTrust;
 use super::settings::{HostHeader, OriginAddress};
 use super::{Route, Routes, bare_host};
 use crate::key::{KeyForm, ResponseKey};
@@ -28,7 +28,7 @@ pub struct Owners<'a> {
 
 /// The route of a key.
 #[derive(Debug, Clone, Copy)]
-pub struct Owner<'a> {
+pub struct KeyOwner<'a> {
     /// The route's index in the routing table.
     pub place: usize,
     /// The route itself.
@@ -53,7 +53,7 @@ impl<'a> Owners<'a> {
     }
 
     /// The route of a key. `None`: no present route has the key.
-    pub fn of(&mut self, key: &ResponseKey<'_>) -> Option<Owner<'a>> {
+    pub fn of(&mut self, key: &ResponseKey<'_>) -> Option<KeyOwner<'a>> {
         let url = key.url;
         let all = &self.routes.all;
         for (place, own_host) in &self.candidates {
@@ -67,7 +67,7 @@ impl<'a> Owners<'a> {
                 == Some(*place)
             {
                 let base = url.len() - rest.len();
-                return Some(Owner { place: *place, route, base, is_elsewhere: false });
+                return Some(KeyOwner { place: *place, route, base, is_elsewhere: false });
             }
         }
         // A mirror's keys for other servers always go on behind their URL.
@@ -80,7 +80,7 @@ impl<'a> Owners<'a> {
         let route = &*all[place];
         let base = route.settings.mirror.as_ref()?.preset.base_of_others();
         let base = url.len() - url[server.len()..].strip_prefix(base)?.len();
-        Some(Owner { place, route, base, is_elsewhere: true })
+        Some(KeyOwner { place, route, base, is_elsewhere: true })
     }
 
     /// The mirror that has a URL of another server. Finding that out is slow, so the first URL decides for its server.
@@ -175,7 +175,7 @@ impl Route {
             Service::Public { hosts, .. } if mirror.is_public && hosts.contains(&host));
         mirror.preset.about().has_large_files
             && root[server.len()..] == *mirror.preset.base_of_others()
-            && (is_of_preset || self.settings.reach(&url) == Some(Reach::Named))
+            && (is_of_preset || self.settings.reach(&url) == Some(ServerTrust::Named))
     }
 }
 

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use percent_encoding::percent_decode;
 
 /// A path as a server may understand it.
-pub struct Reading {
+pub struct PathReading {
     /// The decoded and resolved path, which begins with a slash.
     pub path: Vec<u8>,
     /// Whether a `..` segment led above the root at any point.
@@ -22,11 +22,11 @@ const DROPS_PARAMETERS: u8 = 8;
 const ALL_MANNERS: u8 = 16;
 
 /// Every interpretation that a server may give a path.
-pub fn all(path: &str) -> impl Iterator<Item = Reading> {
+pub fn all(path: &str) -> impl Iterator<Item = PathReading> {
     (0..ALL_MANNERS).map(move |manner| read(path.as_bytes(), manner))
 }
 
-fn read(path: &[u8], manner: u8) -> Reading {
+fn read(path: &[u8], manner: u8) -> PathReading {
     let does = |what| manner & what != 0;
     let decoded: Cow<[u8]> =
         if does(DECODES_FIRST) { percent_decode(path).into() } else { path.into() };
@@ -58,7 +58,7 @@ fn read(path: &[u8], manner: u8) -> Reading {
     if is_folder && path.last() != Some(&b'/') {
         path.push(b'/');
     }
-    Reading { path, climbs }
+    PathReading { path, climbs }
 }
 
 /// Whether every server reads the first `len` bytes of a path as they stand, and resolves nothing behind them that could change them.

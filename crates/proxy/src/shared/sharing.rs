@@ -5,7 +5,7 @@ use http::header::{AGE, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, SET_COOKIE};
 use straightway_caching::{Failure, Occasion, Stored, Timestamp};
 
 use crate::request::ProxyRequest;
-use crate::request::stripe::Stripes;
+use crate::request::stripe::StripeLayout;
 use crate::shared::transfer::shared_body::SharedBody;
 use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
@@ -23,7 +23,7 @@ pub(crate) enum CachedBody {
     Stored(StoredResponse),
     Arriving(Arc<SharedBody>),
     /// On the members of the cluster, and this one has not even stored the head.
-    Striped(Stripes),
+    Striped(StripeLayout),
 }
 
 impl CachedBody {
@@ -57,7 +57,7 @@ impl AsRef<Stored> for CachedResponse {
 
 impl CachedResponse {
     /// A striped body whose head another member has sent.
-    pub(crate) fn striped(head: Stored, stripes: Stripes) -> Self {
+    pub(crate) fn striped(head: Stored, stripes: StripeLayout) -> Self {
         Self { head: Arc::new(head), body: CachedBody::Striped(stripes) }
     }
 

@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use straightway_cache::CacheError;
 use straightway_caching::Policy;
 
-use super::attributes::Slices;
+use super::attributes::SliceLayout;
 use super::complete::SLOW_DISK_TIMEOUT;
 use super::held::HeldSlices;
 use super::responses::ResponseStore;
@@ -40,7 +40,7 @@ impl ResponseStore {
         }
         let is_striped =
             stored.slices.is_striped || imported.slices.is_striped && !self.has_each_slice(&stored);
-        let slices = Some(Slices { is_striped, ..stored.slices });
+        let slices = Some(SliceLayout { is_striped, ..stored.slices });
         let mark = imported.head.headers().get(IMPORTED);
         if slices != entry.slices || mark != stored.head.headers().get(IMPORTED) {
             let head = with(policy, &stored.head, mark.map(|mark| (IMPORTED, mark.clone())));

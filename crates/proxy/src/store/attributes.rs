@@ -24,7 +24,7 @@ const SLOTS: usize = 1024;
 
 /// The layout of a large body's slices, of which some may be missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Slices {
+pub(crate) struct SliceLayout {
     /// The random number in the keys of this body's slices.
     pub(crate) number: u64,
     /// The length in bytes of each slice but the last.
@@ -33,7 +33,7 @@ pub(crate) struct Slices {
     pub(crate) is_striped: bool,
 }
 
-impl Slices {
+impl SliceLayout {
     /// The bytes of a slice, in a body of `total` bytes.
     pub(crate) fn range(self, index: u64, total: u64) -> Range<u64> {
         let at = |index: u64| index.saturating_mul(self.len).min(total);
@@ -44,7 +44,7 @@ impl Slices {
 /// The decoded attributes of a cached object.
 #[derive(Debug, Clone)]
 pub(crate) enum DecodedAttributes {
-    Response(Arc<Stored>, Option<Slices>),
+    Response(Arc<Stored>, Option<SliceLayout>),
     Variants(Arc<VariantList>),
     /// The rest of the key of a variant.
     Alias(Arc<str>),
@@ -89,7 +89,7 @@ pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
         kind @ (SLICES | STRIPES) => {
             let number = bytes.try_get_u64_le().ok()?;
             let len = bytes.try_get_u64_le().ok()?;
-            let slices = Some(Slices { number, len, is_striped: kind == STRIPES })
+            let slices = Some(SliceLayout { number, len, is_striped: kind == STRIPES })
                 .filter(|slices| slices.len > 0);
             DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), Some(slices?))
         }
@@ -99,11 +99,11 @@ pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
     })
 }
 
-pub(crate) fn of_response(head: &Stored, slices: Option<Slices>) -> Bytes {
+pub(crate) fn of_response(head: &Stored, slices: Option<SliceLayout>) -> Bytes {
     let head = head.to_bytes();
     let mut bytes = Vec::with_capacity(1 + slices.map_or(0, |_| 16) + head.len());
     bytes.push(slices.map_or(RESPONSE, |slices| if slices.is_striped { STRIPES } else { SLICES }));
-    if let Some(Slices { number, len, .. }) = slices {
+    if let Some(SliceLayout { number, len, .. }) = slices {
         bytes.put_u64_le(number);
         bytes.put_u64_le(len);
     }

@@ -8,7 +8,7 @@ use straightway_buffer::Reason;
 use straightway_cache::{CacheError, Object};
 use straightway_caching::Stored;
 
-use super::attributes::Slices;
+use super::attributes::SliceLayout;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
 use super::timed::TimedWriter;
@@ -74,7 +74,7 @@ impl<'a> ResponseUpload<'a> {
         store: &'a ResponseStore,
         request: &'a ProxyRequest,
         head: Stored,
-        (slices, len): (Slices, u64),
+        (slices, len): (SliceLayout, u64),
     ) -> Self {
         let head = Arc::new(head);
         let sliced =

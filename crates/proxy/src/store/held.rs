@@ -7,7 +7,7 @@ use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
 use super::stored_response::SlicedBody;
 use crate::request::mirrored::{DIGEST, parsed};
-use crate::request::stripe::Stripes;
+use crate::request::stripe::StripeLayout;
 
 /// A set of slices of one version of a body. Members send it to each other as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub(crate) struct HeldSlices {
 
 impl HeldSlices {
     /// The empty set.
-    pub(crate) fn none(head: &Stored, stripes: Stripes) -> Self {
+    pub(crate) fn none(head: &Stored, stripes: StripeLayout) -> Self {
         let version =
             [DIGEST, ETAG, LAST_MODIFIED].iter().find_map(|name| parsed(head.headers(), name));
         Self { version, len: stripes.len, slice_len: stripes.slice_len, bits: Vec::new() }

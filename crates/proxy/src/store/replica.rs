@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use straightway_mirrors::{Digest, Hasher, HubRequest};
 
-use super::attributes::{DecodedAttributes, Slices, describe};
+use super::attributes::{DecodedAttributes, SliceLayout, describe};
 use super::held::HeldSlices;
 use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
@@ -140,7 +140,7 @@ impl ResponseStore {
         let store = self.uncounted();
         let entry = store.open_replica(replica).await?;
         if !entry.is_striped() {
-            let slices = Some(Slices { is_striped: true, ..entry.slices? });
+            let slices = Some(SliceLayout { is_striped: true, ..entry.slices? });
             store.renew(&StoredResponse { slices, ..entry.clone() }, &entry.head).await;
         }
         let body =

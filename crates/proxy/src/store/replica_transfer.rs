@@ -10,7 +10,7 @@ use straightway_cache::CacheError;
 use straightway_caching::{Policy, Stored};
 use thiserror::Error;
 
-use super::attributes::{self, Slices};
+use super::attributes::{self, SliceLayout};
 use super::replica::{Replica, as_variant, version_of};
 use super::responses::{ResponseStore, options};
 use super::stored_response::{SlicedBody, StoredResponse};
@@ -139,7 +139,7 @@ impl ResponseStore {
         }
         let (header, end) = copy.pull(None).await?;
         end.count().await;
-        let slices = Slices { number: slices.number, len: slices.len, is_striped: false };
+        let slices = SliceLayout { number: slices.number, len: slices.len, is_striped: false };
         let body = SlicedBody {
             head_key: copy.key_for(&header).await?.into(),
             head: header.head()?.into(),
@@ -148,7 +148,7 @@ impl ResponseStore {
         };
         copy.store_slices(&body, parts).await?;
         let is_striped = model.is_divisible && !self.has_each_slice(&body);
-        copy.store_head(Some(Slices { is_striped, ..slices })).await
+        copy.store_head(Some(SliceLayout { is_striped, ..slices })).await
     }
 }
 
@@ -208,7 +208,7 @@ impl ReplicaCopy<'_> {
         Ok(())
     }
 
-    async fn store_head(&self, slices: Option<Slices>) -> Result<(), ReplicaError> {
+    async fn store_head(&self, slices: Option<SliceLayout>) -> Result<(), ReplicaError> {
         let store = &self.store;
         let (header, bytes) = self.pull(None).await?;
         let key = self.key_for(&header).await?;

@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 use crate::bounded_table::BoundedTable;
 use crate::key::ResponseKey;
 use crate::request::ProxyRequest;
-use crate::store::attributes::{self, ALIAS, DecodedAttributes, Slices, describe};
+use crate::store::attributes::{self, ALIAS, DecodedAttributes, SliceLayout, describe};
 use crate::store::centre_file::CentreFile;
 use crate::store::key_locks::KeyLocks;
 use crate::store::key_secret::SharedSecrets;
@@ -274,7 +274,7 @@ impl ResponseStore {
         &self,
         request: &ProxyRequest,
         head: &Stored,
-        slices: Slices,
+        slices: SliceLayout,
         is_outdated: impl Fn() -> bool,
     ) -> Result<Option<StoredResponse>, CacheError> {
         let (mut writer, own_key) = self.begin(request, head, Some(0)).await?;
@@ -321,8 +321,8 @@ impl ResponseStore {
 
     /// Chooses the layout of a new response's slices. No other response has their random number, so the slices of a
     /// purged response never come back.
-    pub(crate) fn new_slices(&self, is_striped: bool) -> Option<Slices> {
-        Some(Slices { number: random().ok()?, len: self.slice_len(), is_striped })
+    pub(crate) fn new_slices(&self, is_striped: bool) -> Option<SliceLayout> {
+        Some(SliceLayout { number: random().ok()?, len: self.slice_len(), is_striped })
     }
 
     /// Begins to store a slice. Lists do not show it.

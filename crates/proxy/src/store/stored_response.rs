@@ -7,8 +7,8 @@ use straightway_cache::Object;
 use straightway_caching::{Stored, Timestamp};
 
 use crate::extent::is_part;
-use crate::request::stripe::Stripes;
-use crate::store::attributes::{DecodedAttributes, Slices, describe};
+use crate::request::stripe::StripeLayout;
+use crate::store::attributes::{DecodedAttributes, SliceLayout, describe};
 use crate::store::tags::tags;
 
 /// Longest slice in bytes. Caches of which it would take too much have shorter ones.
@@ -21,7 +21,7 @@ pub(crate) struct StoredResponse {
     /// The body, unless it lies in slices.
     pub(crate) object: Object,
     /// Where the slices of the body are, if it is large or a client asked for a part of it first.
-    pub(crate) slices: Option<Slices>,
+    pub(crate) slices: Option<SliceLayout>,
 }
 
 /// The length of slices in a cache with this limit on objects.
@@ -91,7 +91,7 @@ impl StoredResponse {
 pub(crate) struct SlicedBody {
     pub(crate) head_key: Arc<str>,
     pub(crate) head: Arc<Stored>,
-    pub(crate) slices: Slices,
+    pub(crate) slices: SliceLayout,
     /// Length of the whole body in bytes.
     pub(crate) len: u64,
 }
@@ -107,8 +107,8 @@ impl SlicedBody {
     }
 
     /// The lengths of the body and of its slices.
-    pub(crate) fn stripes(&self) -> Stripes {
-        Stripes { len: self.len, slice_len: self.slices.len, is_new: false }
+    pub(crate) fn stripes(&self) -> StripeLayout {
+        StripeLayout { len: self.len, slice_len: self.slices.len, is_new: false }
     }
 
     /// The bytes of a slice.
@@ -137,7 +137,7 @@ mod tests {
         for (max_object, len) in [(u64::MAX, 8 << 20), (5 << 20, 4 << 20), (4096, 4096), (0, 1)] {
             assert_eq!(slice_len(max_object), len);
         }
-        let slices = Slices { number: 0, len: 10, is_striped: false };
+        let slices = SliceLayout { number: 0, len: 10, is_striped: false };
         assert_eq!([0, 2, 3].map(|index| slices.range(index, 25)), [0..10, 20..25, 25..25]);
     }
 }

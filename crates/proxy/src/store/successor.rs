@@ -1,7 +1,7 @@
 //! Stores a response in place of another one, whose slices no walk over the keys finds.
 use straightway_cache::CacheError;
 
-use super::attributes::Slices;
+use super::attributes::SliceLayout;
 use super::key_locks::KeyTurn;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
@@ -27,7 +27,7 @@ impl ResponseStore {
         &self,
         writer: TimedWriter,
         own_key: &str,
-        slices: Option<Slices>,
+        slices: Option<SliceLayout>,
     ) -> Result<(), CacheError> {
         let former = self.uncounted().reopen(own_key).await.unwrap_or_default();
         let former = former.and_then(|entry| entry.sliced());

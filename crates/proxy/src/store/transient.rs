@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::attributes::Slices;
+use super::attributes::SliceLayout;
 
 /// The sliced bodies that are only shared and not kept, by the number in their slices' keys.
 #[derive(Debug, Clone, Default)]
@@ -18,12 +18,12 @@ pub(crate) struct TransientBody {
 }
 
 impl TransientBodies {
-    pub(crate) fn add(&self, slices: Slices) -> TransientBody {
+    pub(crate) fn add(&self, slices: SliceLayout) -> TransientBody {
         self.0.lock().push(slices.number);
         TransientBody { all: self.clone(), number: slices.number }
     }
 
-    pub(super) fn contains(&self, slices: Option<Slices>) -> bool {
+    pub(super) fn contains(&self, slices: Option<SliceLayout>) -> bool {
         slices.is_some_and(|slices| self.0.lock().contains(&slices.number))
     }
 }

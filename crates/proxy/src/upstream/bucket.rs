@@ -19,12 +19,12 @@ use super::bucket_answer::{
     BucketAnswer, BucketOutage, ERROR_CODE, depends_on_code, fit_for_all_clients,
 };
 use super::pool::{PooledServer, ServerPool};
-use super::server::{Outgoing, ServerFailure};
+use super::server::{OutgoingRequest, ServerFailure};
 use super::tokens::OWN_AGENT;
 use super::upload::no_body;
 use super::{OriginBody, OriginClient, OriginError, StatusClass, ask_for_first_byte, fields};
 use crate::route::{
-    BucketKey, FolderQuery, OriginAddress, Reach, Route, RouteSettings, path_of_name,
+    BucketKey, FolderQuery, OriginAddress, Route, RouteSettings, ServerTrust, path_of_name,
 };
 use crate::signing::{RequestSignature, key_of_environment};
 
@@ -88,7 +88,7 @@ impl OriginClient {
     /// Signs and sends a request to the origin with this index, if it reads an object below the route.
     pub(super) async fn ask_for_object(
         &self,
-        outgoing: &mut Outgoing,
+        outgoing: &mut OutgoingRequest,
         server: &Arc<PooledServer>,
         (route, index): (&Route, usize),
     ) -> Result<Response<BodySource>, ServerFailure> {
@@ -104,7 +104,7 @@ impl OriginClient {
     /// Signs and sends a request for `target`, which the route has made or checked.
     pub(super) async fn ask_signed(
         &self,
-        outgoing: &mut Outgoing,
+        outgoing: &mut OutgoingRequest,
         target: PathAndQuery,
         server: &Arc<PooledServer>,
         route: &Route,
@@ -157,8 +157,8 @@ impl OriginClient {
         let headers = request.headers_mut();
         headers.extend([(HOST, route.target("", folder).host), (USER_AGENT, OWN_AGENT)]);
         fields::change_request(&Method::GET, headers, settings);
-        let server = self.pool.server(scheme, authority, settings, Reach::Origin);
-        let mut outgoing = Outgoing::new(request);
+        let server = self.pool.server(scheme, authority, settings, ServerTrust::Origin);
+        let mut outgoing = OutgoingRequest::new(request);
         let began = Instant::now();
         let response = self.ask_signed(&mut outgoing, query.target, &server, route).await;
         let (head, body) = response.map_err(|failure| failure.error)?.into_parts();
@@ -216,8 +216,8 @@ impl TokenService {
         head.headers.extend(HeaderValue::from_str(authority.as_str()).map(|host| (HOST, host)));
         head.headers.insert(USER_AGENT, OWN_AGENT);
         let body = Full::new(body).map_err(|never| match never {}).boxed_unsync();
-        let server = self.pool.server(&scheme, &authority, &self.settings, Reach::Named);
-        let mut outgoing = Outgoing::new(Request::from_parts(head, body));
+        let server = self.pool.server(&scheme, &authority, &self.settings, ServerTrust::Named);
+        let mut outgoing = OutgoingRequest::new(Request::from_parts(head, body));
         let response = outgoing.ask(&server, &self.settings).await;
         let (head, body) = response.map_err(|failure| failure.error)?.into_parts();
         let body = read(body, &server, MAX_MESSAGE_BYTES, MESSAGE_TIMEOUT).await?;
@@ -237,7 +237,7 @@ impl HttpSend for TokenService {
 
 /// Sends a signed request. An error comes with its code, and without its body.
 async fn ask_with_code(
-    outgoing: &mut Outgoing,
+    outgoing: &mut OutgoingRequest,
     server: &Arc<PooledServer>,
     settings: &RouteSettings,
 ) -> Result<Response<BodySource>, ServerFailure> {
@@ -246,7 +246,7 @@ async fn ask_with_code(
         return Ok(response);
     }
     // The code is in the body, which only a `GET` has.
-    let mut get = Outgoing::new(Request::from_parts(outgoing.head.clone(), no_body()));
+    let mut get = OutgoingRequest::new(Request::from_parts(outgoing.head.clone(), no_body()));
     get.head.method = Method::GET;
     get.signature = outgoing.signature.take();
     ask_for_first_byte(&mut get.head.headers);

@@ -22,7 +22,7 @@ use super::connection::{RequestSender, speak};
 use super::error::OriginError;
 use super::member_pin::{MemberPin, PIN_LIFETIME, pinned};
 use super::tunnel;
-use crate::route::{OutgoingProxy, Reach, RouteSettings, is_public};
+use crate::route::{OutgoingProxy, RouteSettings, ServerTrust, is_public};
 
 /// How long the node tries to resolve a name that the outgoing proxy resolves anyway. Behind one, no name server may answer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,12 +50,12 @@ impl ServerAddress {
         scheme: &Scheme,
         authority: &Authority,
         settings: &RouteSettings,
-        reach: Reach,
+        reach: ServerTrust,
         tls: &Arc<ClientConfig>,
     ) -> Self {
         let is_encrypted = *scheme == Scheme::HTTPS;
         let (tls, tls_name) = match &settings.tls {
-            Some(route_tls) if reach == Reach::Origin => {
+            Some(route_tls) if reach == ServerTrust::Origin => {
                 (&route_tls.for_origins, route_tls.name.clone())
             }
             Some(route_tls) => (&route_tls.for_others, None),
@@ -69,7 +69,7 @@ impl ServerAddress {
             tls_name,
             pin: None,
             proxy: settings.proxy_for(authority).cloned(),
-            must_be_public: reach == Reach::Public,
+            must_be_public: reach == ServerTrust::Public,
         }
     }
 

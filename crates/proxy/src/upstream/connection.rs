@@ -28,16 +28,16 @@ const MAX_HEAD_BYTES: usize = 64 * 1024;
 const MAX_BUFFER_BYTES: usize = 256 * 1024;
 
 /// A TCP stream, with or without TLS.
-pub(super) trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+pub(super) trait TransportStream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Io for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> TransportStream for T {}
 
 /// hyper's side of a connection. It makes progress only while it is polled.
 pub(super) struct Connection(http1::Connection<TokioIo<Socket>, UploadBody>);
 
 /// A socket that hyper no longer uses.
 pub(super) struct TakenSocket {
-    pub(super) io: Box<dyn Io>,
+    pub(super) io: Box<dyn TransportStream>,
     /// Whether the last request was sent completely.
     pub(super) is_flushed: bool,
 }
@@ -116,7 +116,7 @@ struct Ending {
 /// A socket that does two things which hyper does not: it closes its sending side while a response is being read, and it reads on after
 /// the server has stopped taking the request. The server may have answered before that.
 struct Socket {
-    io: Box<dyn Io>,
+    io: Box<dyn TransportStream>,
     ending: Arc<Ending>,
     is_closed: bool,
     /// Whether the system has accepted all bytes that hyper has tried to write.
@@ -200,7 +200,10 @@ impl AsyncWrite for Socket {
 }
 
 /// Speaks HTTP on a connection. It lives in a task on the current event loop until its sender is dropped or the server closes it.
-pub(super) fn speak(io: Box<dyn Io>, opened: Instant) -> Result<RequestSender, ErrorCause> {
+pub(super) fn speak(
+    io: Box<dyn TransportStream>,
+    opened: Instant,
+) -> Result<RequestSender, ErrorCause> {
     let ending = Arc::new(Ending::default());
     let io =
         Socket { io, ending: ending.clone(), is_closed: false, is_flushed: true, refused: None };

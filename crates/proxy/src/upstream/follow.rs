@@ -9,12 +9,12 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Limited};
 use straightway_caching::resolve_reference;
 
-use super::server::Outgoing;
+use super::server::OutgoingRequest;
 use super::status::FromBackup;
 use super::upload::no_body;
 use super::{OriginBody, OriginClient, OriginError, fields};
 use crate::extent::may_be_range;
-use crate::route::{HostHeader, OriginAddress, Reach, Route, RouteSettings};
+use crate::route::{HostHeader, OriginAddress, Route, RouteSettings, ServerTrust};
 
 const MAX_REDIRECTS: usize = 10;
 /// The body of a redirect is read so that its connection can be used again, unless it is longer or slower than this.
@@ -41,7 +41,7 @@ pub(crate) struct AskedUrl(pub(crate) Uri);
 
 /// The response at the end of all redirects.
 #[derive(Debug)]
-pub(crate) struct Followed {
+pub(crate) struct FollowedResponse {
     pub(crate) response: Response<OriginBody>,
     /// The response's URL. After a redirect it lacks the query, which may be a signature.
     pub(crate) url: Uri,
@@ -72,11 +72,11 @@ pub(crate) enum RedirectRights<'a> {
     /// At the origin, also the route's own fields.
     Route,
     /// Also a token for each server that asks for one.
-    Login(&'a dyn Challenges),
+    Login(&'a dyn ChallengeHandler),
 }
 
 /// Answers the challenges of servers. `elsewhere` is the URL of a server that gets no credentials.
-pub(crate) trait Challenges: Sync {
+pub(crate) trait ChallengeHandler: Sync {
     /// The `Authorization` with which a request begins.
     fn known(&self, elsewhere: Option<&Uri>) -> Option<HeaderValue>;
 
@@ -112,16 +112,16 @@ impl std::fmt::Debug for RedirectTarget {
 
 impl RedirectTarget {
     /// A further response of the target, as if the same redirects had led to it.
-    pub(super) fn followed(&self, response: Response<OriginBody>) -> Followed {
+    pub(super) fn followed(&self, response: Response<OriginBody>) -> FollowedResponse {
         let url = without_query(&self.url);
         let redirects = self.redirects.clone();
         let later_redirects = self.later_redirects.clone();
         let has_left = self.has_left;
-        Followed { response, url, redirects, later_redirects, has_left, target: None }
+        FollowedResponse { response, url, redirects, later_redirects, has_left, target: None }
     }
 }
 
-impl Followed {
+impl FollowedResponse {
     /// The fields of all messages of the first server.
     pub(crate) fn own_fields(&self) -> impl Iterator<Item = &HeaderMap> {
         self.redirects.iter().chain((!self.has_left).then(|| self.response.headers()))
@@ -169,7 +169,7 @@ impl OriginClient {
         fields::add_via(&mut headers, &self.pool.via)?;
         let mut host = None;
         let mut object = None;
-        if is_for_origin && reach == Reach::Origin {
+        if is_for_origin && reach == ServerTrust::Origin {
             host = sent_host(settings, &headers).cloned();
             fields::change_request(&method, &mut headers, settings);
             object = route.object_of_url(url);
@@ -184,7 +184,7 @@ impl OriginClient {
         let authority = as_in_settings(settings, url).unwrap_or(authority);
         let server = self.pool.server(scheme, authority, settings, reach);
         let began = Instant::now();
-        let mut outgoing = Outgoing::new(request);
+        let mut outgoing = OutgoingRequest::new(request);
         let answer = match object {
             Some(object) => Box::pin(self.ask_signed(&mut outgoing, object, &server, route)).await,
             None => outgoing.ask(&server, settings).await,
@@ -217,7 +217,7 @@ impl OriginClient {
         mut headers: HeaderMap,
         mut response: Response<OriginBody>,
         rights: RedirectRights<'_>,
-    ) -> Result<Followed, OriginError> {
+    ) -> Result<FollowedResponse, OriginError> {
         let mut url =
             response.extensions_mut().remove().map(|AskedUrl(url)| url).unwrap_or_default();
         let mut redirects = Vec::new();
@@ -231,7 +231,7 @@ impl OriginClient {
                 }
                 if redirects.is_empty() {
                     let target = None;
-                    return Ok(Followed {
+                    return Ok(FollowedResponse {
                         response,
                         url,
                         redirects,
@@ -252,7 +252,10 @@ impl OriginClient {
                     later_redirects,
                 };
                 let followed = target.followed(response);
-                return Ok(Followed { target: has_body.then(|| Arc::new(target)), ..followed });
+                return Ok(FollowedResponse {
+                    target: has_body.then(|| Arc::new(target)),
+                    ..followed
+                });
             };
             next = route.with_configured_address(next);
             if let Some(refusal) = route.refusal_of_redirect(&next) {
@@ -299,7 +302,7 @@ impl OriginClient {
     pub(crate) async fn send_with_login<F>(
         &self,
         route: &Route,
-        (login, elsewhere): (&dyn Challenges, Option<&Uri>),
+        (login, elsewhere): (&dyn ChallengeHandler, Option<&Uri>),
         fields: &mut HeaderMap,
         send: impl Fn(HeaderMap) -> F,
     ) -> Result<Response<OriginBody>, OriginError>

@@ -6,8 +6,8 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use straightway_caching::Timestamp;
 use tokio::sync::Mutex;
 
-use super::follow::{Followed, RedirectRights, RedirectTarget, drain};
-use super::lifetime::Redirects;
+use super::follow::{FollowedResponse, RedirectRights, RedirectTarget, drain};
+use super::lifetime::RedirectChain;
 use super::{OriginBody, OriginClient, OriginError, RequestBody, SignedIn, fields};
 use crate::route::{FieldChanges, Route};
 
@@ -38,8 +38,8 @@ impl LastRedirect {
         client: &OriginClient,
         route: &Route,
         (method, fields): (&Method, &HeaderMap),
-        ask: impl Future<Output = Result<Followed, OriginError>>,
-    ) -> Result<Followed, OriginError> {
+        ask: impl Future<Output = Result<FollowedResponse, OriginError>>,
+    ) -> Result<FollowedResponse, OriginError> {
         let mut held = None;
         let mut refused: Option<Arc<RedirectTarget>> = None;
         let tries = if method == Method::GET && fields.contains_key(RANGE) { 3 } else { 0 };
@@ -97,14 +97,14 @@ impl OriginClient {
             }
             Ok(followed)
         };
-        let Followed { mut response, redirects, has_left, .. } =
+        let FollowedResponse { mut response, redirects, has_left, .. } =
             last.send(self, route, (&method, &headers), ask).await?;
         let status = response.status();
         let settings = &route.settings;
         if !redirects.is_empty() {
             // Otherwise `Connection` could name the fields that carry the limits.
             straightway_caching::remove_hop_by_hop(response.headers_mut());
-            let redirects = Redirects { fields: &redirects, has_left, had_credentials };
+            let redirects = RedirectChain { fields: &redirects, has_left, had_credentials };
             redirects.limit(&settings.policy, status, response.headers_mut(), now);
         }
         fields::change_response(status, response.headers_mut(), &settings.response_headers);
@@ -118,7 +118,7 @@ async fn ask_target(
     route: &Route,
     target: &RedirectTarget,
     fields: &HeaderMap,
-) -> Option<Followed> {
+) -> Option<FollowedResponse> {
     let mut sent = target.fields.clone();
     let selecting = ["if-match", "if-modified-since", "if-none-match", "if-unmodified-since"];
     for name in selecting.map(http::HeaderName::from_static).into_iter().chain([RANGE, IF_RANGE]) {

@@ -18,7 +18,7 @@ const UNSTATED: Duration = Duration::from_mins(1);
 
 /// The redirects of an origin that have led to a response.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Redirects<'a> {
+pub(super) struct RedirectChain<'a> {
     pub(super) fields: &'a [HeaderMap],
     /// Whether the response is that of another server.
     pub(super) has_left: bool,
@@ -26,7 +26,7 @@ pub(super) struct Redirects<'a> {
     pub(super) had_credentials: bool,
 }
 
-impl Redirects<'_> {
+impl RedirectChain<'_> {
     /// Makes the fields of the last response fit for the first URL: it is shared no wider and no longer than the redirects allow.
     pub(super) fn limit(
         self,
@@ -287,7 +287,7 @@ mod tests {
             policy.default_lifetime = ttl.map(Duration::from_secs);
             let mut result = fields(last);
             let redirects =
-                Redirects { fields: &[fields(redirect)], has_left: true, had_credentials };
+                RedirectChain { fields: &[fields(redirect)], has_left: true, had_credentials };
             redirects.limit(&policy, StatusCode::OK, &mut result, NOW);
             assert_eq!(result, fields(expected), "{redirect} -> {last}");
         }

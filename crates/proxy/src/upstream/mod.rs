@@ -43,7 +43,8 @@ pub use bucket::{BucketObject, BucketPage};
 pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
 pub(crate) use follow::{
-    AskedUrl, Followed, NoToken, RedirectRights, as_head, ask_for_first_byte, refuses_first_byte,
+    AskedUrl, FollowedResponse, NoToken, RedirectRights, as_head, ask_for_first_byte,
+    refuses_first_byte,
 };
 pub(crate) use last_redirect::LastRedirect;
 pub(crate) use lifetime::{FOREVER, keep_refusal_private, make_immutable};
@@ -53,7 +54,7 @@ pub(crate) use member_pin::MemberIdentity;
 pub(crate) use reader::BodyReader;
 pub(crate) use status::{FromBackup, StatusClass, advice_in, is_rate_limit};
 pub use tls::{route_tls, tls_config};
-pub(crate) use tokens::{OWN_AGENT, TokenLogin, Tokens};
+pub(crate) use tokens::{OWN_AGENT, TokenCache, TokenLogin};
 pub use upload::RequestBody;
 pub(crate) use upload::no_body;
 pub use verifier::ListedVerifier;
@@ -63,7 +64,7 @@ use crate::route::{FieldChanges, OriginAddress, RouteSettings};
 use crate::upstream::counters::OriginCounters;
 use body::BodySource;
 use pool::ServerPool;
-use server::{Outgoing, ServerFailure};
+use server::{OutgoingRequest, ServerFailure};
 
 /// The extension of a response that came over a connection which the origin has signed in (NTLM, Negotiate).
 #[derive(Debug, Clone, Copy)]
@@ -150,7 +151,7 @@ impl OriginClient {
         if route.settings.offline {
             return Err(OriginError::Offline);
         }
-        let mut outgoing = Outgoing::new(request);
+        let mut outgoing = OutgoingRequest::new(request);
         let head = &mut outgoing.head;
         fields::add_via(&mut head.headers, &self.pool.via)?;
         fields::change_request(&head.method, &mut head.headers, &route.settings);

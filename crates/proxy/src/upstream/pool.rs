@@ -17,7 +17,7 @@ use super::error::OriginError;
 use super::fields::own_via;
 use super::login::LoginHandshake;
 use super::member_pin::{MemberIdentity, MemberPin};
-use crate::route::{OriginAddress, Reach, RouteSettings};
+use crate::route::{OriginAddress, RouteSettings, ServerTrust};
 use crate::upstream::counters::{OriginCounter, OriginCounters};
 
 /// Connections to one server that are in use at the same time. Further requests wait. A test has fewer, because a process may open
@@ -103,7 +103,7 @@ pub(super) struct ConnectionLease {
     pub(super) is_upload: bool,
     /// Which request may use the connection next.
     pub(super) next_user: NextUser,
-    slot: Slot,
+    slot: ConnectionPermit,
 }
 
 /// Who may use a connection after its response.
@@ -119,14 +119,14 @@ pub(super) enum NextUser {
 
 /// The right to use one of the connections to a server.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct ConnectionPermit {
     server: Arc<PooledServer>,
     _permit: OwnedSemaphorePermit,
 }
 
 /// The right to be one of the [`MAX_STARTING`] requests to a server.
 #[derive(Debug)]
-pub(super) struct Turn<'a> {
+pub(super) struct StartPermit<'a> {
     _permit: SemaphorePermit<'a>,
 }
 
@@ -191,9 +191,9 @@ impl ServerPool {
         scheme: &Scheme,
         authority: &Authority,
         settings: &RouteSettings,
-        reach: Reach,
+        reach: ServerTrust,
     ) -> Arc<PooledServer> {
-        if reach != Reach::Origin || settings.tls.is_some() || settings.proxy.is_some() {
+        if reach != ServerTrust::Origin || settings.tls.is_some() || settings.proxy.is_some() {
             return self.other(scheme, authority, settings, reach, None);
         }
         let servers = &mut self.servers.lock()[usize::from(*scheme == Scheme::HTTPS)];
@@ -216,9 +216,9 @@ impl ServerPool {
         member: Option<&Arc<dyn MemberIdentity>>,
     ) -> Arc<PooledServer> {
         if member.is_some() && *scheme == Scheme::HTTPS {
-            self.other(scheme, authority, settings, Reach::Origin, member)
+            self.other(scheme, authority, settings, ServerTrust::Origin, member)
         } else {
-            self.server(scheme, authority, settings, Reach::Origin)
+            self.server(scheme, authority, settings, ServerTrust::Origin)
         }
     }
 
@@ -227,7 +227,7 @@ impl ServerPool {
         scheme: &Scheme,
         authority: &Authority,
         settings: &RouteSettings,
-        reach: Reach,
+        reach: ServerTrust,
         member: Option<&Arc<dyn MemberIdentity>>,
     ) -> Arc<PooledServer> {
         let tls = settings.tls.as_ref().map_or("", |tls| &tls.fingerprint);
@@ -248,8 +248,10 @@ impl ServerPool {
         let mut address = ServerAddress::new(scheme, authority, settings, reach, &self.tls.lock());
         address.pin = member.cloned().map(MemberPin::new);
         let counter = match reach {
-            Reach::Origin => self.counters.of(&address.to_string()),
-            Reach::Named | Reach::Public => self.counters.of_other(&address.to_string()),
+            ServerTrust::Origin => self.counters.of(&address.to_string()),
+            ServerTrust::Named | ServerTrust::Public => {
+                self.counters.of_other(&address.to_string())
+            }
         };
         let server = PooledServer::new(counter, address, key.clone());
         others.insert(key, (server.clone(), Instant::now()));
@@ -304,7 +306,7 @@ impl PooledServer {
     pub(super) async fn slot(
         self: &Arc<Self>,
         limit: Duration,
-    ) -> Result<(Slot, Turn<'_>), OriginError> {
+    ) -> Result<(ConnectionPermit, StartPermit<'_>), OriginError> {
         let free = self.slots.clone().try_acquire_owned().ok().zip(self.turns.try_acquire().ok());
         let (slot, turn) = if let Some(free) = free {
             free
@@ -316,7 +318,10 @@ impl PooledServer {
             };
             tokio::time::timeout(limit, both).await.ok().flatten().ok_or(OriginError::Crowded)?
         };
-        Ok((Slot { server: self.clone(), _permit: slot }, Turn { _permit: turn }))
+        Ok((
+            ConnectionPermit { server: self.clone(), _permit: slot },
+            StartPermit { _permit: turn },
+        ))
     }
 
     fn note_crowd(&self) {
@@ -357,7 +362,7 @@ impl PooledServer {
     }
 }
 
-impl Turn<'_> {
+impl StartPermit<'_> {
     /// Waits for the head of a response. The turn ends with it, or after [`START`].
     pub(super) async fn until<F: Future>(self, mut head: Pin<&mut F>) -> F::Output {
         if let Ok(head) = tokio::time::timeout(START, head.as_mut()).await {
@@ -368,7 +373,7 @@ impl Turn<'_> {
     }
 }
 
-impl Slot {
+impl ConnectionPermit {
     /// The connection of a login that is under way, a kept one, or a new one.
     pub(super) async fn connect(
         self,
@@ -484,17 +489,17 @@ mod tests {
         let server = |host: &str, reach| {
             pool.server(&Scheme::HTTPS, &host.parse().expect("a host"), &settings, reach)
         };
-        let busy = server("a.example", Reach::Public);
-        for reach in [Reach::Origin, Reach::Named] {
+        let busy = server("a.example", ServerTrust::Public);
+        for reach in [ServerTrust::Origin, ServerTrust::Named] {
             assert!(!Arc::ptr_eq(&busy, &server("a.example", reach)));
         }
         for number in 0..3 * MAX_OTHERS {
-            server(&format!("{number}.example"), Reach::Public);
+            server(&format!("{number}.example"), ServerTrust::Public);
         }
         assert_eq!(pool.others.lock().len(), MAX_OTHERS);
-        assert!(Arc::ptr_eq(&busy, &server("a.example", Reach::Public)));
-        let one = server("b.example", Reach::Origin);
-        let other = server("c.example", Reach::Origin);
+        assert!(Arc::ptr_eq(&busy, &server("a.example", ServerTrust::Public)));
+        let one = server("b.example", ServerTrust::Origin);
+        let other = server("c.example", ServerTrust::Origin);
         assert!(!Arc::ptr_eq(&one.counter, &other.counter), "origins keep their own counters");
     }
 }

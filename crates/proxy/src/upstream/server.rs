@@ -21,7 +21,7 @@ use crate::signing::RequestSignature;
 
 /// A request to an origin, held until it is answered so that it can be sent again.
 #[derive(Debug)]
-pub(super) struct Outgoing {
+pub(super) struct OutgoingRequest {
     pub(super) head: request::Parts,
     /// The request's body. `None` once a server may have seen the request, unless it may see it twice.
     body: Option<UploadBody>,
@@ -40,7 +40,7 @@ pub(super) struct ServerFailure {
     pub(super) is_final: bool,
 }
 
-impl Outgoing {
+impl OutgoingRequest {
     pub(super) fn new(request: Request<RequestBody>) -> Self {
         let (mut head, body) = request.into_parts();
         // Without this field, hyper leaves out a body of unknown length for these methods.

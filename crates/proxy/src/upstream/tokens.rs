@@ -13,7 +13,7 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
-use super::follow::{Challenges, LoginOutcome, RedirectRights, has_identity};
+use super::follow::{ChallengeHandler, LoginOutcome, RedirectRights, has_identity};
 use super::status::{StatusClass, advice_in};
 use super::{OriginClient, OriginError};
 use crate::bounded_table::BoundedTable;
@@ -35,7 +35,7 @@ const MAX_LOGINS: usize = 4;
 
 /// The logins for one response, at all servers on the way to it.
 pub(crate) struct TokenLogin<'a> {
-    tokens: &'a Tokens,
+    tokens: &'a TokenCache,
     registry: Cow<'a, str>,
     /// The scope to request a token for. `None`: the origin takes the credentials as they are.
     scope: Option<&'a str>,
@@ -53,7 +53,7 @@ struct GrantedToken {
 /// The values of `Authorization` that registries have accepted or given out, with their lifetimes. Each has the SHA-256 of its
 /// purpose, so that a collision in the table gives no client the token of another.
 #[derive(Debug, Default)]
-pub(crate) struct Tokens(BoundedTable<([u8; 32], HeaderValue, Duration), MAX_TOKENS>);
+pub(crate) struct TokenCache(BoundedTable<([u8; 32], HeaderValue, Duration), MAX_TOKENS>);
 
 #[derive(Deserialize)]
 struct Granted {
@@ -64,7 +64,7 @@ struct Granted {
 
 impl<'a> TokenLogin<'a> {
     pub(crate) fn new(
-        tokens: &'a Tokens,
+        tokens: &'a TokenCache,
         registry: Cow<'a, str>,
         scope: Option<&'a str>,
         credentials: Option<&'a HeaderValue>,
@@ -128,7 +128,7 @@ impl<'a> TokenLogin<'a> {
     }
 }
 
-impl Challenges for TokenLogin<'_> {
+impl ChallengeHandler for TokenLogin<'_> {
     fn known(&self, elsewhere: Option<&Uri>) -> Option<HeaderValue> {
         if elsewhere.is_none() && self.scope.is_none() {
             return self.credentials.cloned();

@@ -27,12 +27,12 @@ pub(super) struct UploadBody(Option<Sending>);
 #[derive(Debug)]
 struct Sending {
     body: RequestBody,
-    pace: Arc<Pace>,
+    pace: Arc<UploadProgress>,
 }
 
 /// The progress of an upload. The response timeout does not expire while the origin is still receiving the body.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct UploadProgress {
     /// When the last piece was taken. `None` while the client has not sent the next one.
     taken: Mutex<Option<Instant>>,
 }
@@ -42,16 +42,16 @@ impl UploadBody {
         if body.is_end_stream() {
             return Self(None);
         }
-        Self(Some(Sending { body, pace: Arc::new(Pace::begun(Instant::now())) }))
+        Self(Some(Sending { body, pace: Arc::new(UploadProgress::begun(Instant::now())) }))
     }
 
     /// The progress of the upload; `None` if there is no body.
-    pub(super) fn pace(&self) -> Option<Arc<Pace>> {
+    pub(super) fn pace(&self) -> Option<Arc<UploadProgress>> {
         self.0.as_ref().map(|sending| sending.pace.clone())
     }
 }
 
-impl Pace {
+impl UploadProgress {
     /// Returns once the origin has neither taken a piece of the body nor waited for the client for as long as `limit`.
     pub(super) async fn stalled(&self, limit: Duration) {
         let sent = Instant::now();
@@ -104,7 +104,7 @@ mod tests {
         let start = Instant::now();
         let limit = Duration::from_secs(10);
         let at = |second| start + Duration::from_secs(second);
-        let pace = Pace::begun(start);
+        let pace = UploadProgress::begun(start);
         for (taken, sent, now, left) in [
             (Some(0), 0, 9, Some(1)),
             (Some(0), 0, 10, None),

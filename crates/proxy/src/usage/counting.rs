@@ -8,7 +8,7 @@ use super::largest::LargestPrefixes;
 use super::survey::{MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
 use crate::key::{BLOB_START, KeyForm, ResponseKey, SCHEMES};
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
-use crate::route::{Owner, Owners, Routes, place_of};
+use crate::route::{KeyOwner, Owners, Routes, place_of};
 use crate::store::attributes::{DecodedAttributes, decode};
 
 /// Blobs, and names, that are matched with each other. Further blobs count as having no name. Both together take about 16 MiB.
@@ -157,7 +157,7 @@ impl<'a> UsageCounter<'a> {
     }
 
     /// The bytes of a mirror's URL on another server that the typed path covers. `None`: the path does not cover the URL.
-    fn matched_elsewhere(&self, owner: Owner<'_>, url: &str) -> Option<usize> {
+    fn matched_elsewhere(&self, owner: KeyOwner<'_>, url: &str) -> Option<usize> {
         let wanted = self.below_mirrors[owner.place].as_ref().filter(|_| owner.is_elsewhere)?;
         let server = owner.route.path_elsewhere(&url[..owner.base])?;
         match wanted.strip_prefix(&server) {
@@ -208,7 +208,7 @@ impl<'a> UsageCounter<'a> {
 }
 
 /// The name of the repository that a URL belongs to, such as `pypi:PROJECT`.
-fn package_of(preset: &dyn Preset, url: &str, owner: Owner<'_>) -> Option<String> {
+fn package_of(preset: &dyn Preset, url: &str, owner: KeyOwner<'_>) -> Option<String> {
     let subject = preset
         .subject(&place_of(url, owner.base, owner.is_elsewhere))
         .filter(|_| !preset.has_blobs())?;

@@ -13,7 +13,7 @@ use straightway_caching::Stored;
 use tokio::time::{Instant, timeout};
 
 use super::way::BodyWay;
-use crate::body::fallback::{Fallback, OnOutage};
+use crate::body::fallback::{OnOutage, OriginFallback};
 use crate::body::fill::reader::{OpenSlice, SliceReader, SliceSource};
 use crate::body::origin_stream::OriginStream;
 use crate::body::progress::{BodyProgress, new_checksum, new_damage_checksum};
@@ -33,7 +33,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// Reads a range of one version of a response.
 pub(crate) struct DeliveryReader {
-    fallback: Fallback,
+    fallback: OriginFallback,
     /// The body in the cache or in flight. `None`: it lies in slices, or only the origin has the rest.
     cached: Option<CachedBody>,
     source: Source,
@@ -96,7 +96,7 @@ impl DeliveryReader {
         range: Range<u64>,
     ) -> Self {
         let len = body.len();
-        let fallback = Fallback::new(bodies, request, head, len);
+        let fallback = OriginFallback::new(bodies, request, head, len);
         let has_digest = range == (0..len.unwrap_or(u64::MAX)) && fallback.hasher().is_some();
         let sliced = match &body {
             CachedBody::Stored(entry) => entry.sliced(),

@@ -29,7 +29,7 @@ const MAX_BACKGROUND: usize = 64;
 
 /// Keeps a fill working on the slices that one reader has yet to read.
 #[derive(Debug)]
-pub(crate) struct Enrolment {
+pub(crate) struct FillEnrolment {
     pub(super) fill: Arc<SliceFill>,
     number: u64,
     /// Whether the slices are fetched even if the reader leaves.
@@ -47,11 +47,11 @@ pub(crate) fn begin(
     bytes: Range<u64>,
     response: Option<OriginResponse>,
     transient: Option<TransientBody>,
-) -> Enrolment {
+) -> FillEnrolment {
     let slices = body.indices(&bytes);
     let is_whole = slices == (0..body.count()) && bytes.end - bytes.start == body.len;
     // In one step, so that the driver does not request the slice of the response again.
-    let mut enrolment = Enrolment::with(
+    let mut enrolment = FillEnrolment::with(
         bodies,
         request,
         body,
@@ -83,7 +83,7 @@ pub(crate) fn begin(
     enrolment
 }
 
-impl Enrolment {
+impl FillEnrolment {
     /// Joins the fill of a body for these slices, or begins one. `is_whole`: the client wants all of the body.
     pub(super) fn new(
         bodies: &Arc<BodyService>,
@@ -146,7 +146,7 @@ impl Enrolment {
     }
 }
 
-impl Drop for Enrolment {
+impl Drop for FillEnrolment {
     fn drop(&mut self) {
         let goes_on = self.outlives_reader && self.fill.transient.is_none();
         self.fill.change(|state| {

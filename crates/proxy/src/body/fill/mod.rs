@@ -20,4 +20,4 @@ mod interest;
 pub(crate) mod reader;
 mod request;
 
-pub(crate) use interest::{Enrolment, begin, has_room_for_transient};
+pub(crate) use interest::{FillEnrolment, begin, has_room_for_transient};

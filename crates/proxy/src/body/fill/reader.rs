@@ -10,7 +10,7 @@ use straightway_cache::Object;
 use tokio::time::timeout;
 
 use super::digest;
-use super::interest::Enrolment;
+use super::interest::FillEnrolment;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
@@ -66,7 +66,7 @@ pub(crate) struct SliceReader {
     trusts_head: bool,
     /// The pinned slices ahead of the reader, starting with the first of `rest`.
     pinned: VecDeque<Object>,
-    enrolment: Option<Enrolment>,
+    enrolment: Option<FillEnrolment>,
     /// The fill that ran when the response began. It may be hashing the slices, although the reader needs none from it.
     found_fill: Option<Arc<SliceFill>>,
 }
@@ -201,7 +201,7 @@ impl SliceReader {
     /// unusable or the disk is stalled.
     async fn confirm(&self, index: u64) -> Option<()> {
         let probe =
-            Enrolment::new(&self.bodies, &self.request, &self.body, index..index + 1, false);
+            FillEnrolment::new(&self.bodies, &self.request, &self.body, index..index + 1, false);
         let opened = timeout(CONFIRM_TIMEOUT, self.fetch(&probe.fill, index)).await;
         if matches!(opened, Ok(Some(_))) {
             return Some(());
@@ -219,10 +219,11 @@ impl SliceReader {
         }
     }
 
-    fn enrol(&mut self) -> &mut Enrolment {
+    fn enrol(&mut self) -> &mut FillEnrolment {
         let Self { bodies, request, body, rest, is_whole, .. } = self;
-        self.enrolment
-            .get_or_insert_with(|| Enrolment::new(bodies, request, body, rest.clone(), *is_whole))
+        self.enrolment.get_or_insert_with(|| {
+            FillEnrolment::new(bodies, request, body, rest.clone(), *is_whole)
+        })
     }
 
     /// The stored slice that follows the open one.

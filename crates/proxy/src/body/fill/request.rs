@@ -7,12 +7,12 @@ use http::header::RETRY_AFTER;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::Instant;
 
-use crate::body::fallback::Fallback;
+use crate::body::fallback::OriginFallback;
 use crate::body::origin_stream::OriginStream;
 use crate::body::service::BodyService;
 use crate::body::writer::{BodyWriter, warn_of_dropped_store};
 use crate::origin::response::OriginResponse;
-use crate::origin::service::Via;
+use crate::origin::service::FirstHop;
 use crate::origin::verdict::AnswerVerdict;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::parsed;
@@ -127,8 +127,10 @@ impl SliceJob {
         if let Some(response) = Box::pin(fallback.take_over(&wanted)).await {
             return Ok(response);
         }
-        let response =
-            fallback.ask_for(&wanted, Via::Owner).await.map_err(|_| SliceFailure::Unavailable)?;
+        let response = fallback
+            .ask_for(&wanted, FirstHop::Owner)
+            .await
+            .map_err(|_| SliceFailure::Unavailable)?;
         let status = response.head.status;
         let bytes = fallback.bytes_in(&response);
         if status == StatusCode::PARTIAL_CONTENT
@@ -299,8 +301,8 @@ impl SliceJob {
         Some(BodyWriter::new(guard, self.fallback(), Some(len), (writer, key), memory))
     }
 
-    fn fallback(&self) -> Fallback {
+    fn fallback(&self) -> OriginFallback {
         let body = &self.fill.body;
-        Fallback::new(&self.bodies, &self.request, body.head.clone(), Some(body.len))
+        OriginFallback::new(&self.bodies, &self.request, body.head.clone(), Some(body.len))
     }
 }

@@ -10,7 +10,7 @@ use crate::cache::decision::LookupDecision;
 use crate::origin::verdict::AnswerVerdict;
 use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
 use crate::shared::sharing::CachedResponse;
-use crate::store::attributes::Slices;
+use crate::store::attributes::SliceLayout;
 use crate::store::stored_response::StoredResponse;
 
 impl OriginFetch {
@@ -46,7 +46,7 @@ impl OriginFetch {
     pub(super) async fn store_head(
         &mut self,
         head: &Stored,
-        slices: Slices,
+        slices: SliceLayout,
     ) -> Option<StoredResponse> {
         let mark = self.claim(head).map(LeaderGuard::mark)?;
         let bodies = &self.cache.bodies;

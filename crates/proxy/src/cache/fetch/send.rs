@@ -4,7 +4,7 @@ use http::{Method, Request};
 
 use super::{OriginFetch, OwnerRole};
 use crate::origin::response::OriginResponse;
-use crate::origin::service::Via;
+use crate::origin::service::FirstHop;
 use crate::upstream::{OriginError, RequestBody, no_body};
 
 impl OriginFetch {
@@ -28,7 +28,7 @@ impl OriginFetch {
         // A member fetches its head for a slice by itself, because the owner of that slice may be waiting for one from this member.
         let is_for_owner =
             is_shared && self.owner != OwnerRole::Failed && !request.stripe.is_slice();
-        let via = if is_for_owner { Via::OwnerOfHead } else { Via::Origin };
+        let via = if is_for_owner { FirstHop::OwnerOfHead } else { FirstHop::Origin };
         origins.send(request, self.outgoing(), via).await
     }
 

@@ -1,5 +1,5 @@
 //! The results of one request to the origin.
-use crate::body::fill::Enrolment;
+use crate::body::fill::FillEnrolment;
 use crate::cache::plan::FetchPlan;
 use crate::cache::response::CacheResult;
 use crate::origin::response::OriginResponse;
@@ -26,7 +26,7 @@ pub(super) enum ObtainedResponse {
 #[expect(dead_code, reason = "held, and not read")]
 pub(super) enum FirstBytes {
     Whole(straightway_arrival::Reader),
-    Sliced(Enrolment),
+    Sliced(FillEnrolment),
 }
 
 impl FetchStep {

@@ -11,17 +11,17 @@ use tokio::time::timeout;
 
 use super::step::{FetchStep, ObtainedResponse};
 use super::{OriginFetch, OwnerRole};
-use crate::body::fallback::Fallback;
+use crate::body::fallback::OriginFallback;
 use crate::cache::response::CacheResult;
 use crate::origin::response::OriginResponse;
-use crate::origin::service::Via;
+use crate::origin::service::FirstHop;
 use crate::reason::Reason;
 use crate::reason::served::Served;
-use crate::request::stripe::Stripes;
+use crate::request::stripe::StripeLayout;
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::collapse::in_flight::FetchState;
 use crate::shared::sharing::{CachedResponse, Grant};
-use crate::store::attributes::Slices;
+use crate::store::attributes::SliceLayout;
 use crate::store::stored_response::StoredResponse;
 use crate::upstream::OriginError;
 
@@ -106,7 +106,11 @@ impl OriginFetch {
     }
 
     /// How a response that may be stored would be striped. `None`: it stays with this member, whatever the others and the origin say.
-    pub(super) fn stripes_for(&self, head: &Stored, response: &OriginResponse) -> Option<Stripes> {
+    pub(super) fn stripes_for(
+        &self,
+        head: &Stored,
+        response: &OriginResponse,
+    ) -> Option<StripeLayout> {
         let len = response.extent().1.filter(|len| self.may_stripe(*len))?;
         let slice_len = self.cache.store.slice_len();
         let hasher = self.request.hasher(head.headers(), Some(len));
@@ -115,7 +119,7 @@ impl OriginFetch {
             && is_from_origin
             && !head.is_never_fresh()
             && self.is_sliced(head, response, false))
-        .then_some(Stripes { len, slice_len, is_new: true })
+        .then_some(StripeLayout { len, slice_len, is_new: true })
     }
 
     /// Stripes a body by storing only its head, if all members take slices and the origin sends them. `None`: the
@@ -123,7 +127,7 @@ impl OriginFetch {
     pub(super) async fn stripe(
         &mut self,
         head: Stored,
-        stripes: Stripes,
+        stripes: StripeLayout,
         (status, fields): (StatusCode, http::HeaderMap),
     ) -> Option<FetchStep> {
         let bodies = self.cache.bodies.clone();
@@ -136,7 +140,7 @@ impl OriginFetch {
         if !has_room || !bodies.store.admits(&request, share, 0) {
             return None;
         }
-        let fallback = Fallback::new(&bodies, &request, Arc::new(head), Some(stripes.len));
+        let fallback = OriginFallback::new(&bodies, &request, Arc::new(head), Some(stripes.len));
         let probes = (1..=PROBES).map(|index| has_range(&fallback, index * stripes.slice_len));
         if timeout(PROBE_TIMEOUT, join_all(probes)).await.ok()?.contains(&false) {
             return None;
@@ -150,7 +154,11 @@ impl OriginFetch {
     }
 
     /// Takes the head that another member has sent in place of a striped body.
-    pub(super) async fn adopt(&mut self, response: OriginResponse, stripes: Stripes) -> FetchStep {
+    pub(super) async fn adopt(
+        &mut self,
+        response: OriginResponse,
+        stripes: StripeLayout,
+    ) -> FetchStep {
         let request = self.request.clone();
         let times = response.times;
         let policy = request.policy();
@@ -186,10 +194,10 @@ impl OriginFetch {
     async fn store_striped_head(
         &mut self,
         head: &Stored,
-        stripes: Stripes,
+        stripes: StripeLayout,
     ) -> Option<StoredResponse> {
         let bodies = self.cache.bodies.clone();
-        let slices = Slices { len: stripes.slice_len, ..bodies.store.new_slices(true)? };
+        let slices = SliceLayout { len: stripes.slice_len, ..bodies.store.new_slices(true)? };
         let entry = self.store_head(head, slices).await?;
         bodies.refusals.forget(&self.request);
         Some(entry)
@@ -197,9 +205,9 @@ impl OriginFetch {
 }
 
 /// Whether the origin sends the byte at this offset by itself, as a part of the same version that may be stored.
-async fn has_range(fallback: &Fallback, at: u64) -> bool {
+async fn has_range(fallback: &OriginFallback, at: u64) -> bool {
     let wanted = at..at + 1;
-    let Ok(response) = fallback.ask_for(&wanted, Via::Origin).await else { return false };
+    let Ok(response) = fallback.ask_for(&wanted, FirstHop::Origin).await else { return false };
     let is_part = response.head.status == StatusCode::PARTIAL_CONTENT
         && fallback.bytes_in(&response) == Some(wanted)
         && fallback.has_witness_in(&response.head.headers)

@@ -20,7 +20,7 @@ use crate::checksums::SliceSum;
 use crate::origin::peers::ask_stored;
 use crate::ranges::range_field;
 use crate::request::ProxyRequest;
-use crate::request::stripe::{STRIPE, StripeRole, Stripes};
+use crate::request::stripe::{STRIPE, StripeLayout, StripeRole};
 use crate::shared::collapse::hints::UrlHint;
 use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
 use crate::store::held::HeldSlices;
@@ -91,7 +91,7 @@ impl HttpCache {
         &self,
         request: &ProxyRequest,
         head: &Stored,
-        stripes: Stripes,
+        stripes: StripeLayout,
     ) -> HeldSlices {
         let mut all = HeldSlices::none(head, stripes);
         for answer in self.call(request, head, StripeRole::Survey, |_| true).await {

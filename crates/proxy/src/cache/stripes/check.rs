@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::calls::{CallAnswer, SUMS_PER_CALL, UnverifiedSlices};
 use super::source::StripeSource;
 use super::verified::VerifiedRead;
-use crate::body::fallback::Fallback;
+use crate::body::fallback::OriginFallback;
 use crate::body::fill::reader::RANGE_VERDICT_TIMEOUT;
 use crate::checksums::SliceSum;
 use crate::request::WARMING;
@@ -74,7 +74,7 @@ impl ReaderCheck {
     /// Registers a reader with the check of its body. `None` if no digest is promised.
     pub(super) fn new(source: &Arc<StripeSource>, is_whole: bool) -> Option<Self> {
         let sums = Some(BodySums::hashing(source)?).filter(|_| is_whole);
-        let Fallback { request, head, .. } = &source.fallback;
+        let OriginFallback { request, head, .. } = &source.fallback;
         let version = (head.headers().get(DIGEST), source.stripes.slice_len);
         let progress = source.cache.checks.of(request.key(), &version);
         progress.send_modify(|state| state.whole_readers += usize::from(is_whole));
@@ -101,7 +101,7 @@ impl ReaderCheck {
 
     /// Tells all members that a slice was not the verified one. It may also be a wrong copy, so a check follows.
     pub(super) async fn note_damage(&self) -> OriginError {
-        let Fallback { bodies, request, head, .. } = &self.source.fallback;
+        let OriginFallback { bodies, request, head, .. } = &self.source.fallback;
         self.progress.send_modify(|state| state.has_new_slice = true);
         let error = bodies.note_damage(request);
         self.source.cache.call(request, head, StripeRole::Damaged, |member| member.is_some()).await;
@@ -196,7 +196,7 @@ impl BodySums {
         source: &Arc<StripeSource>,
         progress: &watch::Sender<CheckProgress>,
     ) -> Result<(), OriginError> {
-        let Fallback { bodies, request, .. } = &source.fallback;
+        let OriginFallback { bodies, request, .. } = &source.fallback;
         if bodies.verify(request, &self.hasher).is_err() {
             return Err(reject(source, progress).await);
         }
@@ -231,7 +231,7 @@ impl CheckTask {
     async fn run(mut self) {
         let source = self.source.clone();
         let mut changes = self.progress.subscribe();
-        let Fallback { request, head, .. } = &source.fallback;
+        let OriginFallback { request, head, .. } = &source.fallback;
         // Set while a new slice has not been checked.
         let mut pauses = None;
         let mut asked = 0;
@@ -275,7 +275,7 @@ impl CheckTask {
                 state.stage = CheckStage::Waiting;
             }
         });
-        let StripeSource { cache, fallback: Fallback { request, head, .. }, stripes, .. } =
+        let StripeSource { cache, fallback: OriginFallback { request, head, .. }, stripes, .. } =
             &*self.source;
         for round in 0..=stripes.len / stripes.slice_len / SUMS_PER_CALL as u64 {
             let (answers, reported) = self.checksums_in_turn().await?;
@@ -302,7 +302,7 @@ impl CheckTask {
     /// The members' checksums and slices, once no other member is about to hash the body. `None`: the member that
     /// hashed the body has removed it.
     async fn checksums_in_turn(&self) -> Option<(Vec<CallAnswer>, HeldSlices)> {
-        let StripeSource { cache, fallback: Fallback { request, head, .. }, stripes, .. } =
+        let StripeSource { cache, fallback: OriginFallback { request, head, .. }, stripes, .. } =
             &*self.source;
         let began = Instant::now();
         let mut has_waited = false;
@@ -338,7 +338,7 @@ impl CheckTask {
         if slices.sums.iter().all(|(index, sum)| right.get(*index) == Some(sum)) {
             return Some(());
         }
-        let Fallback { bodies, request, .. } = &self.source.fallback;
+        let OriginFallback { bodies, request, .. } = &self.source.fallback;
         bodies.note_wrong_digest(request);
         reject(&self.source, &self.progress).await;
         None
@@ -386,7 +386,7 @@ async fn reject(
 pub(super) async fn remove_everywhere(source: &Arc<StripeSource>, why: StripeRole) {
     let source = source.clone();
     let removal = tokio::spawn(async move {
-        let Fallback { request, head, .. } = &source.fallback;
+        let OriginFallback { request, head, .. } = &source.fallback;
         source.cache.call(request, head, why, |_| true).await;
     });
     drop(removal.await);

@@ -15,13 +15,13 @@ use super::check::{ReaderCheck, remove_everywhere};
 use super::source::{SliceRefusal, StripeSource};
 use super::verified::VerifiedRead;
 use crate::body::delivery::stream::Delivery;
-use crate::body::fallback::{Fallback, OnOutage};
+use crate::body::fallback::{OnOutage, OriginFallback};
 use crate::body::origin_stream::OriginStream;
 use crate::body::progress::BodyProgress;
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::request::ProxyRequest;
-use crate::request::stripe::{StripeRole, Stripes};
+use crate::request::stripe::{StripeLayout, StripeRole};
 
 /// Maximum number of slices that are fetched ahead of a reader.
 const MAX_AHEAD: usize = 32;
@@ -60,7 +60,7 @@ impl HttpCache {
     pub(crate) fn read_stripes(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
-        (head, stripes): (&Arc<Stored>, Stripes),
+        (head, stripes): (&Arc<Stored>, StripeLayout),
         range: Range<u64>,
     ) -> BoxFuture<'static, Option<Delivery>> {
         let mut reader = Box::new(StripeReader::new(self, request, (head, stripes), range));
@@ -72,7 +72,7 @@ impl HttpCache {
                 && !source.fallback.request.needs_verified
                 && indices.end - indices.start > 1
             {
-                let Fallback { request, head, .. } = &source.fallback;
+                let OriginFallback { request, head, .. } = &source.fallback;
                 let held = source.cache.survey(request, head, stripes).await;
                 if !indices.all(|index| held.has(index)) {
                     return None;
@@ -92,10 +92,10 @@ impl StripeReader {
     pub(in crate::cache) fn new(
         cache: &Arc<HttpCache>,
         request: &Arc<ProxyRequest>,
-        (head, stripes): (&Arc<Stored>, Stripes),
+        (head, stripes): (&Arc<Stored>, StripeLayout),
         range: Range<u64>,
     ) -> Self {
-        let fallback = Fallback::new(&cache.bodies, request, head.clone(), Some(stripes.len));
+        let fallback = OriginFallback::new(&cache.bodies, request, head.clone(), Some(stripes.len));
         let may_ask_origin = !request.directives().only_if_cached;
         let is_read_only =
             !may_ask_origin || request.is_signed || request.signs_in() || !request.may_store(head);

@@ -8,14 +8,14 @@ use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode};
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, Stored};
 
 use crate::body::delivery::stream::Delivery;
-use crate::body::fallback::Fallback;
+use crate::body::fallback::OriginFallback;
 use crate::cache::response::{CacheResult, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::origin::response::OriginResponse;
 use crate::ranges::range_field;
 use crate::reason::Reason;
 use crate::reason::served::Served;
-use crate::request::stripe::{StripeRole, Stripes};
+use crate::request::stripe::{StripeLayout, StripeRole};
 use crate::request::{CONDITIONS, ProxyRequest};
 
 /// The `Cache-Control` that accepts a slice of any age. The age does not matter, because the slice's version is
@@ -29,8 +29,8 @@ const VALIDATED: HeaderValue = HeaderValue::from_static("no-cache");
 pub(super) struct StripeSource {
     pub(super) cache: Arc<HttpCache>,
     /// Has the client's request and the head.
-    pub(super) fallback: Fallback,
-    pub(super) stripes: Stripes,
+    pub(super) fallback: OriginFallback,
+    pub(super) stripes: StripeLayout,
     /// Whether the request must not cause a slice to be fetched.
     pub(super) is_read_only: bool,
     /// Whether the bytes are only sent, and no code reads them.
@@ -120,7 +120,7 @@ impl StripeSource {
         is_use: bool,
         directive: HeaderValue,
     ) -> Arc<ProxyRequest> {
-        let Fallback { request, head, .. } = &self.fallback;
+        let OriginFallback { request, head, .. } = &self.fallback;
         let mut fields = fields_for(request, head);
         let needs_verified = request.needs_verified && directive == ANY_STORED;
         fields.extend([(RANGE, range_field(bytes)), (CACHE_CONTROL, directive)]);

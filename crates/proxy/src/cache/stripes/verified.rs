@@ -7,7 +7,7 @@ use bytes::{Buf as _, Bytes};
 
 use super::source::StripeSource;
 use crate::body::delivery::stream::Delivery;
-use crate::body::fallback::Fallback;
+use crate::body::fallback::OriginFallback;
 use crate::checksums::{RightSums, SumCheck};
 use crate::request::stripe::StripeRole;
 use crate::store::held::HeldSlices;
@@ -28,7 +28,7 @@ impl VerifiedRead {
     /// Collects the checksums of the verified slices from all members. `None`: a slice is missing or unverified, or
     /// only on a member of an earlier version.
     pub(super) async fn begin(source: &StripeSource) -> Option<Self> {
-        let Fallback { request, head, .. } = &source.fallback;
+        let OriginFallback { request, head, .. } = &source.fallback;
         let stripes = source.stripes;
         let mut answers = source.cache.call(request, head, StripeRole::RightSums, |_| true).await;
         let version = HeldSlices::none(head, stripes);

@@ -30,9 +30,11 @@ use crate::origin::peers::Peers;
 use crate::reason::Reason;
 use crate::reason::too_large::size_to_hold;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, DIGEST, IMPORTED, LENGTH, MirrorStep, Mirrored, parsed};
-use crate::route::Routed;
-use crate::store::attributes::Slices;
+use crate::request::mirrored::{
+    BodyName, DIGEST, IMPORTED, LENGTH, MirrorRequest, MirrorStep, parsed,
+};
+use crate::route::MirrorRouting;
+use crate::store::attributes::SliceLayout;
 use crate::store::complete::ResponseUpload;
 use crate::store::responses::now;
 use crate::store::stored_response::{SlicedBody, StoredResponse};
@@ -334,12 +336,12 @@ fn step_of_member(
     let at = member.original.path_and_query.clone();
     let call = sent.get(BUNDLE_CALL).filter(|_| member.client.is_member)?;
     let accept = sent.get(ACCEPT)?.to_str().ok()?;
-    let Routed::Cached(mut located) = member.route.locate(&at.clone().into(), accept) else {
+    let MirrorRouting::Cached(mut located) = member.route.locate(&at.clone().into(), accept) else {
         return None;
     };
     let step = MirrorStep::of_member(sent, &mut located)?;
     let mirrored =
-        Mirrored { located: located.into(), step, credentials: None, listed: Arc::default() };
+        MirrorRequest { located: located.into(), step, credentials: None, listed: Arc::default() };
     let request = keys::request(mirrors, member, at, mirrored, Method::GET, HeaderMap::new());
     Some((request, serde_json::from_slice(call.as_bytes()).ok()?))
 }
@@ -362,7 +364,8 @@ async fn run(
                 .map(|()| None);
         }
         HolderCall::StoreStriped { fields, len, slices: (number, slice_len), index } => {
-            let slices = Slices { number: *number, len: (*slice_len).max(1), is_striped: true };
+            let slices =
+                SliceLayout { number: *number, len: (*slice_len).max(1), is_striped: true };
             let upload = ResponseUpload::striped(
                 &store,
                 request,

@@ -10,9 +10,9 @@ use straightway_mirrors::{Digest, Form};
 use super::error::TransferError;
 use crate::mirror::keys;
 use crate::mirror::service::MirrorService;
-use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, set};
+use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorRequest, MirrorStep, set};
 use crate::request::{ClientInfo, ProxyRequest};
-use crate::route::{HostPattern, Route, Routed, Routes, spelling};
+use crate::route::{HostPattern, MirrorRouting, Route, Routes, spelling};
 
 /// The operator who imports or exports.
 #[derive(Debug, Clone, Default)]
@@ -172,7 +172,7 @@ impl MirrorSite {
         let (path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
         let at = format!("{}{}{query}", route.settings.path, spelling::path(path));
         let at: PathAndQuery = at.parse().ok()?;
-        let Routed::Cached(located) = route.locate(&Uri::from(at.clone()), accept) else {
+        let MirrorRouting::Cached(located) = route.locate(&Uri::from(at.clone()), accept) else {
             return None;
         };
         let step = match (form, located.resource.form) {
@@ -186,8 +186,12 @@ impl MirrorSite {
             }
             _ => return None,
         };
-        let mirrored =
-            Mirrored { located: located.into(), step, credentials: None, listed: Arc::default() };
+        let mirrored = MirrorRequest {
+            located: located.into(),
+            step,
+            credentials: None,
+            listed: Arc::default(),
+        };
         Some(keys::request(
             &self.mirrors,
             &self.client,

@@ -6,15 +6,15 @@ use http::header::{CONTENT_LENGTH, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, Method, StatusCode};
 use straightway_mirrors::{Form, Resource, Rewriter};
 
-use super::{Answer, Visit};
+use super::{Answer, MirrorVisit};
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::mirror::document::{link_map, rewriting};
 use crate::mirror::reader::NodePath;
-use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{FOR_ANY_HOST, ProxyRequest, WARMING};
-use crate::route::Located;
+use crate::route::LocatedResource;
 
-impl Visit<'_> {
+impl MirrorVisit<'_> {
     /// Whether `warm` asks for the unchanged text.
     pub(super) fn warms_for_any_host(&self) -> bool {
         matches!(self.mirrored.located.resource.form, Form::Document(Some(_)))
@@ -68,14 +68,14 @@ impl Visit<'_> {
 }
 
 /// The step for the unchanged text of a document, in the short form that serves every installation. `None`: it has no such form.
-pub(super) fn unchanged(request: &ProxyRequest, mirrored: &Mirrored) -> Option<Mirrored> {
+pub(super) fn unchanged(request: &ProxyRequest, mirrored: &MirrorRequest) -> Option<MirrorRequest> {
     let preset = request.preset()?;
     let located = &*mirrored.located;
     located.resource.rewrite().filter(|rewrite| rewrite.names_node())?;
     let accept = preset.other_form(preset.classify(&located.place.path, "")?.accept)?;
     let resource = Resource { accept, form: Form::Document(None), ..located.resource.clone() };
-    Some(Mirrored {
-        located: Arc::new(Located { resource, ..located.clone() }),
+    Some(MirrorRequest {
+        located: Arc::new(LocatedResource { resource, ..located.clone() }),
         ..mirrored.clone()
     })
 }

@@ -5,7 +5,7 @@ use http::header::{ACCEPT, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderName};
 use straightway_mirrors::Resource;
 
-use super::Visit;
+use super::MirrorVisit;
 use super::any_host::unchanged;
 use super::response::own_answer;
 use super::substitutes::is_for_everybody;
@@ -15,14 +15,14 @@ use crate::mirror::reader::NodePath;
 use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{MirrorStep, Mirrored};
-use crate::route::Located;
+use crate::request::mirrored::{MirrorRequest, MirrorStep};
+use crate::route::LocatedResource;
 
 /// The extension of a response in another form than the client has chosen, with the `Accept` of that form.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::mirror) struct OtherForm(pub(in crate::mirror) &'static str);
 
-impl Visit<'_> {
+impl MirrorVisit<'_> {
     /// The stored response in the other form, for an outage.
     pub(super) async fn stored_in_other_form(&self) -> Option<ProxyResponse> {
         let other = in_other_form(self.client, &self.mirrored)?;
@@ -42,7 +42,7 @@ impl Visit<'_> {
     /// The response in the other form, for a service that lacks the chosen one.
     pub(super) async fn run_in_other_form(&self) -> Option<ProxyResponse> {
         let mirrored = in_other_form(self.client, &self.mirrored)?;
-        let other = Visit { mirrored, source: self.source.clone(), ..*self };
+        let other = MirrorVisit { mirrored, source: self.source.clone(), ..*self };
         let response =
             other.run().await.ok().filter(|response| response.head.status().as_u16() < 400)?;
         self.if_readable(response, &other.mirrored)
@@ -51,7 +51,7 @@ impl Visit<'_> {
     /// A 404, if a path that the client may turn to is stored for it. It would give up after a 5xx.
     pub(super) async fn refer_to_alternative(&self) -> Option<ProxyResponse> {
         let preset = self.client.preset()?;
-        let Located { place, target, .. } = &*self.mirrored.located;
+        let LocatedResource { place, target, .. } = &*self.mirrored.located;
         let is_offline = self.client.route.settings.offline;
         // The loss of a kept file stays an error.
         if self.mirrors.store.is_kept_anywhere(&target.key) {
@@ -80,7 +80,11 @@ impl Visit<'_> {
         false
     }
 
-    fn if_readable(&self, mut response: ProxyResponse, form: &Mirrored) -> Option<ProxyResponse> {
+    fn if_readable(
+        &self,
+        mut response: ProxyResponse,
+        form: &MirrorRequest,
+    ) -> Option<ProxyResponse> {
         let accept = text(&self.client.headers, &ACCEPT);
         let content_type = text(response.head.headers(), &CONTENT_TYPE);
         if response.head.status().is_success()
@@ -111,12 +115,12 @@ impl MirrorService {
     }
 }
 
-fn in_other_form(request: &ProxyRequest, mirrored: &Mirrored) -> Option<Mirrored> {
+fn in_other_form(request: &ProxyRequest, mirrored: &MirrorRequest) -> Option<MirrorRequest> {
     let located = &*mirrored.located;
     let accept = request.preset()?.other_form(located.resource.accept)?;
     let resource = Resource { accept, ..located.resource.clone() };
-    Some(Mirrored {
-        located: Arc::new(Located { resource, ..located.clone() }),
+    Some(MirrorRequest {
+        located: Arc::new(LocatedResource { resource, ..located.clone() }),
         ..mirrored.clone()
     })
 }

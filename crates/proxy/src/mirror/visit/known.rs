@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::CacheStatus;
 use straightway_mirrors::{Form, HubQuestion, HubRequest, Place};
 
-use super::{Visit, as_client, joined, opens, set_body};
+use super::{MirrorVisit, as_client, joined, opens, set_body};
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::mirror::former;
 use crate::mirror::reader::{NodePath, OwnReader};
@@ -26,7 +26,7 @@ const MAX_TRIES: usize = 32;
 #[derive(Debug, Clone, Copy)]
 pub(in crate::mirror) struct FromList;
 
-impl Visit<'_> {
+impl MirrorVisit<'_> {
     /// Answers from stored lists and from the names of other revisions. `None`: the node does not know the answer.
     pub(super) async fn known(&self) -> Option<ProxyResponse> {
         let hub = self.hub_request();

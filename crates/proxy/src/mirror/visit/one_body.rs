@@ -6,14 +6,14 @@ use http::header::{CONTENT_LENGTH, ETAG};
 use http::{HeaderMap, Method, Response, StatusCode};
 use straightway_mirrors::Digest;
 
-use super::{Visit, opens};
+use super::{MirrorVisit, opens};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::reader::NodePath;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, parsed};
-use crate::route::Located;
+use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorRequest, MirrorStep, parsed};
+use crate::route::LocatedResource;
 
-impl Visit<'_> {
+impl MirrorVisit<'_> {
     /// The name for everybody, if its body is here. Only the service's answer to a request without a login makes that name.
     pub(super) async fn public_name(&self) -> Option<ProxyResponse> {
         let stored = self.reader().stored(&self.node_path(), MirrorStep::Name).await?;
@@ -24,7 +24,7 @@ impl Visit<'_> {
         if lacks_digest || !self.has_body(&stored.head).await || self.has_whole().await {
             return None;
         }
-        let name = Mirrored { step: MirrorStep::Name, ..self.mirrored.clone() };
+        let name = MirrorRequest { step: MirrorStep::Name, ..self.mirrored.clone() };
         if let Some(fresh) = self.stored(name, false).await
             && fresh.head.headers().get(ETAG) == stored.head.headers().get(ETAG)
         {
@@ -36,7 +36,8 @@ impl Visit<'_> {
 
     /// Whether any version lies under the URL. It has to be renewed then, because the node reads it as the index that clients have got.
     async fn has_whole(&self) -> bool {
-        let located = Arc::new(Located { listing: None, ..(*self.mirrored.located).clone() });
+        let located =
+            Arc::new(LocatedResource { listing: None, ..(*self.mirrored.located).clone() });
         let reader = self.reader();
         let path = NodePath { located, ..self.node_path() };
         let request = reader.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());

@@ -12,7 +12,7 @@ use straightway_mirrors::record::{ArtifactRecord, StoredRecord, hub_answer};
 use straightway_mirrors::{ArtifactName, HubQuestion, HubRequest, Place, Preset, file_of_raw};
 use tokio::time::timeout;
 
-use super::{Answer, Visit, as_client, finish, locate, own_answer};
+use super::{Answer, MirrorVisit, as_client, finish, locate, own_answer};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::hot::AnswerBasis;
 use crate::mirror::lfs::read_all;
@@ -24,7 +24,7 @@ use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
-use crate::route::{Routed, spelling};
+use crate::route::{MirrorRouting, spelling};
 use crate::upstream::{OriginError, RequestBody};
 
 /// Longest body of a `paths-info`.
@@ -143,10 +143,10 @@ impl OwnModelVisit<'_> {
             fields,
             client.client.clone(),
         );
-        let Routed::Cached(located) = locate(&pinned) else {
+        let MirrorRouting::Cached(located) = locate(&pinned) else {
             return Err(OriginError::OwnModel.into());
         };
-        let (visit, _) = Visit::new(mirrors, &pinned, self.preset, *located, source.clone());
+        let (visit, _) = MirrorVisit::new(mirrors, &pinned, self.preset, *located, source.clone());
         let response = finish(client, self.preset, visit.run().await?);
         let pull = Pull::of(client, self.preset, &self.place, &response.head);
         visit.count(pull.as_ref());

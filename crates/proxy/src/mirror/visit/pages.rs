@@ -21,18 +21,18 @@ use straightway_mirrors::record::{
 use straightway_mirrors::{Form, Resource, Rewrite};
 use tokio::task::spawn_blocking;
 
-use super::Visit;
+use super::MirrorVisit;
 use super::known::from_list;
 use crate::cache::response::ProxyResponse;
 use crate::mirror::lists::bytes_of;
 use crate::mirror::reader::NodePath;
-use crate::mirror::recent::Reuse;
+use crate::mirror::recent::ReusePolicy;
 use crate::mirror::recorded::RecordReader;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, set};
-use crate::route::{Located, Routed};
+use crate::route::{LocatedResource, MirrorRouting};
 
 /// Longest page that is read into memory. The records take the place of a longer one.
 const MAX_PAGE_BYTES: usize = 64 << 20;
@@ -46,7 +46,7 @@ struct AddedRecords {
     has_each_file: bool,
 }
 
-impl Visit<'_> {
+impl MirrorVisit<'_> {
     /// Builds a package's page without the service. `None` if the service's last page will do, or nothing is known.
     pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
         let client = self.client;
@@ -77,7 +77,7 @@ impl Visit<'_> {
         if tag.is_some() && whole.get(&key).is_some() {
             return None;
         }
-        let reuse = if tag.is_some() { self.mirrors.reuse(true) } else { Reuse::default() };
+        let reuse = if tag.is_some() { self.mirrors.reuse(true) } else { ReusePolicy::default() };
         // The client's own response may be a 304, or have no body.
         let sent = match reader.stored(&path, MirrorStep::Whole).await {
             None => reader.send(request).await?,
@@ -155,7 +155,7 @@ impl Visit<'_> {
         let mut get = self.client.derived(Method::GET, HeaderMap::new());
         get.client.takes_mapped = false;
         get.client.former_links = former_links;
-        let visit = Visit {
+        let visit = MirrorVisit {
             client: &get,
             mirrored: self.mirrored.clone(),
             source: self.source.clone(),
@@ -175,7 +175,7 @@ impl Visit<'_> {
         located.resource.rewrite().filter(|rewrite| rewrite.names_node())?;
         let full = reader.locate(&located.place.path)?;
         let resource = Resource { form: Form::Document(None), ..full.located.resource.clone() };
-        let located = Arc::new(Located { resource, ..(*full.located).clone() });
+        let located = Arc::new(LocatedResource { resource, ..(*full.located).clone() });
         let stored = reader.stored(&NodePath { located, ..full }, MirrorStep::Whole).await?;
         bytes_of(stored, MAX_PAGE_BYTES).await.ok()
     }
@@ -246,7 +246,7 @@ impl Visit<'_> {
             let path = link.strip_prefix(&node).unwrap_or(&link);
             if path.starts_with(&route.settings.path)
                 && let Ok(uri) = path.parse()
-                && let Routed::Cached(located) = route.locate(&uri, "")
+                && let MirrorRouting::Cached(located) = route.locate(&uri, "")
                 && located.resource.form == Form::File
             {
                 // A signed link is stored without its query, and earlier versions have stored a file as its client spelled it.

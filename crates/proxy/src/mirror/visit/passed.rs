@@ -21,7 +21,7 @@ use crate::mirror::steps::StepSource;
 use crate::ranges::content_range;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
-use crate::route::Routed;
+use crate::route::MirrorRouting;
 
 /// The user name shown for a token that only the service could check. The answer grants nothing.
 const UNVERIFIED: &str = "(unverified)";
@@ -147,7 +147,7 @@ impl PassedVisit<'_> {
             fields,
             self.client.client.clone(),
         ));
-        if !matches!(locate(&request), Routed::Cached(_)) {
+        if !matches!(locate(&request), MirrorRouting::Cached(_)) {
             return None;
         }
         let mut response =

@@ -6,7 +6,7 @@ use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::{referrer_list, referrers_tag, tag_list, tags_in};
 
 use super::known::from_list;
-use super::{Visit, opens};
+use super::{MirrorVisit, opens};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::lists::bytes_of;
 use crate::mirror::recorded::RecordReader;
@@ -15,7 +15,7 @@ use crate::request::mirrored::{BodyName, DIGEST, MirrorStep, parsed};
 /// Longest stored list that is read.
 const MAX_LIST_BYTES: usize = 4 << 20;
 
-impl Visit<'_> {
+impl MirrorVisit<'_> {
     /// Answers a request about an image from its records. `last` has the fields of the registry's last answer. `None`
     /// if the records add nothing to it.
     pub(super) async fn recorded_image(

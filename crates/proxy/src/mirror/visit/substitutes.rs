@@ -12,7 +12,7 @@ use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{Class, Form, HubRequest, Preset};
 
 use super::known::FromList;
-use super::{Answer, SILENT_ORIGIN_TIMEOUT, Visit, has_failed, own_answer};
+use super::{Answer, MirrorVisit, SILENT_ORIGIN_TIMEOUT, has_failed, own_answer};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
 use crate::mirror::hot::AnswerBasis;
@@ -21,7 +21,7 @@ use crate::mirror::steps::StepSource;
 use crate::origin::peers::Peers;
 use crate::origin::verdict::is_withdrawal;
 use crate::reason::Reason;
-use crate::request::mirrored::{MirrorStep, Mirrored};
+use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::upstream::{OriginError, StatusClass};
 
 /// How long a silent service is awaited before substitutes are tried. It exceeds [`SILENT_ORIGIN_TIMEOUT`], so that a
@@ -78,7 +78,7 @@ enum Shortfall {
     Answered(HeaderMap),
 }
 
-impl Visit<'_> {
+impl MirrorVisit<'_> {
     /// Answers the client, with a substitute if the service's answer falls short.
     pub(super) async fn answer(&self) -> Answer {
         let mut running = pin!(self.run());
@@ -266,8 +266,8 @@ impl Visit<'_> {
     async fn answer_for_everybody(&self) -> Option<ProxyResponse> {
         self.mirrored.credentials.as_ref()?;
         let mirrored =
-            Mirrored { credentials: None, listed: Arc::default(), ..self.mirrored.clone() };
-        let everybody = Visit { mirrored, source: self.source.clone(), ..*self };
+            MirrorRequest { credentials: None, listed: Arc::default(), ..self.mirrored.clone() };
+        let everybody = MirrorVisit { mirrored, source: self.source.clone(), ..*self };
         everybody.answer().await.ok().filter(is_for_everybody)
     }
 

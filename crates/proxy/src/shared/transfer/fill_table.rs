@@ -15,7 +15,7 @@ use super::schedule::{SliceSchedule, SliceState};
 use super::shared_body::SharedBody;
 use crate::bounded_table::BoundedTable;
 use crate::request::ProxyRequest;
-use crate::store::attributes::Slices;
+use crate::store::attributes::SliceLayout;
 use crate::store::stored_response::SlicedBody;
 use crate::store::transient::TransientBody;
 
@@ -165,7 +165,11 @@ impl FillTable {
     }
 
     /// Whether a request should not join the fill of a body that is not kept: it has no reader left, or the request may store the body.
-    pub(crate) fn is_useless_to(&self, request: &ProxyRequest, slices: Option<Slices>) -> bool {
+    pub(crate) fn is_useless_to(
+        &self,
+        request: &ProxyRequest,
+        slices: Option<SliceLayout>,
+    ) -> bool {
         let fill = slices.and_then(|slices| self.fills.lock().get(&slices.number).cloned());
         fill.filter(|fill| fill.transient.is_some()).is_some_and(|fill| {
             request.is_warming() || fill.state.lock().schedule.interests.is_empty()

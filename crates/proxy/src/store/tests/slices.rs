@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::request::mirrored::IMPORTED;
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{Route, RouteSettings};
-use crate::store::attributes::Slices;
+use crate::store::attributes::SliceLayout;
 use crate::store::complete::ResponseUpload;
 use crate::store::responses::{ResponseStore, now};
 use crate::store::stored_response::SlicedBody;
@@ -37,8 +37,8 @@ fn bytes(upload: u64, index: u64) -> Bytes {
     random_bytes(upload * SLICES + index, SLICE_BYTES).into()
 }
 
-fn slices(upload: u64) -> Slices {
-    Slices { number: upload, len: SLICE_BYTES as u64, is_striped: true }
+fn slices(upload: u64) -> SliceLayout {
+    SliceLayout { number: upload, len: SLICE_BYTES as u64, is_striped: true }
 }
 
 impl Member {
@@ -91,7 +91,7 @@ impl Member {
 
     /// An upload of the whole body that lacks only its head.
     async fn send_whole(&self, upload: u64) -> ResponseUpload<'_> {
-        let slices = Slices { is_striped: false, ..slices(upload) };
+        let slices = SliceLayout { is_striped: false, ..slices(upload) };
         let mut whole =
             ResponseUpload::striped(&self.store, &self.request, self.head(), (slices, LEN));
         for index in 0..SLICES {
@@ -107,7 +107,7 @@ impl Member {
     }
 
     /// As a fetch stores it: no slice is verified.
-    async fn store_head(&self, slices: Slices) -> SlicedBody {
+    async fn store_head(&self, slices: SliceLayout) -> SlicedBody {
         let head = self.head();
         let entry = self.store.store_head(&self.request, &head, slices, || false).await;
         entry.unwrap().unwrap().sliced().unwrap()
@@ -153,7 +153,7 @@ async fn an_import_adds_the_slices_that_are_missing_or_damaged() {
 #[tokio::test]
 async fn an_import_replaces_the_slices_that_nobody_has_verified() {
     let member = Member::new().await;
-    let fetched = member.store_head(Slices { is_striped: false, ..slices(1) }).await;
+    let fetched = member.store_head(SliceLayout { is_striped: false, ..slices(1) }).await;
     member.send(1, 0..2).await;
     member.import(2, 1..3).await.unwrap();
     assert_eq!(member.sources().await, [0, 2, 2, 0]);
@@ -255,7 +255,7 @@ async fn stray_slices_stay_if_their_head_has_come_since_they_were_listed() {
 async fn neither_an_import_nor_a_census_relies_on_slices_that_a_fill_is_about_to_discard() {
     let member = Member::new().await;
     let _transient = member.store.transient.add(slices(1));
-    let shared = member.store_head(Slices { is_striped: false, ..slices(1) }).await;
+    let shared = member.store_head(SliceLayout { is_striped: false, ..slices(1) }).await;
     let stems = [member.request.key().to_owned()];
     assert_eq!(member.store.replicas(&stems).await, Some(vec![Vec::new()]));
 
@@ -270,7 +270,7 @@ async fn neither_an_import_nor_a_census_relies_on_slices_that_a_fill_is_about_to
 async fn a_fill_that_gives_up_leaves_the_kept_body_that_an_import_is_adding_to() {
     let member = Member::new().await;
     member.keep().await;
-    let fetched = member.store_head(Slices { is_striped: false, ..slices(1) }).await;
+    let fetched = member.store_head(SliceLayout { is_striped: false, ..slices(1) }).await;
     member.send(2, 0..2).await;
     let (imported, ()) =
         tokio::join!(member.upload(2).finish(), member.store.give_up_body(&fetched));

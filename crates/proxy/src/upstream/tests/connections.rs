@@ -26,7 +26,7 @@ async fn a_connection_is_used_again_after_each_kind_of_end() -> Result {
         ok(""),
     ];
     let requests = script.len();
-    let mut origin = Mock::start(vec![script]).await?;
+    let mut origin = MockOrigin::start(vec![script]).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
     for _ in 0..requests {
@@ -39,7 +39,7 @@ async fn a_connection_is_used_again_after_each_kind_of_end() -> Result {
 #[tokio::test]
 async fn a_body_that_is_given_up_closes_its_connection() -> Result {
     let endless = answer("HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\n\r\nbody");
-    let origin = Mock::start(vec![vec![endless, ok("")], vec![ok("next")]]).await?;
+    let origin = MockOrigin::start(vec![vec![endless, ok("")], vec![ok("next")]]).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
     let mut body = client.send(&route, get()?).await?.into_body();
@@ -52,7 +52,7 @@ async fn a_body_that_is_given_up_closes_its_connection() -> Result {
 #[tokio::test]
 async fn requests_beyond_the_limit_wait_for_a_connection() -> Result {
     let limit = crate::upstream::pool::MAX_CONNECTIONS;
-    let mut origin = Mock::start(vec![vec![ok("x"); 2]; limit]).await?;
+    let mut origin = MockOrigin::start(vec![vec![ok("x"); 2]; limit]).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
     let mut bodies = Vec::new();
@@ -92,7 +92,7 @@ async fn a_connection_that_was_signed_in_serves_no_other_request() -> Result {
     {
         // The socket of a long body is taken from hyper, and returns to the pool in another way.
         for len in [0, 5, 300_000] {
-            let mut origin = Mock::start(vec![vec![ok(&text(len)); 2]; 2]).await?;
+            let mut origin = MockOrigin::start(vec![vec![ok(&text(len)); 2]; 2]).await?;
             let client = client()?;
             let route = route(vec![origin.address()]);
             let is_marked =
@@ -110,7 +110,7 @@ async fn a_connection_that_was_signed_in_serves_no_other_request() -> Result {
 async fn only_the_challenged_client_continues_on_its_connection() -> Result {
     let challenge = answer("HTTP/1.1 401 Unauthorized\r\nContent-Length: 2\r\n\r\nno");
     let scripts = vec![vec![challenge, ok("own"), ok("")], vec![ok(""); 2], vec![ok("")]];
-    let mut origin = Mock::start(scripts).await?;
+    let mut origin = MockOrigin::start(scripts).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
     let first = LoginHandshake::default();
@@ -126,10 +126,10 @@ async fn only_the_challenged_client_continues_on_its_connection() -> Result {
 async fn streams_and_long_polls_leave_room_for_other_requests() -> Result {
     let limit = crate::upstream::pool::MAX_STARTING;
     let stream = answer("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n");
-    let mut scripts = vec![vec![stream, Act::Hang]; limit];
-    scripts.extend(vec![vec![Act::Hang]; limit]);
+    let mut scripts = vec![vec![stream, MockAction::Hang]; limit];
+    scripts.extend(vec![vec![MockAction::Hang]; limit]);
     scripts.push(vec![ok("page")]);
-    let mut origin = Mock::start(scripts).await?;
+    let mut origin = MockOrigin::start(scripts).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
     let mut streams = Vec::new();

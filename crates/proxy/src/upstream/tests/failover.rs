@@ -11,7 +11,7 @@ use crate::upstream::OriginError;
 async fn a_closed_connection_costs_a_get_nothing() -> Result {
     // The first connection takes the second request and closes without an answer.
     let scripts = vec![vec![ok("one"), answer("")], vec![ok("two")]];
-    let mut origin = Mock::start(scripts).await?;
+    let mut origin = MockOrigin::start(scripts).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
     assert_eq!(fetch(&client, &route).await?, "one");
@@ -28,8 +28,8 @@ async fn a_closed_connection_costs_a_get_nothing() -> Result {
 async fn a_request_that_changes_something_is_sent_once() -> Result {
     for (method, body) in [(Method::POST, ""), (Method::POST, "body"), (Method::DELETE, "")] {
         // Both connections close without an answer to the request, whichever it takes.
-        let mut first = Mock::start(vec![vec![ok(""), answer("")], vec![answer("")]]).await?;
-        let mut second = Mock::start(vec![vec![ok("elsewhere")]]).await?;
+        let mut first = MockOrigin::start(vec![vec![ok(""), answer("")], vec![answer("")]]).await?;
+        let mut second = MockOrigin::start(vec![vec![ok("elsewhere")]]).await?;
         let client = client()?;
         let route = route(vec![first.address(), second.address()]);
         fetch(&client, &route).await?;
@@ -43,7 +43,7 @@ async fn a_request_that_changes_something_is_sent_once() -> Result {
 #[tokio::test]
 async fn the_first_origin_that_can_be_reached_answers() -> Result {
     let dead = server(closed_port().await?);
-    let mut alive = Mock::start(vec![vec![ok("a"), ok("b")]]).await?;
+    let mut alive = MockOrigin::start(vec![vec![ok("a"), ok("b")]]).await?;
     let client = client()?;
     let route = route(vec![dead, alive.address()]);
     // A body that was not begun may go to the next origin.
@@ -57,8 +57,8 @@ async fn the_first_origin_that_can_be_reached_answers() -> Result {
 
 #[tokio::test]
 async fn an_origin_that_closes_at_once_is_passed_over() -> Result {
-    let closing = Mock::start(vec![vec![answer("")]]).await?;
-    let alive = Mock::start(vec![vec![ok("alive")]]).await?;
+    let closing = MockOrigin::start(vec![vec![answer("")]]).await?;
+    let alive = MockOrigin::start(vec![vec![ok("alive")]]).await?;
     let route = route(vec![closing.address(), alive.address()]);
     assert_eq!(fetch(&client()?, &route).await?, "alive");
     Ok(())
@@ -84,8 +84,8 @@ async fn origins_that_were_unreachable_are_tried_when_there_is_no_other() -> Res
 #[tokio::test]
 async fn an_origin_that_answers_on_a_kept_connection_is_not_skipped() -> Result {
     // The only connection that the first origin accepts.
-    let first = Mock::start(vec![vec![ok("a"), ok("b"), ok("c")]]).await?;
-    let second = Mock::start(vec![vec![ok("elsewhere"); 2]]).await?;
+    let first = MockOrigin::start(vec![vec![ok("a"), ok("b"), ok("c")]]).await?;
+    let second = MockOrigin::start(vec![vec![ok("elsewhere"); 2]]).await?;
     let client = client()?;
     let alone = route(vec![first.address()]);
     let both = route(vec![first.address(), second.address()]);
@@ -99,7 +99,7 @@ async fn an_origin_that_answers_on_a_kept_connection_is_not_skipped() -> Result 
 
 #[tokio::test]
 async fn each_origin_is_asked_under_its_own_name_and_path() -> Result {
-    let mut alive = Mock::start(vec![vec![ok("")]]).await?;
+    let mut alive = MockOrigin::start(vec![vec![ok("")]]).await?;
     let below = |port, path: &str| match server(port) {
         OriginAddress::Server { scheme, authority, .. } => {
             OriginAddress::Server { scheme, authority, path: Some(path.to_owned()) }

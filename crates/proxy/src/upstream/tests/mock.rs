@@ -17,7 +17,7 @@ pub(super) type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Erro
 
 /// An origin's reaction to a request that it has read.
 #[derive(Debug, Clone)]
-pub(super) enum Act {
+pub(super) enum MockAction {
     /// Sends these bytes and waits for the next request.
     Answer(Vec<u8>),
     /// Sends nothing and keeps the connection.
@@ -25,14 +25,14 @@ pub(super) enum Act {
 }
 
 /// A running origin. A connection is closed after the last act of its script.
-pub(super) struct Mock {
+pub(super) struct MockOrigin {
     pub(super) port: u16,
     requests: mpsc::UnboundedReceiver<(usize, String)>,
 }
 
-impl Mock {
+impl MockOrigin {
     /// Starts an origin on a free port, with a script for each connection in the order of their arrival. It refuses further ones.
-    pub(super) async fn start(connections: Vec<Vec<Act>>) -> Result<Self> {
+    pub(super) async fn start(connections: Vec<Vec<MockAction>>) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
         let (seen, requests) = mpsc::unbounded_channel();
@@ -65,7 +65,7 @@ impl Mock {
 pub(super) async fn play(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     number: usize,
-    script: Vec<Act>,
+    script: Vec<MockAction>,
     seen: mpsc::UnboundedSender<(usize, String)>,
 ) -> io::Result<()> {
     for act in script {
@@ -80,22 +80,22 @@ pub(super) async fn play(
         stream.read_exact(&mut request[start..]).await?;
         let _ = seen.send((number, String::from_utf8_lossy(&request).into_owned()));
         match act {
-            Act::Answer(bytes) => {
+            MockAction::Answer(bytes) => {
                 stream.write_all(&bytes).await?;
                 stream.flush().await?;
             }
-            Act::Hang => std::future::pending().await,
+            MockAction::Hang => std::future::pending().await,
         }
     }
     stream.shutdown().await
 }
 
-pub(super) fn answer(bytes: impl AsRef<[u8]>) -> Act {
-    Act::Answer(bytes.as_ref().to_vec())
+pub(super) fn answer(bytes: impl AsRef<[u8]>) -> MockAction {
+    MockAction::Answer(bytes.as_ref().to_vec())
 }
 
 /// A whole response with this body.
-pub(super) fn ok(body: &str) -> Act {
+pub(super) fn ok(body: &str) -> MockAction {
     answer(format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()))
 }
 

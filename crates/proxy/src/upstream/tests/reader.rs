@@ -14,11 +14,11 @@ use super::mock::*;
 use crate::upstream::{BodyReader, OriginError};
 
 /// A response that announces `len` bytes.
-fn announcing(version: &str, fields: &str, len: usize, body: &str) -> Act {
+fn announcing(version: &str, fields: &str, len: usize, body: &str) -> MockAction {
     answer(format!("HTTP/{version} 200 OK\r\n{fields}Content-Length: {len}\r\n\r\n{body}"))
 }
 
-fn chunked(body: &str) -> Act {
+fn chunked(body: &str) -> MockAction {
     let head = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
     answer(format!("{head}{:x}\r\n{body}\r\n0\r\nLate: 1\r\n\r\n", body.len()))
 }
@@ -29,7 +29,7 @@ async fn bodies_of_every_kind_arrive_whole_over_one_connection() -> Result {
     let mut script: Vec<_> = bodies.iter().map(|body| ok(body)).collect();
     // It enlarges hyper's buffer, so that hyper may read all of the next body together with its head.
     script[4] = chunked(&bodies[4]);
-    let mut origin = Mock::start(vec![script]).await?;
+    let mut origin = MockOrigin::start(vec![script]).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
     for body in &bodies {
@@ -44,7 +44,8 @@ async fn bodies_of_every_kind_arrive_whole_over_one_connection() -> Result {
 async fn a_long_body_that_breaks_off_or_stalls_ends_with_an_error() -> Result {
     let body = text(200_000);
     let short = announcing("1.1", "", body.len() + 1, &body);
-    let origin = Mock::start(vec![vec![short.clone()], vec![short, Act::Hang]]).await?;
+    let origin =
+        MockOrigin::start(vec![vec![short.clone()], vec![short, MockAction::Hang]]).await?;
     let client = client()?;
     let mut route = route(vec![origin.address()]);
     let (found, error) = read(open(&client, &route).await?).await;
@@ -60,7 +61,7 @@ async fn a_connection_that_the_server_will_close_is_not_used_again() -> Result {
     let body = text(200_000);
     for (version, fields) in [("1.1", "Connection: close\r\n"), ("1.0", "")] {
         let first = vec![announcing(version, fields, body.len(), &body), ok("used again")];
-        let origin = Mock::start(vec![first, vec![ok("next")]]).await?;
+        let origin = MockOrigin::start(vec![first, vec![ok("next")]]).await?;
         let client = client()?;
         let route = route(vec![origin.address()]);
         assert!(read(open(&client, &route).await?).await.0 == body);
@@ -75,8 +76,8 @@ async fn bytes_beyond_a_long_body_are_not_the_next_response() -> Result {
     let forged = format!("{body}HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nforged");
     // The surplus stays in the socket. If an earlier body has enlarged hyper's buffer, hyper may find it instead.
     for earlier in [ok(""), chunked(&text(1_000_000))] {
-        let first = vec![earlier, announcing("1.1", "", body.len(), &forged), Act::Hang];
-        let origin = Mock::start(vec![first, vec![ok("next")]]).await?;
+        let first = vec![earlier, announcing("1.1", "", body.len(), &forged), MockAction::Hang];
+        let origin = MockOrigin::start(vec![first, vec![ok("next")]]).await?;
         let client = client()?;
         let route = route(vec![origin.address()]);
         fetch(&client, &route).await?;

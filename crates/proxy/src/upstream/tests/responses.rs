@@ -15,7 +15,7 @@ use crate::upstream::{OriginBody, OriginError};
 
 #[tokio::test]
 async fn requests_go_out_as_they_are() -> Result {
-    let mut origin = Mock::start(vec![vec![ok("body")]]).await?;
+    let mut origin = MockOrigin::start(vec![vec![ok("body")]]).await?;
     let mut request = get()?;
     *request.uri_mut() = "/a%3Fb/../c//?d=%zz".parse()?;
     client()?.send(&route(vec![origin.address()]), request).await?;
@@ -29,7 +29,7 @@ async fn requests_go_out_as_they_are() -> Result {
 
 #[tokio::test]
 async fn a_request_that_comes_back_from_the_origin_is_refused() -> Result {
-    let mut origin = Mock::start(vec![vec![ok("")]]).await?;
+    let mut origin = MockOrigin::start(vec![vec![ok("")]]).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
     client.send(&route, get()?).await?;
@@ -58,7 +58,7 @@ async fn the_end_of_a_body_is_certain_if_the_origin_says_so() -> Result {
         ("Content-Length: 0\r\n\r\n", true, ""),
     ] {
         let origin =
-            Mock::start(vec![vec![answer(format!("HTTP/1.1 200 OK\r\n{response}"))]]).await?;
+            MockOrigin::start(vec![vec![answer(format!("HTTP/1.1 200 OK\r\n{response}"))]]).await?;
         let answer = client()?.send(&route(vec![origin.address()]), get()?).await?;
         assert_eq!(answer.body().has_certain_end(), certain, "{response}");
         assert_eq!(answer.into_body().collect().await?.to_bytes(), body, "{response}");
@@ -75,7 +75,7 @@ async fn a_body_that_is_cut_off_ends_with_an_error() -> Result {
         "Transfer-Encoding: chunked\r\n\r\n4\r\nbody\r\nx\r\n",
     ] {
         let origin =
-            Mock::start(vec![vec![answer(format!("HTTP/1.1 200 OK\r\n{response}"))]]).await?;
+            MockOrigin::start(vec![vec![answer(format!("HTTP/1.1 200 OK\r\n{response}"))]]).await?;
         let answer = client()?.send(&route(vec![origin.address()]), get()?).await?;
         let result = answer.into_body().collect().await;
         assert!(matches!(result, Err(OriginError::Broken(_))), "{response}: {result:?}");
@@ -98,7 +98,7 @@ async fn heads_that_make_no_sense_are_refused() -> Result {
         ("HTTP/1.1 200 OK\r\nX-A : 1\r\nX-B: 1\r\n 2\r\n\r\n".to_owned(), true),
         ("HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 200 OK\r\n\r\n".to_owned(), true),
     ] {
-        let origin = Mock::start(vec![vec![answer(&response)]]).await?;
+        let origin = MockOrigin::start(vec![vec![answer(&response)]]).await?;
         let result = client()?.send(&route(vec![origin.address()]), get()?).await;
         let shown = &response[..response.len().min(100)];
         match result {
@@ -114,7 +114,7 @@ async fn heads_that_make_no_sense_are_refused() -> Result {
 async fn an_origin_that_sends_nothing_is_late() -> Result {
     let limit = Duration::from_millis(50);
     for (method, body) in [(Method::GET, ""), (Method::PUT, "body")] {
-        let origin = Mock::start(vec![vec![Act::Hang]]).await?;
+        let origin = MockOrigin::start(vec![vec![MockAction::Hang]]).await?;
         let mut route = route(vec![origin.address()]);
         route.settings.response_timeout = limit;
         let result = client()?.send(&route, request(method, body)?).await;
@@ -122,7 +122,7 @@ async fn an_origin_that_sends_nothing_is_late() -> Result {
     }
     // Here it stops after half of the body: the connection waits for another request.
     let half = answer("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nbody");
-    let origin = Mock::start(vec![vec![half, Act::Hang]]).await?;
+    let origin = MockOrigin::start(vec![vec![half, MockAction::Hang]]).await?;
     let mut route = route(vec![origin.address()]);
     route.settings.stall_timeout = limit;
     let mut body = client()?.send(&route, get()?).await?.into_body();
@@ -137,7 +137,7 @@ async fn an_origin_that_sends_nothing_is_late() -> Result {
 async fn requests_bytes_and_errors_are_counted_by_origin() -> Result {
     let unavailable = answer("HTTP/1.1 503 No\r\nContent-Length: 2\r\n\r\nno");
     let cut_off = answer("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nbody");
-    let origin = Mock::start(vec![vec![ok("body"), unavailable, cut_off]]).await?;
+    let origin = MockOrigin::start(vec![vec![ok("body"), unavailable, cut_off]]).await?;
     let client = client()?;
     let closed = server(closed_port().await?);
     let route = route(vec![closed, origin.address()]);

@@ -106,7 +106,7 @@ async fn https_goes_through_a_tunnel_that_the_proxy_may_refuse() -> Result {
                     proxy-authorization: Basic bWU6cHc=\r\n\r\nlocalhost false";
     let client = client()?;
     assert_eq!(fetch(&client, &route).await?, expected);
-    let refusing = Mock::start(vec![vec![answer("HTTP/1.1 403 Forbidden\r\n\r\n")]]).await?;
+    let refusing = MockOrigin::start(vec![vec![answer("HTTP/1.1 403 Forbidden\r\n\r\n")]]).await?;
     route.settings.proxy = Some(proxy(refusing.port)?);
     let result = client.send(&route, get()?).await;
     assert!(matches!(result, Err(OriginError::ProxyRefused(StatusCode::FORBIDDEN))), "{result:?}");
@@ -117,7 +117,7 @@ async fn https_goes_through_a_tunnel_that_the_proxy_may_refuse() -> Result {
 async fn a_busy_connection_is_replaced_when_it_is_old() -> Result {
     // Long enough for the socket to be taken from hyper and given back.
     let body = text(200_000);
-    let mut origin = Mock::start(vec![vec![ok(&body); 9]; 2]).await?;
+    let mut origin = MockOrigin::start(vec![vec![ok(&body); 9]; 2]).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
     let mut connections = Vec::new();
