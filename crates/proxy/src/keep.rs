@@ -12,6 +12,7 @@ use crate::proxy::Proxy;
 use crate::request::{ClientInfo, ProxyRequest, WARMING, looks_signed};
 use crate::route::{LocatedResource, MirrorRouting, Route, Routes, spelling};
 
+pub use crate::store::error::StoreError;
 pub use crate::store::kept::{KEPT_ELSEWHERE, StemContent, StoredPart};
 pub use crate::store::key_secret::KeySecret;
 pub use crate::store::replica::Replica;

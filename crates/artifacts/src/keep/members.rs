@@ -103,7 +103,7 @@ impl KeepMembers {
         for stems in stems.chunks(READS_AT_ONCE) {
             let found = join_all(stems.iter().map(|stem| responses.content_of(stem))).await;
             contents.extend(
-                found.into_iter().map(|content| content.unwrap_or_else(StemContent::unknown)),
+                found.into_iter().map(|content| content.unwrap_or_else(|_| StemContent::unknown())),
             );
         }
         contents

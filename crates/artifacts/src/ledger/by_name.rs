@@ -78,7 +78,7 @@ pub(super) async fn covered_responses(
     for (key, (root, version)) in listing.await.ok()?? {
         let mut content = StemContent::default();
         if kind.has_blobs() {
-            content = responses.content_of(&key).await.unwrap_or_else(StemContent::unknown);
+            content = responses.content_of(&key).await.unwrap_or_else(|_| StemContent::unknown());
         }
         let target = if kind.is_hub() { &content.commit } else { &content.digest };
         let is_pointer = goes(target.as_ref()) && version.is_some() && version != *target;

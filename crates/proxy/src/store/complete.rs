@@ -50,8 +50,7 @@ impl<'a> ResponseUpload<'a> {
         let head = Arc::new(head);
         let (sliced, writer) = if len > 2 * store.slice_len() && head.has_safe_validator() {
             let head_key = request.key().into();
-            let slices = store.new_slices(false);
-            let slices = slices.ok_or(CacheError::Closed)?;
+            let slices = store.new_slices(false)?;
             (Some(SlicedBody { head_key, head: head.clone(), slices, len }), None)
         } else {
             let (writer, _) = store.begin(request, &head, Some(len)).await?;

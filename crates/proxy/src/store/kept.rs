@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use straightway_cache::{CacheError, Object, Purge};
 use straightway_mirrors::HubRequest;
 
+use super::error::StoreError;
 use super::responses::{ResponseStore, hidden};
 use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
@@ -138,7 +139,7 @@ impl ResponseStore {
     }
 
     /// Summarizes the successful responses under a key prefix (stem).
-    pub async fn content_of(&self, stem: &str) -> Option<StemContent> {
+    pub async fn content_of(&self, stem: &str) -> Result<StemContent, StoreError> {
         let store = self.uncounted();
         // Only its slices lie below a blob.
         let forms = match ResponseKey::parse(stem).form {
@@ -150,18 +151,18 @@ impl ResponseStore {
         let forms =
             forms.iter().map(String::as_str).filter(|key| !ResponseKey::parse(key).is_slice());
         for key in [stem].into_iter().chain(forms) {
-            let entry = store.reopen(key).await.ok()?;
+            let entry = store.reopen(key).await?;
             if let Some(entry) = entry.filter(|entry| entry.head.status().as_u16() < 400) {
                 content = content.merged(self.content_in(&entry));
             }
         }
-        Some(content)
+        Ok(content)
     }
 
     /// As [`Self::purge`], for all responses under a stem. It adds no rule to the cache, so thousands of stems cost little.
     pub async fn purge_stem(&self, stem: &str) {
         let prefix = format!("{stem}#");
-        let forms = self.cache.try_sorted_keys(&prefix, MAX_PURGED_FORMS).await;
+        let forms = self.cache.try_sorted_keys(&prefix, MAX_PURGED_FORMS).await.ok();
         let keys = match forms.filter(|forms| forms.len() < MAX_PURGED_FORMS) {
             Some(forms) => forms.into_iter().map(Purge::Key).collect(),
             None => vec![Purge::Prefix(prefix)],

@@ -7,9 +7,11 @@ use http::StatusCode;
 use http::header::{ETAG, LAST_MODIFIED, LOCATION};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use straightway_cache::CacheError;
 use straightway_mirrors::{Digest, Hasher, HubRequest};
 
 use super::attributes::{DecodedAttributes, SliceLayout, describe};
+use super::error::StoreError;
 use super::held::HeldSlices;
 use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
@@ -93,20 +95,20 @@ impl Replica {
 
 impl ResponseStore {
     /// Lists this member's responses under each key prefix (stem), except error responses. Reads only heads.
-    pub async fn replicas(&self, stems: &[String]) -> Option<Vec<Vec<Replica>>> {
+    pub async fn replicas(&self, stems: &[String]) -> Result<Vec<Vec<Replica>>, StoreError> {
         if self.is_stalled() {
-            return None;
+            return Err(CacheError::Stalled.into());
         }
         let store = self.clone();
         let stems = stems.to_vec();
         let listing = tokio::task::spawn_blocking(move || {
             stems.into_iter().map(|stem| store.replicas_under(stem)).collect()
         });
-        tokio::time::timeout(LIST_TIMEOUT, listing).await.ok()?.ok()?
+        tokio::time::timeout(LIST_TIMEOUT, listing).await.map_err(|_| CacheError::Stalled)??
     }
 
     /// Lists this member's responses under one stem. Blocks.
-    fn replicas_under(&self, stem: String) -> Option<Vec<Replica>> {
+    fn replicas_under(&self, stem: String) -> Result<Vec<Replica>, StoreError> {
         let prefix = format!("{stem}#");
         let mut keys = BTreeSet::from([stem]);
         let add = |key: &str| {
@@ -116,37 +118,40 @@ impl ResponseStore {
             );
         };
         if !self.each_key(&[prefix], add) {
-            return None;
+            return Err(StoreError::KeysUnreadable);
         }
         let inspect = |key: &str| self.cache.untimed().disk_of(key).try_inspect(key);
         let mut replicas = Vec::new();
         for key in &keys {
             // A purge of its list leaves a variant behind.
             if let Some((of_list, number, _)) = as_variant(key) {
-                let list = inspect(of_list).ok()?.as_ref().and_then(describe);
+                let list = inspect(of_list)?.as_ref().and_then(describe);
                 if !matches!(list, Some(DecodedAttributes::Variants(list)) if list.number == number)
                 {
                     continue;
                 }
             }
-            let entry = inspect(key).ok()?.and_then(StoredResponse::of);
+            let entry = inspect(key)?.and_then(StoredResponse::of);
             replicas.extend(entry.and_then(|entry| self.replica_of(&entry)));
         }
-        Some(replicas)
+        Ok(replicas)
     }
 
     /// Removes parts that other members have. Clients get them from there.
-    pub async fn drop_parts(&self, replica: &Replica, parts: Vec<u64>) -> Option<()> {
+    pub async fn drop_parts(&self, replica: &Replica, parts: Vec<u64>) -> Result<(), StoreError> {
         let store = self.uncounted();
-        let entry = store.open_replica(replica).await?;
+        let unreadable = || StoreError::Unreadable(replica.key.clone());
+        let not_striped = || StoreError::NotStriped(replica.key.clone());
+        let entry = store.open_replica(replica).await.ok_or_else(unreadable)?;
         if !entry.is_striped() {
-            let slices = Some(SliceLayout { is_striped: true, ..entry.slices? });
+            let slices =
+                Some(SliceLayout { is_striped: true, ..entry.slices.ok_or_else(not_striped)? });
             store.renew(&StoredResponse { slices, ..entry.clone() }, &entry.head).await;
         }
-        let body =
-            store.open_replica(replica).await.filter(StoredResponse::is_striped)?.sliced()?;
+        let body = store.open_replica(replica).await.ok_or_else(unreadable)?.sliced();
+        let body = body.filter(|body| body.slices.is_striped).ok_or_else(not_striped)?;
         store.discard_slices(&body, parts).await;
-        Some(())
+        Ok(())
     }
 
     /// Removes parts that have wrong bytes, so that they are made again.

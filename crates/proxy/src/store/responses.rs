@@ -321,8 +321,8 @@ impl ResponseStore {
 
     /// Chooses the layout of a new response's slices. No other response has their random number, so the slices of a
     /// purged response never come back.
-    pub(crate) fn new_slices(&self, is_striped: bool) -> Option<SliceLayout> {
-        Some(SliceLayout { number: random().ok()?, len: self.slice_len(), is_striped })
+    pub(crate) fn new_slices(&self, is_striped: bool) -> Result<SliceLayout, CacheError> {
+        Ok(SliceLayout { number: random()?, len: self.slice_len(), is_striped })
     }
 
     /// Begins to store a slice. Lists do not show it.

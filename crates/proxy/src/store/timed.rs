@@ -7,6 +7,7 @@ use straightway_cache::{
     StoreOptions,
 };
 
+use crate::store::error::StoreError;
 use crate::store::in_cache::InCache;
 
 /// After the disk has not finished an operation for this long, requests pass by the cache.
@@ -131,9 +132,9 @@ impl TimedCache {
         &self,
         prefix: &str,
         at_most: usize,
-    ) -> Option<Vec<String>> {
+    ) -> Result<Vec<String>, StoreError> {
         let list = || async { Ok(self.cache.sorted_keys(prefix, None, at_most).await) };
-        self.watch.limit(DISK_TIMEOUT, list).await.ok().flatten()
+        self.watch.limit(DISK_TIMEOUT, list).await?.ok_or(StoreError::KeysIncomplete)
     }
 
     pub(super) fn open_known(&self, known: &Known) -> Option<Object> {

@@ -7,10 +7,11 @@
 use std::ops::Range;
 
 use http::{HeaderName, HeaderValue};
-use straightway_cache::Object;
+use straightway_cache::{CacheError, Object};
 use straightway_caching::{Policy, Stored};
 
 use super::attributes::{self, DecodedAttributes};
+use super::error::StoreError;
 use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
 use super::stored_response::SlicedBody;
@@ -103,9 +104,12 @@ impl ResponseStore {
     }
 
     /// The time of storing (Unix milliseconds) and the index of each unverified slice, the oldest first.
-    pub(crate) async fn unverified_slices(&self, body: &SlicedBody) -> Option<Vec<(u64, u64)>> {
+    pub(crate) async fn unverified_slices(
+        &self,
+        body: &SlicedBody,
+    ) -> Result<Vec<(u64, u64)>, StoreError> {
         if self.is_stalled() {
-            return None;
+            return Err(CacheError::Stalled.into());
         }
         let store = self.clone();
         let body = body.clone();
@@ -113,13 +117,17 @@ impl ResponseStore {
             let mut found = Vec::new();
             for index in (0..body.count().min(MAX_SLICES)).filter(|at| store.has_slice(&body, *at))
             {
-                let slice = store.inspect(&body.key(index), 0)?.0.object;
+                let key = body.key(index);
+                let Some((entry, _)) = store.inspect(&key, 0) else {
+                    return Err(StoreError::Unreadable(key));
+                };
+                let slice = entry.object;
                 found.extend((!covers(&body, &slice)).then(|| (slice.meta().stored_ms, index)));
             }
             found.sort_unstable();
-            Some(found)
+            Ok(found)
         });
-        listing.await.ok()?
+        listing.await?
     }
 
     /// Removes a body that does not have its digest. Of a kept one, the head and the slices that were verified before stay.

@@ -76,7 +76,7 @@ impl Replicator {
             replicas,
             is_importing: Some(self.members.is_importing(stem)),
         };
-        Some(stems.iter().zip(self.store().replicas(stems).await?).map(holding).collect())
+        Some(stems.iter().zip(self.store().replicas(stems).await.ok()?).map(holding).collect())
     }
 }
 

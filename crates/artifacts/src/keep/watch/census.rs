@@ -95,7 +95,7 @@ async fn damage_of(
             files.iter().flat_map(stored_parts).filter(|stored| keeps.owns(stored.stem)).collect();
         let contents = join_all(parts.iter().map(|stored| responses.content_of(stored.stem))).await;
         for (stored, content) in parts.into_iter().zip(contents) {
-            let content = content?;
+            let content = content.ok()?;
             let file = stored.file;
             if !stored.is_in(&content) {
                 lost.push(stored);

@@ -106,5 +106,5 @@ pub(in crate::keep) async fn refetch(
 async fn lacks(keeps: &Keeps, stored: &StoredStem<'_>) -> bool {
     let responses = &keeps.storage().responses;
     responses.is_kept_anywhere(stored.stem)
-        && responses.content_of(stored.stem).await.is_some_and(|content| !stored.is_in(&content))
+        && responses.content_of(stored.stem).await.is_ok_and(|content| !stored.is_in(&content))
 }

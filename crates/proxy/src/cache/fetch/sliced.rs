@@ -78,7 +78,7 @@ impl OriginFetch {
         excess: Option<Reason>,
     ) -> Result<FetchStep, Box<OriginResponse>> {
         let cache = &self.cache.clone();
-        let Some(slices) = cache.store.new_slices(self.request.stripe.is_slice()) else {
+        let Ok(slices) = cache.store.new_slices(self.request.stripe.is_slice()) else {
             return Err(Box::new(response));
         };
         let _announced = cache.bodies.fills.announce(slices.number);

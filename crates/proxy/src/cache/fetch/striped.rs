@@ -197,7 +197,7 @@ impl OriginFetch {
         stripes: StripeLayout,
     ) -> Option<StoredResponse> {
         let bodies = self.cache.bodies.clone();
-        let slices = SliceLayout { len: stripes.slice_len, ..bodies.store.new_slices(true)? };
+        let slices = SliceLayout { len: stripes.slice_len, ..bodies.store.new_slices(true).ok()? };
         let entry = self.store_head(head, slices).await?;
         bodies.refusals.forget(&self.request);
         Some(entry)

@@ -208,7 +208,7 @@ impl HttpCache {
         }
         let mut unverified = None;
         if call.stripe == StripeRole::Checksums {
-            let slices = store.unverified_slices(&body).await?;
+            let slices = store.unverified_slices(&body).await.ok()?;
             if let Some(&(until_ms, _)) = slices.get(SUMS_PER_CALL - 1).or(slices.last()) {
                 unverified = Some(Box::pin(self.checksums(&body, until_ms)).await?);
             }
@@ -241,7 +241,7 @@ impl HttpCache {
         timeout(STORE_TIMEOUT, self.wait_for_slices(body, false)).await.ok()?;
         let store = self.store.uncounted();
         let mut sums = Vec::new();
-        let slices = store.unverified_slices(body).await?;
+        let slices = store.unverified_slices(body).await.ok()?;
         let count = slices.partition_point(|(stored_ms, _)| *stored_ms <= until_ms);
         for &(_, index) in &slices[..count] {
             let slice = store.pin_slice(body, index).await?;

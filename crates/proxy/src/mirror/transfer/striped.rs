@@ -82,7 +82,7 @@ impl ResponseHolders {
         (fields, digests): (Vec<(String, String)>, &[Digest]),
         (len, mut body): (u64, TransferStream<'_>),
     ) -> Result<(), TransferError> {
-        let slices = self.mirrors.store.new_slices(true).ok_or(TransferError::Interrupted)?;
+        let slices = self.mirrors.store.new_slices(true).map_err(|_| TransferError::Interrupted)?;
         let call = |index| HolderCall::StoreStriped {
             fields: fields.clone(),
             len,

@@ -257,7 +257,7 @@ async fn neither_an_import_nor_a_census_relies_on_slices_that_a_fill_is_about_to
     let _transient = member.store.transient.add(slices(1));
     let shared = member.store_head(SliceLayout { is_striped: false, ..slices(1) }).await;
     let stems = [member.request.key().to_owned()];
-    assert_eq!(member.store.replicas(&stems).await, Some(vec![Vec::new()]));
+    assert_eq!(member.store.replicas(&stems).await.ok(), Some(vec![Vec::new()]));
 
     member.send(2, 0..2).await;
     let (imported, ()) =
