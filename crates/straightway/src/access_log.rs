@@ -37,7 +37,7 @@ pub(crate) struct AccessLogger {
     left_out: Arc<AtomicU64>,
 }
 
-/// One request.
+/// The facts about one request, for the access log and for the clients that watch requests.
 #[derive(Debug)]
 pub(crate) struct RequestRecord {
     pub(crate) peer: Option<SocketAddr>,
@@ -46,7 +46,7 @@ pub(crate) struct RequestRecord {
     pub(crate) method: Method,
     /// The host that the client named, with its port.
     pub(crate) host: Option<String>,
-    /// As the client sent it. It may contain secrets, so readers show it [`redacted`].
+    /// The request target as the client sent it. It may contain secrets, so readers show it [`redacted`].
     pub(crate) target: String,
     pub(crate) user_agent: Option<String>,
     pub(crate) is_http2: bool,
@@ -60,7 +60,7 @@ pub(crate) struct RequestRecord {
     pub(crate) route: Option<Arc<str>>,
     /// How a request behind a route was answered.
     pub(crate) served: Option<Served>,
-    /// Why that was not a fresh hit.
+    /// Why the request was not answered with a fresh hit.
     pub(crate) reason: Option<Reason>,
     /// How long the request waited until its origin's response began, if it did.
     pub(crate) origin: Option<Duration>,

@@ -39,13 +39,13 @@ struct Rules {
 #[derive(Debug)]
 struct Token {
     digest: [u8; 32],
-    /// Only for verifying signatures.
+    /// The token itself, which is needed only to verify S3 signatures.
     secret: Secret,
     name: Arc<str>,
     access: TokenAccess,
-    /// `None`: the token is valid for all paths.
+    /// The path prefixes that the token is limited to. `None`: the token is valid for all paths.
     paths: Option<PathPrefixes>,
-    /// Lives as long as the token may read the feed with this access.
+    /// Open feeds hold weak references to this value. It is dropped when the token may no longer read the feed with this access.
     permits: Arc<()>,
 }
 
@@ -95,7 +95,7 @@ impl Tokens {
         *current = rules;
     }
 
-    /// Whether there are any.
+    /// Whether the node has any tokens.
     pub(crate) fn exist(&self) -> bool {
         !self.rules.read().tokens.is_empty()
     }
@@ -110,13 +110,13 @@ impl Tokens {
         self.rules.read().private.may_hold(path)
     }
 
-    /// The private paths that differ from these only by case.
+    /// Respells `paths` in the case of each private prefix that they match only if case is ignored.
     pub(crate) fn private_in_other_case(&self, paths: &[String]) -> Vec<String> {
         let rules = self.rules.read();
         paths.iter().flat_map(|path| rules.private.in_their_case(path)).collect()
     }
 
-    /// Checks whether a request with these headers may do this.
+    /// Checks whether a request with these headers may perform `act`.
     pub(crate) fn judge(
         &self,
         headers: &HeaderMap,
@@ -147,7 +147,7 @@ impl Tokens {
         self.rules.read().matching(&digest).next().map(|token| token.name.clone())
     }
 
-    /// The tokens with this name, which need not be unique.
+    /// The secrets of the tokens with this name, which need not be unique.
     pub(crate) fn secrets_named(&self, name: &str) -> Vec<Secret> {
         let rules = self.rules.read();
         let named = rules.tokens.iter().filter(|token| &*token.name == name);
@@ -163,7 +163,8 @@ impl Tokens {
         limits.chain([&rules.private]).flat_map(PathPrefixes::iter).map(String::from).collect()
     }
 
-    /// The permit of the strongest token among that of a request and `further` ones.
+    /// The feed permit of the strongest token that may read the feed, among the token in `headers` and the `further` secrets. `None`: there
+    /// is no such token.
     pub(crate) fn feed_permit(
         &self,
         headers: &HeaderMap,
@@ -176,7 +177,7 @@ impl Tokens {
         Some(FeedPermit(Arc::downgrade(&token.permits)))
     }
 
-    /// Whether this secret allows this.
+    /// Whether `secret` is a token that allows `act`.
     pub(crate) fn allow(&self, secret: &[u8], act: GuardedAction<'_>) -> bool {
         self.rules.read().judge(secret, act).is_ok()
     }
@@ -207,7 +208,7 @@ impl Rules {
         !self.private.is_empty()
     }
 
-    /// Whether this needs a token.
+    /// Whether `act` needs a token.
     fn concern(&self, act: GuardedAction<'_>) -> bool {
         match act {
             GuardedAction::Read(path) => self.private.may_hold(path),
@@ -259,7 +260,7 @@ impl Token {
         }
     }
 
-    /// Compares the digests in constant time.
+    /// Whether `shown` is the digest of this token. Compares in constant time.
     fn is(&self, shown: &[u8; 32]) -> bool {
         let differing = shown
             .iter()

@@ -30,7 +30,7 @@ impl ServedCertificate {
         self.load().cert.first().map(|leaf| Bytes::from(leaf.to_vec()))
     }
 
-    /// The hosts that it is valid for, as URLs have them. A wildcard begins with `*.`.
+    /// The hosts that the certificate is valid for, as URLs have them. A wildcard begins with `*.`.
     pub(crate) fn names(&self) -> Vec<String> {
         self.load().cert.first().and_then(|leaf| alternative_names(leaf)).unwrap_or_default()
     }
@@ -78,7 +78,7 @@ fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
     Some(hosts.collect())
 }
 
-/// The fields of a sequence. Any other value has none.
+/// The fields of a DER sequence. Any other value has none.
 fn fields(sequence: AnyRef<'_>) -> impl Iterator<Item = AnyRef<'_>> {
     sequence.decode_as::<Vec<AnyRef<'_>>>().unwrap_or_default().into_iter()
 }

@@ -16,11 +16,11 @@ use tokio::sync::Notify;
 
 /// Most sockets that a running node keeps. It leaves further ones to the kernel.
 const MAX_SOCKETS: usize = 4096;
-/// They take at most one in this many of the files that the process may open.
+/// The kept sockets take at most one in this many of the files that the process may open.
 const FILES_PER_SOCKET: u64 = 8;
 /// The time between two checks. The kernel has no event for an empty queue.
 const PERIOD: Duration = Duration::from_millis(100);
-/// The same while the node stops.
+/// The time between two checks while the node stops.
 const STOP_PERIOD: Duration = Duration::from_millis(10);
 /// Most bytes of a client that one check discards.
 const DISCARDED_BYTES: u64 = 64 * 1024;
@@ -46,7 +46,7 @@ impl PendingDeliveries {
         }
     }
 
-    /// Whether a running node may add a socket. One that stops adds all, which the limit on connections bounds.
+    /// Whether a running node may add a socket. A stopping node adds all its sockets, which the limit on connections bounds.
     pub(crate) fn has_room(&self) -> bool {
         self.pending.lock().len() < self.capacity
     }

@@ -4,7 +4,8 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 
-/// A request behind a route allocates a few larger blocks, for which glibc takes a quarter of the request's processor time.
+/// Replaces the allocator of glibc. A request behind a route allocates a few larger blocks, for which glibc takes a quarter of the
+/// request's processor time.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

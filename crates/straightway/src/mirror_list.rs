@@ -10,11 +10,11 @@ use crate::config::settings::{HostPattern, OriginAddress, RouteSettings};
 pub(crate) struct ListedMirror {
     pub(crate) kind: &'static str,
     pub(crate) path: String,
-    /// Its origins, with commas between them.
+    /// The mirror's origins, with commas between them.
     pub(crate) origin: String,
-    /// Without a slash at its end.
+    /// The mirror's URL, without a slash at its end.
     pub(crate) url: String,
-    /// The line that makes a client use it.
+    /// The line that makes a client use the mirror.
     pub(crate) setting: String,
     /// The line that says where the token goes, if the mirror is private.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -22,7 +22,7 @@ pub(crate) struct ListedMirror {
 }
 
 impl ListedMirror {
-    /// `node` is the address by which the client reaches the node. `None`: the route is no mirror.
+    /// Describes the mirror of a route. `node` is the address by which the client reaches the node. `None`: the route is no mirror.
     pub(crate) fn of(route: &RouteSettings, tokens: &Tokens, node: &PublicUrl) -> Option<Self> {
         let preset = route.mirror.as_ref()?.preset;
         let (host, port) = split_port(node.authority());
@@ -50,7 +50,7 @@ impl ListedMirror {
         })
     }
 
-    /// A line with its origins, one with the setting, and one for the token if it needs that.
+    /// The mirror as text: a line with its origins, one with the setting, and one for the token if it is private.
     pub(crate) fn lines(&self) -> Vec<String> {
         let login = self.login.iter().map(|login| format!("  with a token: {login}"));
         [format!("mirror {} of {}", self.kind, self.origin), format!("  {}", self.setting)]
@@ -90,7 +90,7 @@ pub(crate) fn origins(route: &RouteSettings, with_paths: bool) -> String {
     route.origins.iter().map(shown).collect::<Vec<_>>().join(", ")
 }
 
-/// A host, and its port with the colon or nothing.
+/// Splits an authority into its host and its `:PORT`, which may be empty.
 pub(crate) fn split_port(authority: &str) -> (&str, &str) {
     let colon = authority.rfind(':').filter(|_| !authority.ends_with(']'));
     authority.split_at(colon.unwrap_or(authority.len()))

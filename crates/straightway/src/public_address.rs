@@ -55,19 +55,19 @@ pub(crate) fn is_warm_command(headers: &HeaderMap) -> bool {
 
 /// How a request has reached the node.
 pub(crate) struct RequestAddress<'a> {
-    /// The scheme and host that it names.
+    /// The scheme and host that the request names.
     pub(crate) named: PublicUrl,
     pub(crate) path: &'a str,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) route: Option<&'a RouteSettings>,
-    /// Whether a proxy of `trust_proxy` has sent it.
+    /// Whether a proxy of `trust_proxy` has sent the request.
     pub(crate) is_trusted: bool,
-    /// Whether the node has taken the prefix of `public_url` off its path.
+    /// Whether the node has taken the prefix of `public_url` off the request's path.
     pub(crate) had_prefix: bool,
 }
 
 impl RequestAddress<'_> {
-    /// The address for its links, given the setting `public_url`. `None`: the one that it names.
+    /// The address for the links in the answer, given the setting `public_url`. `None`: the one that it names.
     pub(crate) fn public_url(&self, setting: Option<&PublicUrl>) -> Option<PublicUrl> {
         let shows_prefix = self.had_prefix || self.headers.contains_key(X_FORWARDED_PREFIX);
         let url = match setting.filter(|url| self.uses(url)) {
@@ -81,8 +81,9 @@ impl RequestAddress<'_> {
         (url != self.named).then_some(url)
     }
 
-    /// A proxy may leave no sign in a request, so the setting is for all clients. The exceptions are a route for another host, and `warm`
-    /// at another address, because it follows only links to the address that it was given.
+    /// Whether the setting `public_url` applies to this request. A proxy may leave no sign in a request, so the setting is for all clients.
+    /// The exceptions are a route for another host, and `warm` at another address, because it follows only links to the address that it was
+    /// given.
     fn uses(&self, url: &PublicUrl) -> bool {
         let host = split_port(url.authority()).0;
         let pattern = self.route.and_then(|route| route.host.as_ref());

@@ -15,7 +15,7 @@ use crate::config::settings::ClientLimits;
 /// How far ahead of its bandwidth a client may be. It bridges the time by which timers are late.
 const BYTES_AHEAD: Duration = Duration::from_millis(100);
 
-/// The limits of a node, and what its clients have used.
+/// The rate limits of a node, and what its clients have used.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
     requests: Option<RateLimit>,
@@ -24,7 +24,7 @@ pub(crate) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// `None`: nothing is limited.
+    /// Creates the limiter for these settings. `None`: nothing is limited.
     pub(crate) fn new(limits: &ClientLimits) -> Option<Box<Self>> {
         let requests = limits.requests.map(|rate| {
             let count = u64::from(rate.count.get());
@@ -49,12 +49,12 @@ impl RateLimiter {
         })
     }
 
-    /// Bytes in each second, if they are limited.
+    /// The bytes per second that each client may receive. `None`: there is no limit.
     pub(crate) fn bandwidth(&self) -> Option<u64> {
         self.bytes.as_ref().map(RateLimit::per_second)
     }
 
-    /// How long the client has to wait before anything more is sent to it, if it has to.
+    /// Checks whether more bytes may be sent to the client now. The error is the time to wait.
     pub(crate) fn may_send(&self, client: IpAddr, now_ns: u64) -> Result<(), Duration> {
         let Some(share) = &self.bytes else { return Ok(()) };
         self.used.with(client, |used| share.admits(used.bytes, now_ns))

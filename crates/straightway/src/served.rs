@@ -16,15 +16,15 @@ pub(crate) struct RouteOutcome {
 /// How the current request of a connection was answered, if it is behind a route. Written by one thread.
 #[derive(Debug, Default)]
 pub(crate) struct ServedNote {
-    /// An [`RouteOutcome`], from the lowest byte: the number of the result plus one, that of the reason plus one, and the route.
-    /// 0: there is no route.
+    /// A packed [`RouteOutcome`], from the lowest byte: the number of the result plus one, that of the reason plus one, and the route. 0:
+    /// there is no route.
     outcome: AtomicU32,
     /// How long the request waited for its origin; 0: not at all.
     origin_ns: AtomicU64,
 }
 
 impl ServedNote {
-    /// `origin`: how long the request waited for its origin.
+    /// Notes how the current request was answered. `origin` is how long the request waited for its origin.
     pub(crate) fn set(&self, outcome: RouteOutcome, origin: Option<Duration>) {
         let RouteOutcome { route, how, reason } = outcome;
         let reason = reason.map_or(0, |reason| reason as u32 + 1);
@@ -34,7 +34,7 @@ impl ServedNote {
         self.origin_ns.store(ns, Ordering::Relaxed);
     }
 
-    /// `None` without a route.
+    /// The outcome of the current request. `None`: no route has answered it.
     pub(crate) fn outcome(&self) -> Option<RouteOutcome> {
         let packed = self.outcome.load(Ordering::Relaxed);
         if packed == 0 {

@@ -41,7 +41,7 @@ pub(crate) fn harmless(text: &str) -> String {
     })
 }
 
-/// Escapes those that JSON allows in its strings. The value stays the same.
+/// Escapes the control and direction characters that JSON allows in its strings. The value stays the same.
 pub(crate) fn harmless_json(json: &str) -> String {
     json.chars().fold(String::with_capacity(json.len()), |mut safe, char| {
         if char > ' ' && is_control(char) {

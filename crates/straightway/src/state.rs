@@ -56,7 +56,7 @@ pub struct NodeState {
     pub(crate) access: AccessLogger,
     /// Origins of the web pages that may use the data and admin listeners, besides the node's own pages.
     pages: ArcSwap<Vec<String>>,
-    /// Whether there are such pages.
+    /// Whether `pages` is not empty, so that most requests need not load it.
     has_pages: AtomicBool,
     limits: ArcSwap<ConnectionLimits>,
     /// Connections that the data listeners may have open.
@@ -65,20 +65,20 @@ pub struct NodeState {
     pub(crate) requests: RequestSettings,
     /// Handles requests for objects.
     pub(crate) objects: Objects,
-    /// What is not evicted.
+    /// The node's artifacts, with the keeps that protect them from eviction.
     pub(crate) artifacts: Arc<Artifacts>,
-    /// How requests for some objects are answered, where that was switched on.
+    /// The protocols that are enabled for the node's own objects, by key prefix. `None`: there are none.
     protocols: ArcSwapOption<ProtocolTable>,
-    /// Whether there are such objects.
+    /// Whether `protocols` is set, so that most requests need not load it.
     has_protocols: AtomicBool,
-    /// The origins that requests behind routes go to, once there were routes.
+    /// The proxy that answers requests behind routes. It is created with the first route that has an origin.
     proxied: OnceLock<Arc<Proxy>>,
     /// The handle for requesting a reload of the settings.
     pub(crate) reloads: ReloadHandle,
     /// The rate limits for each client, if any.
     pub(crate) rates: Option<Box<RateLimiter>>,
     shards: Box<[ThreadCounters]>,
-    /// Set when the node begins to drain.
+    /// How long a connection stays open after its last response. Set when the node begins to drain.
     reuse_grace: OnceLock<Duration>,
     pub(crate) deliveries: PendingDeliveries,
     pub(crate) troubles: RecentTroubles,
@@ -190,7 +190,7 @@ impl NodeState {
         self.has_protocols.store(has_protocols, Ordering::Release);
     }
 
-    /// How requests for some objects are answered, where that was switched on.
+    /// The protocols that are enabled for the node's own objects, by key prefix. `None`: there are none.
     pub(crate) fn protocols(&self) -> Option<Arc<ProtocolTable>> {
         if self.has_protocols.load(Ordering::Acquire) { self.protocols.load_full() } else { None }
     }
@@ -200,7 +200,7 @@ impl NodeState {
         self.protocols().map(|protocols| protocols.of(key)).unwrap_or_default()
     }
 
-    /// The origins that requests behind routes go to. `None`: there were no routes since the start.
+    /// The proxy that answers requests behind routes. `None`: there were no routes since the start.
     pub(crate) fn proxied(&self) -> Option<&Arc<Proxy>> {
         self.proxied.get()
     }
@@ -215,7 +215,7 @@ impl NodeState {
         if self.has_pages.load(Ordering::Acquire) { Some(self.pages.load_full()) } else { None }
     }
 
-    /// Allows these pages, and no others.
+    /// Allows the web pages of these origins to use the node, and no others.
     pub(crate) fn set_pages(&self, pages: Vec<String>) {
         let has_pages = !pages.is_empty();
         self.pages.store(Arc::new(pages));
@@ -284,7 +284,7 @@ impl NodeState {
         u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Seconds since the node started.
+    /// The time since the node started.
     pub(crate) fn uptime(&self) -> Duration {
         self.started.elapsed()
     }

@@ -29,13 +29,14 @@ const LONG_UPLOAD_BYTES: u64 = 16 << 20;
 const LONG_UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The name of the file in the data folder that records overdue purges of responses.
 const PURGE_MARKER: &str = "overdue-purges";
-/// That of the file that records which disks the node has run without.
+/// The name of the file that records which disks the node has run without.
 const DISKS: &str = "disks";
-/// That of the file with the soft purges.
+/// The name of the file with the soft purges.
 const SOFT_PURGES: &str = "soft-purges";
-/// The key of their copy in the cache file of a stopped node, so that a backup of that file has them. No client's key begins like it.
+/// The key of the copy of the soft purges in the cache file of a stopped node, so that a backup of that file has them. No client's key
+/// begins like it.
 const SOFT_PURGES_KEY: &str = "\u{1}soft-purges";
-/// The lifetime of that copy, in the place of `--ttl`.
+/// The lifetime of the object under [`SOFT_PURGES_KEY`], in the place of `--ttl`.
 const SOFT_PURGES_TTL: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// One cache file or block device.
@@ -65,13 +66,13 @@ struct Opener {
 /// The space for keeps.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeepRoom {
-    /// The bytes that they claim.
+    /// The bytes that keeps protect from eviction.
     pub(crate) bytes: u64,
     pub(crate) limit: u64,
 }
 
 impl Opener {
-    /// `sizes` has the size for a disk that has none of its own.
+    /// The builder that opens one disk. `sizes` has the size for a disk that has none of its own.
     fn builder(&self, disk: &DiskSettings, sizes: &groups::StorageSettings) -> CacheBuilder {
         let files = &self.files;
         let mut builder = Disk::builder(&disk.path)
@@ -216,7 +217,7 @@ impl Storage {
         self.disks.set_memory(bytes);
     }
 
-    /// Tells this cache from any other. It stays the same while disks come and go.
+    /// A digest that tells this cache from any other. It stays the same while disks come and go.
     pub(crate) fn identity(&self) -> [u8; 32] {
         Sha256::new_with_prefix("identity").chain_update(self.disks.secret()).finalize().into()
     }
@@ -318,7 +319,8 @@ impl Storage {
         self.watch.limit(STALL_TIMEOUT, || self.disks.wait_for_changes()).await
     }
 
-    /// Visits the objects below some prefixes with the bytes that they take, as [`RawDiskCache::measure`]. Blocks.
+    /// Visits the objects below some prefixes with the bytes that they take, as [`RawDiskCache::measure`]. Blocks. `false`: objects were
+    /// missed, because a disk failed.
     pub(crate) fn measure(
         &self,
         prefixes: &[String],
@@ -466,12 +468,12 @@ impl Storage {
         self.disks.reports(STALL_TIMEOUT)
     }
 
-    /// As [`Disks::has_been_alone`].
+    /// Whether the node has one disk, and knows of no other one that it has had.
     pub(crate) fn has_been_alone(&self) -> bool {
         self.disks.has_been_alone()
     }
 
-    /// As [`Disks::arrangement`].
+    /// A number that changes when a disk joins or leaves.
     pub(crate) fn arrangement(&self) -> u64 {
         self.disks.arrangement()
     }

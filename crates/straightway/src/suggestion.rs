@@ -10,7 +10,7 @@ pub(crate) fn may_suggest(name: &str) -> bool {
     !DESTRUCTIVE.iter().any(|destructive| name.eq_ignore_ascii_case(destructive))
 }
 
-/// Names with up to two letters dropped, added or replaced.
+/// Generates test inputs: `names` with up to two letters dropped, added or replaced.
 #[cfg(test)]
 pub(crate) fn mistyped(
     names: &'static [&'static str],

@@ -30,19 +30,19 @@ const SHORT_BODY_BYTES: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct HottestUrls {
     sampler: Sampler,
-    /// Locked for chosen requests only. Readers hold it while they copy it.
+    /// The counts for each URL. Locked for sampled requests only. Readers hold it while they copy it.
     sketch: Mutex<Sketch<Arc<RequestedUrl>>>,
     /// When the sampler's period began, by the thread's clock.
     period_ms: AtomicU64,
 }
 
-/// What a client has asked for.
+/// A URL that a client has asked for, cut to at most [`MAX_URL_BYTES`].
 #[derive(Debug)]
 pub(crate) struct RequestedUrl {
-    /// `None`: one of the node's own objects.
+    /// The route that took the request. `None`: the URL names one of the node's own objects.
     pub(crate) route: Option<RouteId>,
     pub(crate) is_https: bool,
-    /// Whether the end is missing.
+    /// Whether the end of the URL is missing.
     pub(crate) is_cut: bool,
     /// The host, and then the target.
     text: String,
@@ -63,7 +63,7 @@ pub(crate) struct SampledTransfer {
     hash: u64,
     url: Arc<RequestedUrl>,
     weight: u64,
-    /// `u64::MAX` if it is not known.
+    /// The length of the body in bytes, or `u64::MAX` if it is not known.
     len: u64,
     counted: u64,
 }

@@ -18,7 +18,7 @@ pub(crate) struct TokenChange {
 }
 
 impl TokenChange {
-    /// The changes by name. Fails if a token was replaced by a slip.
+    /// The changes for each token name. Fails if a token file seems to be written by mistake (see [`slip`]).
     pub(crate) fn between(
         before: &[TokenSettings],
         after: &[TokenSettings],
@@ -50,7 +50,8 @@ impl TokenChange {
     }
 }
 
-/// Recognizes a file that is still being written, and `>>` onto a file without a final line break.
+/// Describes the mistake if the new `token` looks like a damaged `former` one: its file is still being written, or `>>` has appended to a
+/// file without a final line break.
 fn slip(former: &str, token: &str) -> Option<&'static str> {
     if former.len() >= RANDOM_BYTES && token.len() < RANDOM_BYTES && former.starts_with(token) {
         Some("has only the beginning of its former token; complete it, or write a new one")

@@ -11,7 +11,7 @@ use straightway_proxy::reading;
 #[derive(Debug, Clone, Default)]
 pub(super) struct PathPrefixes {
     all: Vec<PathPrefix>,
-    /// Length of the longest one in bytes.
+    /// Length of the longest prefix in bytes.
     longest: usize,
 }
 
@@ -37,7 +37,7 @@ impl PathPrefixes {
         readings(path).any(|path| self.begin(&path, true))
     }
 
-    /// The path as it is written in each prefix that differs from its beginning only by case.
+    /// Respells `path` in the case of each prefix that it matches only if case is ignored.
     pub(super) fn in_their_case(&self, path: &str) -> Vec<String> {
         let folder = format!("{path}/");
         let respelled = |prefix: &str| {
@@ -53,7 +53,7 @@ impl PathPrefixes {
         self.hold_all(path, false)
     }
 
-    /// As [`Self::hold`], or whether it is the folder itself without its last slash.
+    /// As [`Self::hold`], but also accepts a path that equals a prefix without its last slash.
     pub(super) fn hold_folder(&self, path: &str) -> bool {
         self.hold_all(path, true)
     }
@@ -72,7 +72,7 @@ impl PathPrefixes {
     }
 }
 
-/// The path as it is, and all readings by origins.
+/// The percent-decoded path, followed by each way in which an origin may interpret it.
 fn readings(path: &str) -> impl Iterator<Item = Vec<u8>> {
     let plain = std::iter::once_with(|| percent_decode_str(path).collect());
     plain.chain(reading::all(path).map(|read| read.path))

@@ -98,7 +98,7 @@ impl RouteCounts<AtomicU64> {
 }
 
 impl ServedStats {
-    /// The counts of a route, and whose they are: its own, or those of [`RouteId::OTHER`].
+    /// The ID under which a route is counted, and the counts of that ID. Routes beyond [`MAX_ROUTES`] share [`RouteId::OTHER`].
     pub(crate) fn of(&self, route: RouteId) -> (RouteId, RouteCounts) {
         let counted_as = if route.0 < MAX_ROUTES { route } else { RouteId::OTHER };
         (counted_as, self.routes.get(place(route)).cloned().unwrap_or_default())
@@ -109,7 +109,7 @@ fn place(route: RouteId) -> usize {
     if route.0 < MAX_ROUTES { route.0 as usize } else { PLACES - 1 }
 }
 
-/// Arrays have `Default` only up to 32 items.
+/// An array of default values. Arrays implement `Default` only up to 32 items.
 fn zeros<T: Default, const LEN: usize>() -> [T; LEN] {
     std::array::from_fn(|_| T::default())
 }

@@ -29,7 +29,7 @@ pub(super) struct SubscriberConnection {
     pub(super) peer: Peer,
     pub(super) zstd: bool,
     pub(super) deflate: bool,
-    /// The number of its filter in the hub's [`FilterTable`](super::view::FilterTable).
+    /// The number of the subscriber's filter in the hub's [`FilterTable`](super::view::FilterTable).
     pub(super) filter: u32,
     /// The offset of the next event to send.
     pub(super) cursor: u64,
@@ -37,11 +37,11 @@ pub(super) struct SubscriberConnection {
     pub(super) ahead: Vec<u64>,
     /// The offset up to which urgent events have been considered for early delivery.
     pub(super) ahead_to: u64,
-    /// Whether it is in [`FeedHub::talkative`](super::hub::FeedHub), and so will be served again soon.
+    /// Whether the connection is in [`FeedHub::talkative`](super::hub::FeedHub), and so will be served again soon.
     pub(super) talkative: bool,
-    /// Number of events that it may be behind. Higher until it has caught up with the kept events that it resumed from.
+    /// Number of events that the subscriber may be behind. Higher until it has caught up with the kept events that it resumed from.
     pub(super) may_lag: u64,
-    /// Its index in the hub's list of connections.
+    /// The connection's index in the hub's list of connections.
     pub(super) index: usize,
     pub(super) stats_seen: u64,
     pub(super) on_lag: OnLag,
@@ -54,9 +54,9 @@ pub(super) struct SubscriberConnection {
     /// Sweeps since the last message from the subscriber.
     pub(super) silent_for: u16,
     pub(super) pinged: bool,
-    /// Sweeps for which its current message has been incomplete.
+    /// Sweeps for which the subscriber's current message has been incomplete.
     pub(super) partial_for: u16,
-    /// Commands and pings that it may still send before the next sweep.
+    /// Commands and pings that the subscriber may still send before the next sweep.
     pub(super) budget: u16,
     pub(super) seat: SubscriberSeat,
 }
@@ -121,7 +121,7 @@ impl SubscriberConnection {
         }
     }
 
-    /// The encoding in which it currently gets events.
+    /// The encoding in which the subscriber currently gets events.
     pub(super) fn form(&self) -> EventEncoding {
         match (self.peer.encoding(), self.zstd, self.deflate) {
             (Encoding::Rkyv, true, _) => EventEncoding::Zstd,
@@ -252,7 +252,7 @@ impl SubscriberConnection {
     }
 }
 
-/// `None`: the send buffer is full.
+/// Runs a write, repeats it if a signal interrupts it, and returns the number of bytes written. `None`: the send buffer is full.
 fn write(mut attempt: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
     loop {
         match attempt() {

@@ -1,11 +1,11 @@
 //! The statistics of the feed.
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counters that several threads write.
+/// The feed's counters, which several threads write. [`FeedStats`] describes them.
 #[derive(Debug, Default)]
 pub(super) struct FeedCounters {
     pub(super) events: AtomicU64,
-    /// Event streams that found no seat. Subscribers are counted by their seats.
+    /// Event streams that were refused at their limit. Refused subscribers are counted in `SubscriberSeats`.
     pub(super) refused: AtomicU64,
     pub(super) deliveries: AtomicU64,
     pub(super) sent_bytes: AtomicU64,
@@ -37,7 +37,7 @@ pub struct FeedStats {
     pub events: u64,
     /// Events kept for subscribers that resume.
     pub history_events: u64,
-    /// Their bytes.
+    /// Bytes of the events that are kept for subscribers that resume.
     pub history_bytes: u64,
     /// Subscribers accepted.
     pub accepted: u64,

@@ -6,9 +6,9 @@ use thiserror::Error;
 use super::request::RequestFilter;
 use super::ring::{EventSlot, SlotContent};
 
-/// Longest prefix, in bytes.
+/// Longest key prefix in a filter, in bytes.
 const MAX_PREFIX_BYTES: usize = 512;
-/// Most tags.
+/// Most tags in a filter.
 const MAX_TAGS: usize = 16;
 
 /// An invalid subscription.

@@ -33,7 +33,7 @@ pub struct Feed {
     hub: Mutex<Option<std::thread::JoinHandle<()>>>,
     /// The feed of requests, once a client has watched them.
     pub(super) requests: OnceLock<Arc<Self>>,
-    /// Held while that feed starts, so that it starts once and [`Self::stop`] does not miss it.
+    /// Held while the feed of requests starts, so that it starts once and [`Self::stop`] does not miss it.
     pub(super) starting: Mutex<()>,
     pub(super) watchers: Arc<RequestWatchers>,
 }
@@ -42,10 +42,10 @@ pub struct Feed {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FeedError {
-    /// Types or buffers.
+    /// The codec could not register its types or create its buffers.
     #[error("the feed's types or buffers cannot be set up")]
     Codec(#[from] CodecError),
-    /// Sockets or threads.
+    /// The system refused a socket or a thread.
     #[error("the system refused a resource for the feed's thread")]
     Io(#[from] std::io::Error),
 }
@@ -118,7 +118,7 @@ impl Feed {
         &self.shared.forms
     }
 
-    /// Negotiation and its counters.
+    /// The manager that negotiates encodings with subscribers, and counts fallbacks to JSON.
     pub(crate) fn fallback(&self) -> &FallbackManager {
         &self.shared.fallback
     }
@@ -185,7 +185,7 @@ impl Feed {
         slot.expires_ms.is_none_or(|end| now_ms() < end).then_some(slot)
     }
 
-    /// Changes when there are new events or statistics.
+    /// A receiver that is notified when there are new events or statistics.
     pub(crate) fn watch(&self) -> watch::Receiver<u64> {
         self.shared.head.subscribe()
     }
@@ -258,7 +258,7 @@ impl Feed {
     }
 }
 
-/// See [`Feed::stream`].
+/// One event stream's share of the limit on streams, from [`Feed::stream`]. Dropping it frees the seat.
 pub(crate) struct StreamSeat(Arc<FeedState>);
 
 impl Drop for StreamSeat {

@@ -253,7 +253,8 @@ impl FeedHub {
         }
     }
 
-    /// Reports a gap to a subscriber whose next event is no longer kept, or that is too far behind.
+    /// Reports a gap to a subscriber whose next event is no longer kept, or that is too far behind. Returns whether it reported one, or
+    /// began to disconnect the subscriber instead.
     fn tell_gap(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let oldest = self.view.oldest();
         let next = self.view.next();
@@ -290,7 +291,7 @@ impl FeedHub {
         conn.queue_frame(slot.frame(conn.form(), forms).clone())
     }
 
-    /// Sends an urgent event early if more events are pending before it than fit into one write.
+    /// Sends an urgent event early if more events are pending before it than fit into one write. `false`: no urgent event was considered.
     fn overtake(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let soon = conn.cursor + BURST_EVENTS as u64;
         if self.view.next() <= soon || conn.ahead.len() == MAX_AHEAD {

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub struct FeedLimits {
     /// Bytes of encoded events kept for subscribers that resume.
     pub history_bytes: usize,
-    /// Events kept.
+    /// Most events that are kept for subscribers that resume.
     pub history_events: usize,
     /// How long events are kept.
     pub history_age: Duration,

@@ -7,9 +7,9 @@ use straightway_proxy::redacted;
 
 use crate::served::Served;
 
-/// Longer targets are cut.
+/// Most bytes of the target in an event. Longer targets are cut.
 const MAX_TARGET_BYTES: usize = 2048;
-/// Longer methods and hosts are cut.
+/// Most bytes of the method and of the host in an event. Longer ones are cut.
 const MAX_NAME_BYTES: usize = 256;
 /// Most statuses in a filter.
 const MAX_STATUSES: usize = 32;
@@ -33,9 +33,9 @@ pub(crate) struct RequestEvent {
     pub(crate) complete: bool,
     /// The client's address.
     pub(crate) client: Option<IpAddr>,
-    /// The name of the node's token that it has shown.
+    /// The name of the node's token that the client has shown.
     pub(crate) token: Option<String>,
-    /// Whether this is the form with those two. Each watcher gets one of the forms.
+    /// Whether this is the form of the event for admins, which includes `client` and `token`. Each watcher gets only one form.
     #[serde(skip)]
     pub(crate) is_for_admins: bool,
 }
@@ -55,12 +55,12 @@ impl RequestEvent {
         self
     }
 
-    /// The form for watchers that may not know who asks.
+    /// The event without the client's address and token name, for watchers that are not admins.
     pub(super) fn without_client(self) -> Self {
         Self { client: None, token: None, is_for_admins: false, ..self }
     }
 
-    /// The memory that it takes.
+    /// The bytes of memory that the event takes.
     pub(super) fn weight(&self) -> usize {
         let texts = [
             Some(&self.method),
@@ -76,11 +76,11 @@ impl RequestEvent {
 /// The requests that a watcher wants. An empty list accepts all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct RequestFilter {
-    /// Percent-decoded, so that it matches however a client has encoded the path.
+    /// The wanted beginning of the target. It is percent-decoded, so that it matches however a client has encoded the path.
     prefix: Vec<u8>,
     statuses: Vec<RangeInclusive<u16>>,
     results: Vec<&'static str>,
-    /// Whether the watcher may know who asks.
+    /// Whether the watcher may see the addresses and token names of clients.
     pub(crate) is_admin: bool,
 }
 
@@ -123,7 +123,7 @@ impl RequestFilter {
     }
 }
 
-/// Reads `404` or `5xx`.
+/// Parses a status such as `404`, or a class such as `5xx`, into a range of statuses.
 fn statuses_of(text: &str) -> Result<RangeInclusive<u16>, String> {
     let digit = |byte: u8| u16::from(byte - b'0');
     match *text.as_bytes() {

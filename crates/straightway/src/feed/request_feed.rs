@@ -12,7 +12,7 @@ use super::watchers::RequestWatcher;
 
 /// Most requests that are kept for slow watchers.
 const HISTORY_EVENTS: usize = 8192;
-/// Most bytes of them.
+/// Most bytes of the requests that are kept for slow watchers.
 const HISTORY_BYTES: usize = 4 << 20;
 /// Most requests that a watcher may be behind.
 const MAX_LAG: u64 = 4096;
@@ -38,7 +38,7 @@ impl Feed {
         Ok(Some(self.requests.get_or_init(|| Arc::new(feed)).clone()))
     }
 
-    /// Has the requests that the filter accepts published. `None`: there are too many watchers.
+    /// Registers a watcher, so that the requests that its filter accepts are published. `None`: there are too many watchers.
     pub(crate) fn add_watcher(&self, filter: &RequestFilter) -> Option<RequestWatcher> {
         self.watchers.add(filter)
     }

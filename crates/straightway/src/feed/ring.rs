@@ -26,9 +26,9 @@ pub(crate) struct EventSlot {
     pub(crate) offset: u64,
     pub(super) content: SlotContent,
     pub(crate) priority: u8,
-    /// When it expires, in milliseconds since the Unix epoch.
+    /// When the event expires, in milliseconds since the Unix epoch.
     pub(crate) expires_ms: Option<u64>,
-    /// When it was published, on the node's own clock.
+    /// When the event was published, as the time since the feed's start.
     pub(crate) at: Duration,
     frame: SharedPacket,
     /// The offset of the message in `frame`.
@@ -45,7 +45,7 @@ pub(crate) struct EventSlot {
 /// What a slot holds.
 #[derive(Debug)]
 pub(super) enum SlotContent {
-    /// An archive, in the slot's frame.
+    /// An event of this kind, whose rkyv archive is in the slot's frame.
     Archive(Kind),
     /// A request. Its only encoding is JSON, and the slot's frame is empty.
     Request(Box<FinishedRequest>),
@@ -161,7 +161,7 @@ impl EventSlot {
         }
     }
 
-    /// The `kind` in JSON.
+    /// The value of the field `kind` in the event's JSON.
     pub(crate) fn kind_name(&self) -> &'static str {
         match self.content {
             SlotContent::Archive(kind) => kind.name(),
@@ -182,7 +182,7 @@ impl EventSlot {
         &self.frame[self.head..]
     }
 
-    /// The archive.
+    /// The event's rkyv archive, without the message header.
     pub(crate) fn payload(&self) -> &[u8] {
         &self.message()[HEADER_BYTES..]
     }

@@ -36,9 +36,9 @@ impl FeedPermit {
 pub(super) struct SubscriberSeat {
     seats: Arc<SubscriberSeats>,
     address: Option<IpAddr>,
-    /// Present if the subscriber watches requests.
+    /// The registration of the subscriber's filter, if the subscriber watches requests.
     pub(super) watcher: Option<Box<RequestWatcher>>,
-    /// Present if the subscriber has shown a token.
+    /// The permit of the subscriber's token, if it has shown one.
     pub(super) permit: Option<FeedPermit>,
 }
 

@@ -353,7 +353,7 @@ impl FeedHub {
     }
 }
 
-/// Limits the kernel's memory and patience for a subscriber. By default it may buffer megabytes for one that does not read, and
+/// Limits the kernel's memory and retransmission time for a subscriber. By default it may buffer megabytes for one that does not read, and
 /// retransmit for a quarter of an hour to one that is gone.
 fn bound_kernel(stream: &StdTcpStream, limits: &FeedLimits) -> io::Result<()> {
     rustix::net::sockopt::set_socket_send_buffer_size(stream, SEND_BUFFER_BYTES)?;

@@ -37,7 +37,7 @@ pub(super) struct FeedState {
     pub(super) waker: mio::Waker,
     pub(super) woken: AtomicBool,
     pub(super) stopping: AtomicBool,
-    /// `None` once the hub has ended.
+    /// New subscribers that wait for the hub to add them. `None` once the hub has ended.
     pub(super) joining: Mutex<Option<Vec<JoiningSubscriber>>>,
     pub(super) seats: Arc<SubscriberSeats>,
     pub(super) counts: FeedCounters,

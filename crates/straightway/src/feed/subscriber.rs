@@ -49,7 +49,7 @@ impl Reserved {
         self.since
     }
 
-    /// Has the subscriber disconnected when its token is withdrawn.
+    /// Sets the permit of the subscriber's token, so that it is disconnected when the token is withdrawn.
     pub(crate) fn set_permit(&mut self, permit: Option<FeedPermit>) {
         self.seat.permit = permit;
     }

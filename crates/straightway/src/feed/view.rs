@@ -66,8 +66,8 @@ impl RingView {
 pub(super) struct FilterTable {
     by_value: HashMap<Filter, u32>,
     entries: HashMap<u32, SharedFilter>,
-    /// Numbers are never reused, because bursts that were made for a removed filter must not be sent to subscribers with another
-    /// one.
+    /// The number for the next new filter. Numbers are never reused, because bursts that were made for a removed filter must not be sent to
+    /// subscribers with another one.
     next: u32,
 }
 
@@ -75,7 +75,7 @@ pub(super) struct FilterTable {
 struct SharedFilter {
     filter: Filter,
     users: usize,
-    /// The offset of the first verdict.
+    /// The offset of the event that the first entry of `verdicts` is about.
     from: u64,
     verdicts: VecDeque<bool>,
 }

@@ -99,15 +99,16 @@ pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem
     (!is_health).then_some(problem)
 }
 
-/// Every token of the node may ask `whoami`, also one that is limited to other paths.
+/// Whether the request is a `whoami` with a token of this node. Every token of the node may ask `whoami`, also one that is limited to other
+/// paths.
 fn asks_about_its_token(node: &NodeState, parts: &Parts) -> bool {
     node.tokens.name_in(&parts.headers).is_some()
         && route_of(node, parts)
             .is_some_and(|route| route.is_whoami(&parts.method, parts.uri.path()))
 }
 
-/// The member that a client asks has checked its rights. It may need other paths of a hub for the answer, such as the commit of a
-/// branch, which a single node would not check either.
+/// Whether another member reads from the mirror of a hub, which needs no check here. That member has checked its client's rights. It may
+/// need other paths for the answer, such as the commit of a branch, which a single node would not check either.
 fn is_relayed_hub_read(node: &NodeState, parts: &Parts) -> bool {
     matches!(parts.method, Method::GET | Method::HEAD)
         && is_member(&parts.headers, node.cluster())
@@ -119,7 +120,8 @@ pub(super) fn route_of(node: &NodeState, parts: &Parts) -> Option<Arc<Route>> {
     proxied::route(node, node.proxied()?, parts).ok()?
 }
 
-/// As [`is_listed`], for any request. The node's list opens none of its own private objects, so it only refuses.
+/// Whether `allow_clients` lists the client of a request. `None`: no list decides. Outside routes the result is never `Some(true)`, because
+/// the node's list opens none of its own private objects.
 fn listing(exchange: &Exchange, parts: &Parts) -> Option<bool> {
     let node = exchange.node();
     let host = proxied::host_of(&parts.uri, &parts.headers);
@@ -139,7 +141,7 @@ fn not_listed(exchange: &Exchange) -> Problem {
     Problem::new(StatusCode::FORBIDDEN, detail).with_message_field()
 }
 
-/// Whether the request is for a private path, and has a token for it. The error is for such a path without one.
+/// Whether the request is for a private path. Fails if it is, and has no token that allows reading it.
 fn private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
     if !node.tokens.guard_reads() {
         return Ok(false);
@@ -160,7 +162,8 @@ fn private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
         || aliases.iter().any(|alias| node.tokens.make_private(alias)))
 }
 
-/// The request for the file that a token of Xet stands for, with the token of the node that it was granted to.
+/// Translates a Xet request into the request for the file that its Xet token stands for, with the node's token to which that was granted.
+/// `None`: this is no such request.
 fn redeemed(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
     let origins = node.proxied().filter(|_| parts.uri.path().contains(XET_FOLDER))?;
     let route = proxied::route(node, origins, parts).ok()??;

@@ -24,7 +24,7 @@ pub struct ArrivingBody {
     way: Way,
     /// The range of the object that is still to be sent. Ends with [`u64::MAX`] if the length is unknown.
     rest: Range<u64>,
-    /// The offset at which it last switched to another source.
+    /// The offset at which the body last switched to another source.
     resumed: Option<u64>,
     fallback: Option<FallbackSource>,
     /// The current wait for a stored body that has a fallback.

@@ -29,7 +29,7 @@ pub(crate) fn authorize(
     judge(node, headers, act).map_err(|refused| refusal(node, refused, act))
 }
 
-/// Who has sent a request, as the ledger notes it.
+/// The token name and client address of a request, as the ledger records them.
 pub(crate) fn requester(
     node: &NodeState,
     headers: &HeaderMap,

@@ -74,9 +74,9 @@ pub(crate) fn says_lifetime(line: &[u8]) -> bool {
 
 #[derive(Default)]
 struct Ages {
-    /// `s-maxage`.
+    /// The value of `s-maxage`, in seconds.
     shared: Option<u64>,
-    /// `max-age`.
+    /// The value of `max-age`, in seconds.
     private: Option<u64>,
 }
 
@@ -98,7 +98,7 @@ impl Ages {
     }
 }
 
-/// Seconds, with or without quotes.
+/// Parses a number of seconds, with or without quotes.
 fn delta_seconds(argument: &[u8]) -> Result<u64, MalformedAge> {
     let digits =
         argument.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(argument);

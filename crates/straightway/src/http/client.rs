@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use parking_lot::Mutex;
 use straightway_proxy::LoginHandshake;
 
-/// The two ends of a connection that may be a proxy's.
+/// The client of a connection: the socket's peer, or the client that a trusted proxy or a member names.
 #[derive(Debug)]
 pub(crate) struct ConnectionClient {
     /// The socket's other end.
@@ -15,9 +15,9 @@ pub(crate) struct ConnectionClient {
 
 #[derive(Debug, Default)]
 struct ReportedClient {
-    /// For the whole connection.
+    /// The client that a PROXY header names for the whole connection.
     connection: Option<SocketAddr>,
-    /// For the current request.
+    /// The client that the headers of the current request name, if it differs from that of the connection.
     request: Option<IpAddr>,
     /// Whether the client speaks HTTPS to the first proxy. `None`: no proxy says so.
     is_https: Option<bool>,
@@ -25,7 +25,7 @@ struct ReportedClient {
     is_member: bool,
     /// Whether a trusted proxy or a member has sent the current request, so that other clients use the connection too.
     is_shared: bool,
-    /// Made when it is first needed.
+    /// The state of this connection's login at an origin. It is created on first use.
     handshake: Option<LoginHandshake>,
 }
 
@@ -100,7 +100,7 @@ impl ConnectionClient {
         (!reported.is_shared).then(|| reported.handshake.get_or_insert_default().clone())
     }
 
-    /// The address whose limits count; `None`: none do.
+    /// The address that rate limits apply to. `None`: another member has sent the request, or the address is unknown.
     pub(crate) fn limited(&self) -> Option<IpAddr> {
         if self.reported.lock().is_member {
             None

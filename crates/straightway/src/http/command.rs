@@ -22,22 +22,22 @@ use crate::objects::names::is_url;
 
 /// Marks the request of a command, with [`NAME`] or [`OWN`]. In the answer to `OPTIONS` it says that the node knows this field.
 pub(crate) const COMMAND: &str = "straightway-command";
-/// The key is a name as an operator has typed it.
+/// Value of [`COMMAND`]: the key is a name as an operator has typed it.
 pub(crate) const NAME: &str = "name";
-/// The key is that of one of the node's own objects.
+/// Value of [`COMMAND`]: the key is that of one of the node's own objects.
 pub(crate) const OWN: &str = "own";
-/// With `OPTIONS`, asks which kept artifacts a `DELETE` with [`NAME`] would take. Any answer but 200 names none.
+/// Value of [`COMMAND`] in an `OPTIONS` that asks which kept artifacts a `DELETE` with [`NAME`] would take. Any answer but 200 names none.
 pub(crate) const PREVIEW: &str = "preview";
-/// In the answer to `OPTIONS`, where a plain `PUT` of the path would go: [`TO_CACHE`] or [`TO_ORIGIN`]. A node that sends this field
-/// answers 409 to a `PUT` or `HEAD` with [`OWN`] whose path a route takes.
+/// The header in the answer to `OPTIONS` that says where a plain `PUT` of the path would go: [`TO_CACHE`] or [`TO_ORIGIN`]. A node that
+/// sends this field answers 409 to a `PUT` or `HEAD` with [`OWN`] whose path a route takes.
 pub(crate) const PUT_GOES: &str = "straightway-put";
 pub(crate) const TO_CACHE: &str = "cache";
 pub(crate) const TO_ORIGIN: &str = "origin";
-/// Why such a `PUT` is refused.
+/// The message that refuses a command's `PUT` to a path that a route takes.
 pub(crate) const ROUTED: &str = "a route takes this path, so the file would be sent to the origin; choose a key outside the routes";
-/// The `Host` with which a read is to be sent again.
+/// The response header that names the `Host` with which a command must repeat its read.
 pub(crate) const AT_HOST: &str = "straightway-host";
-/// Its path and query.
+/// The response header that names the path and query with which a command must repeat its read.
 pub(crate) const AT_TARGET: &str = "straightway-target";
 
 /// Answers `OPTIONS`, with this value of [`PUT_GOES`].
@@ -147,7 +147,8 @@ async fn explain(
     Some(Response::new(Body::from(Bytes::from(serde_json::to_vec(&finding).ok()?))))
 }
 
-/// The node does not serve the other request itself, because a proxy in front may guard that host or path.
+/// The 421 that tells a command to repeat its read at another host and target. The node does not serve the other request itself, because a
+/// proxy in front may guard that host or path.
 fn send_again(found: &Resolved) -> Result<Response<Body>, Problem> {
     let mut response = empty(StatusCode::MISDIRECTED_REQUEST);
     for (name, text) in [(AT_HOST, &found.host), (AT_TARGET, &found.target)] {

@@ -96,7 +96,7 @@ impl CorsContext {
     }
 }
 
-/// Says that the answer depends on the page. Otherwise a browser that has it for an image would use it for a script.
+/// Adds `Vary: origin`. Otherwise a browser that has cached the answer for an image would use it for a script.
 fn vary(headers: &mut HeaderMap) {
     let has_origin = headers
         .get_all(VARY)

@@ -12,12 +12,12 @@ use super::conditional::format_date;
 use crate::clock::now_ms;
 
 thread_local! {
-    /// The second that the value is right for: formatting a date costs as much as finding an object.
+    /// The Unix second that was last formatted, and its `Date` value. Formatting a date costs as much as finding an object.
     static LATEST: RefCell<(u64, HeaderValue)> =
         const { RefCell::new((u64::MAX, HeaderValue::from_static(""))) };
 }
 
-/// The value for this time.
+/// The `Date` value for a time in milliseconds since the Unix epoch.
 pub(crate) fn value(now_ms: u64) -> HeaderValue {
     LATEST.with_borrow_mut(|(second, value)| {
         if *second != now_ms / 1000 {
@@ -29,7 +29,7 @@ pub(crate) fn value(now_ms: u64) -> HeaderValue {
     })
 }
 
-/// Adds the header to an answer that does not have it.
+/// Adds `Date` to an answer that does not have it.
 pub(crate) fn stamp(headers: &mut HeaderMap) {
     // Comparing the few names costs less than hashing one.
     if !headers.keys().any(|name| name == DATE) {

@@ -13,7 +13,7 @@ use crate::objects::fields::StoredFields;
 /// Tags of the object, comma-separated.
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 
-/// The description of a body.
+/// The properties of an uploaded object that the headers of its PUT state.
 #[derive(Debug)]
 pub(super) struct UploadDescription {
     pub(super) content_type: Option<String>,

@@ -41,11 +41,12 @@ use crate::top::SampledTransfer;
 const ALWAYS_MEASURED_BYTES: u64 = 16 * 1024;
 /// One in this many small transfers is measured, unless the way of sending changes.
 const SAMPLE_EVERY: u64 = 8;
-/// A copy into a socket costs a nanosecond more for this many bytes after its call: its pages are freed, and it has emptied the CPU's caches.
+/// A copy into a socket costs one more nanosecond for each this many bytes after the system call has returned, because its pages must be
+/// freed and it has emptied the CPU's caches.
 const COPIED_BYTES_FOR_NS: u64 = 5;
 /// How long the rest of a refused body is read and discarded before the connection is closed.
 pub(crate) const LINGER: Duration = Duration::from_secs(2);
-/// Bytes that an HTTP/2 connection may send at once without any part of an answer.
+/// The most bytes in one flush of an idle HTTP/2 connection that count as control frames, and so do not restart its idle timeout.
 const CONTROL_BYTES: u64 = 1024;
 /// A client that connected less than this long ago gets an answer to its first request from a node that stops.
 const NEW: Duration = Duration::from_secs(1);
@@ -108,9 +109,9 @@ pub(crate) struct Exchange {
     pub(crate) client: ConnectionClient,
     phase: AtomicU8,
     since_ms: AtomicU64,
-    /// Since when the socket has taken no bytes. 0: it takes them.
+    /// Since when the socket has refused bytes, on the worker's clock. 0: it takes them.
     stalled_ms: AtomicU64,
-    /// When the latest request began; 0: there was none.
+    /// When the latest request began, in nanoseconds since the node's start; 0: there was none.
     started_ns: AtomicU64,
     way: AtomicU8,
     last_way: AtomicU8,
@@ -125,16 +126,16 @@ pub(crate) struct Exchange {
     /// Whether part of the current body had to be read from the disk.
     cold: AtomicBool,
     sending: Mutex<Option<Object>>,
-    /// See [`Self::is_asked_to_unpin`].
+    /// Whether the sender should release the body's object. See [`Self::is_asked_to_unpin`].
     unpin: AtomicBool,
     /// The record of the request, which is handed on once the response was sent.
     record: Mutex<Option<Box<RequestRecord>>>,
-    /// Whether there is such a record.
+    /// Whether `record` is set, so that most requests need not take its lock.
     has_record: AtomicBool,
     route: ServedNote,
     /// The current body, if it is counted among the hottest URLs while it is sent.
     transfer: Mutex<Option<SampledTransfer>>,
-    /// Whether there is such a body.
+    /// Whether `transfer` is set, so that most requests need not take its lock.
     has_transfer: AtomicBool,
     /// Interim responses of an origin that are not sent yet.
     pub(crate) interim: InterimResponses,
@@ -257,7 +258,7 @@ impl Exchange {
         self.since_ms.store(self.clock_ms.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// Bytes came in.
+    /// Notes that bytes came in from the client.
     pub(crate) fn received(&self) {
         match self.phase() {
             Phase::Idle => self.enter(Phase::Head),
@@ -267,7 +268,7 @@ impl Exchange {
         }
     }
 
-    /// A request head is complete.
+    /// Notes that a request head is complete.
     pub(crate) fn start_request(&self) {
         self.enter(Phase::Handling);
         self.linger.store(false, Ordering::Relaxed);
@@ -338,7 +339,7 @@ impl Exchange {
         }
     }
 
-    /// Notes bytes of a body that was expected in frames. Where they are a copy, the cache counts them and the rest itself.
+    /// Switches the body's statistics to `Pread` if `bytes` are a copy and not in a memory frame. The cache counts copies itself.
     pub(crate) fn note_framed(&self, bytes: &[u8]) {
         if !self.node.storage.is_in_frame(bytes) {
             self.way.store(ReadPath::Pread as u8 + 1, Ordering::Relaxed);
@@ -370,7 +371,7 @@ impl Exchange {
         self.measured.load(Ordering::Relaxed)
     }
 
-    /// The kernel took bytes.
+    /// Notes that the kernel took `bytes`, in a call that cost `cost_ns`, or 0 if it was not measured.
     pub(crate) fn sent(&self, bytes: usize, cost_ns: u64) {
         bump(&self.sent, bytes as u64);
         if cost_ns > 0 {
@@ -381,14 +382,14 @@ impl Exchange {
         }
     }
 
-    /// The kernel took nothing.
+    /// Notes that the kernel took no bytes, which starts the send timeout.
     pub(crate) fn refused(&self) {
         if self.stalled_ms.load(Ordering::Relaxed) == 0 {
             self.stalled_ms.store(self.clock_ms.load(Ordering::Relaxed).max(1), Ordering::Relaxed);
         }
     }
 
-    /// Notes that the delay was not caused by the client.
+    /// Resets the send timeout, because the client has not caused the delay.
     pub(crate) fn resumed(&self) {
         self.stalled_ms.store(0, Ordering::Relaxed);
     }
@@ -403,7 +404,7 @@ impl Exchange {
         self.cold.load(Ordering::Relaxed)
     }
 
-    /// The write buffers are empty. Ends the exchange when the answer was complete.
+    /// Notes that the write buffers are empty. Ends the exchange when the answer was complete.
     pub(crate) fn flushed(&self) {
         match self.phase() {
             Phase::Flushing => {}

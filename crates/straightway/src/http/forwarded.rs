@@ -39,7 +39,7 @@ pub(super) fn is_https(headers: &HeaderMap) -> Option<bool> {
     scheme.map(|scheme| scheme.trim_ascii().eq_ignore_ascii_case(b"https"))
 }
 
-/// The addresses in their order; `None` for an entry that is not an address.
+/// The addresses that proxies have listed in the headers, in order; `None` for an entry that is not an address.
 ///
 /// Most proxies know `X-Forwarded-For` only and pass a `Forwarded` of the client on unchanged, so that goes last.
 fn listed_addresses(headers: &HeaderMap) -> Vec<Option<IpAddr>> {

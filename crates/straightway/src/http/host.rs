@@ -20,7 +20,7 @@ pub(crate) fn is_served(target: &Uri, further: &[ServedHost]) -> bool {
     is_named(host, further, &machine_name()) || address(host).is_some_and(is_of_this_machine)
 }
 
-/// HTTP/1.1 requests carry exactly one `Host` (RFC 9112 §3.2).
+/// Whether the request has exactly one `Host`, or needs none because it is not HTTP/1.1 (RFC 9112 §3.2).
 pub(super) fn names_one(parts: &Parts) -> bool {
     let mut hosts = parts.headers.get_all(HOST).iter();
     parts.version != Version::HTTP_11 || (hosts.next().is_some() && hosts.next().is_none())
@@ -70,8 +70,8 @@ fn address(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
 
-/// Asks the system by binding a socket, which fails for addresses of other machines unless `net.ipv4.ip_nonlocal_bind` is set.
-/// Nothing is sent.
+/// Whether the address belongs to this machine. Asks the system by binding a socket, which fails for addresses of other machines unless
+/// `net.ipv4.ip_nonlocal_bind` is set. Nothing is sent.
 fn is_of_this_machine(address: IpAddr) -> bool {
     let address = address.to_canonical();
     let shared = match address {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 /// Most bytes that wait for a client. Further interim responses are dropped: they are only hints.
 const MAX_BYTES: usize = 16 * 1024;
 
-/// Heads that wait for the socket.
+/// The heads of interim responses that wait to be written to a connection's socket.
 #[derive(Debug, Default)]
 pub(crate) struct InterimResponses {
     waits: AtomicBool,

@@ -8,7 +8,7 @@ use http::{HeaderName, HeaderValue};
 use crate::config::settings::KeptHeaders;
 use crate::objects::fields::CDN_CACHE_CONTROL;
 
-/// Kept regardless of the settings. Turborepo and huggingface_hub require the last four.
+/// The headers that are stored regardless of the settings. Turborepo and huggingface_hub require the last four.
 static USUAL: [HeaderName; 11] = [
     CACHE_CONTROL,
     CDN_CACHE_CONTROL,

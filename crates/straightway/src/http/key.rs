@@ -21,13 +21,13 @@ pub enum KeyError {
     /// The key is over [`MAX_KEY_BYTES`].
     #[error("the key has {len} bytes, over the limit of {MAX_KEY_BYTES}; use a shorter one")]
     TooLong {
-        /// Its length in bytes.
+        /// The key's length in bytes.
         len: usize,
     },
     /// The key holds a zero byte.
     #[error("the key holds a NUL byte; leave it out")]
     Nul,
-    /// The key begins with U+0001, as a member of a cluster names objects in its cache.
+    /// The key begins with U+0001, which is reserved for the objects of a cluster in the cache.
     #[error("the key begins with U+0001, which is reserved; leave it out")]
     Reserved,
     /// A `%` is not followed by two hex digits.

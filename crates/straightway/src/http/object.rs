@@ -156,7 +156,7 @@ async fn send(
     }))
 }
 
-/// Fills in the headers.
+/// Builds the response for `plan` with its status and headers. Takes over the map `headers`.
 fn respond(
     head: &mut ObjectHeaders,
     plan: &ReadPlan,

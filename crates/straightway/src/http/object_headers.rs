@@ -71,7 +71,7 @@ pub(crate) struct ObjectHeaders {
     lifetime: Option<HeaderValue>,
     /// Fields that came with the object, those that 304 repeats first.
     kept: Vec<(HeaderName, HeaderValue)>,
-    /// How many of them 304 repeats.
+    /// The number of leading entries of `kept` that a 304 repeats.
     repeated: usize,
     shared_second: bool,
     /// Whether clients get the object's lifetime in this node, together with its age. Otherwise they get a separate lifetime that starts
@@ -129,7 +129,7 @@ impl ObjectHeaders {
         }
     }
 
-    /// The headers of an object that is not here.
+    /// The headers of an object that only other members hold.
     pub(crate) fn of_description(description: &ObjectDescription) -> Self {
         Self::new(None, &description.meta(), description.fields())
     }
@@ -238,8 +238,8 @@ fn slot_of(version: Version) -> usize {
     usize::try_from(hasher.finish() >> 32).unwrap_or(0) & (SLOTS - 1)
 }
 
-/// A multiplication spreads versions well enough, because they are positions on disk and counters that the node chooses.
-/// Collisions only cost a cache entry, so the hash needs no protection against attacks.
+/// The hasher that chooses a version's slot. A multiplication spreads versions well enough, because they are positions on disk and counters
+/// that the node chooses. Collisions only cost a cache entry, so the hash needs no protection against attacks.
 struct Mixer(u64);
 
 impl Hasher for Mixer {

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// A connection with shorter pauses between its requests is busy.
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
 
-/// What service, socket and sweep know about the need for a connection's buffers. All use it on the same thread.
+/// The state that decides whether a connection may give up its buffers. Service, socket and sweep use it on the same thread.
 #[derive(Debug, Default)]
 pub(crate) struct ParkingState {
     is_busy: AtomicBool,
@@ -16,7 +16,7 @@ pub(crate) struct ParkingState {
     is_starved: AtomicBool,
     /// The number of the latest request with a body.
     bodies: AtomicU64,
-    /// The same while that request is the latest one and its body has not ended, otherwise 0.
+    /// The number of the latest request's body until that body has ended, otherwise 0.
     open_body: AtomicU64,
 }
 

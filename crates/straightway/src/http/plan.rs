@@ -22,7 +22,7 @@ pub(crate) fn of(
     }
 }
 
-/// Whether a request has to be judged at all: most have neither conditions nor ranges.
+/// Whether a request has neither conditions nor ranges, and so needs no plan. That is true of most.
 pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
     !headers.keys().any(|name| {
         name == IF_NONE_MATCH

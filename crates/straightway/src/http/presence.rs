@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 /// How long nothing is sent to a client before its socket is examined, in milliseconds.
 const SILENCE_MS: u64 = 1500;
 
-/// What the sweep and the socket of one connection know about its silence. All use it on the same thread.
+/// Tracks how long nothing was sent to a client whose request waits for an origin. The sweep and the socket use it on the same thread.
 #[derive(Debug, Default)]
 pub(crate) struct SilenceWatch {
     /// The start time of the last request that went to an origin.
     request: AtomicU64,
-    /// The bytes sent when the sweep last saw that number change, and the time of that sweep. Time 0: it has not looked yet.
+    /// The bytes that had been sent at the last sweep. `since_ms` is when a sweep last saw this number change, or 0 before the first one.
     sent: AtomicU64,
     since_ms: AtomicU64,
     is_due: AtomicBool,
@@ -26,7 +26,7 @@ impl SilenceWatch {
         self.is_probed.store(false, Relaxed);
     }
 
-    /// Whether the request is watched and has been silent for long. The socket is then due for a look.
+    /// Whether the request is watched and has been silent for [`SILENCE_MS`]. If so, [`Self::take_due`] returns `true` next.
     pub(super) fn is_silent(&self, request: u64, sent: u64, now_ms: u64) -> bool {
         if self.request.load(Relaxed) != request {
             return false;
@@ -44,7 +44,7 @@ impl SilenceWatch {
         self.is_due.load(Relaxed) && self.is_due.swap(false, Relaxed)
     }
 
-    /// Whether this is the first time for the request that the client is to be sent something, to see if it still reads.
+    /// Whether the client should be sent a probe, to see if it still reads. Returns `true` only once for each request.
     pub(crate) fn take_probe(&self) -> bool {
         !self.is_probed.swap(true, Relaxed)
     }

@@ -164,7 +164,7 @@ impl Problem {
         self.status
     }
 
-    /// The value of its `Retry-After`.
+    /// The value of the answer's `Retry-After`.
     pub(super) fn retry_after(&self) -> Option<HeaderValue> {
         self.extra.iter().find(|(name, _)| name == RETRY_AFTER).map(|(_, value)| value.clone())
     }
@@ -181,7 +181,7 @@ impl Problem {
         plain.into_response::<Bytes>().map(|_| text)
     }
 
-    /// The answer itself.
+    /// Converts the problem into a response with a JSON problem document.
     pub fn into_response<B: From<Bytes>>(self) -> Response<B> {
         let title = self.status.canonical_reason().unwrap_or("Error");
         let document = Document {

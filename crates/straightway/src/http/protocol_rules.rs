@@ -15,7 +15,7 @@ use crate::state::NodeState;
 
 type MayServe<'a> = Pin<Box<dyn Future<Output = Result<bool, Problem>> + Send + 'a>>;
 
-/// Asks whether the object of a key may be served; `None`: it may, because nothing is switched on that looks at it.
+/// Asks whether the object of a key may be served. `None`: it may, because no protocol that checks objects is enabled for the key.
 pub(super) fn may_serve<'a>(exchange: &'a Arc<Exchange>, key: &'a str) -> Option<MayServe<'a>> {
     let is_bazel = exchange.node().manner(key).protocol == Some(Protocol::Bazel);
     is_bazel.then(|| Box::pin(bazel::is_complete(exchange, key)) as MayServe<'_>)

@@ -97,7 +97,8 @@ pub(super) async fn answer(
     Ok(response)
 }
 
-/// A mirror answers `HEAD` from a name, which may outlive its file. With `only-if-cached`, as `stat` sends it, all bytes must be there.
+/// Fails with 504 if a `HEAD` with `only-if-cached`, as `stat` sends it, names a file that is not stored completely. A mirror would
+/// otherwise answer from a stored name, which may outlive its file.
 async fn require_stored(
     exchange: &Exchange,
     origins: &Proxy,
@@ -118,7 +119,8 @@ async fn require_stored(
     }
 }
 
-/// A client may read or change a private path through the origin only if it may do so on this node, under whichever name.
+/// Checks the right to forward a request. A client may read or change a private path through the origin only if it may do so on this node,
+/// under whichever name.
 fn may_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Problem> {
     let path = parts.uri.path();
     let headers = &parts.headers;
@@ -132,7 +134,7 @@ fn may_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Pro
     authorize_aliases(node, headers, &aliases, GuardedAction::Write)
 }
 
-/// Refuses what the proxy would not sign, before it counts as a failure of the origin.
+/// Refuses a request to a bucket that the proxy would not sign, before it counts as a failure of the origin.
 fn fits_bucket(route: &Route, parts: &Parts, is_forwarded: bool) -> Result<(), Problem> {
     if is_forwarded && route.settings.bucket.is_some() {
         return Err(Problem::method("GET, HEAD"));
@@ -156,7 +158,8 @@ fn is_supported(parts: &Parts) -> Result<(), Problem> {
     Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))
 }
 
-/// What ties a request to an origin to the client's connection: the receiver of interim responses, and the state of a login.
+/// The extensions that link a request to an origin with the client's connection: the receiver of interim responses, and the state of a
+/// login.
 fn extensions(exchange: &Arc<Exchange>, request: &ProxyRequest, version: Version) -> Extensions {
     // Older clients do not know them (RFC 9110 §15.2).
     let mut extensions =

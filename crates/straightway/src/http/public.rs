@@ -75,12 +75,12 @@ pub(super) fn may_be_skipped(node: &NodeState, headers: &HeaderMap) -> bool {
     may_differ(node, headers) && (headers.contains_key(FROM_MEMBER) || is_warm_command(headers))
 }
 
-/// Keeps a caching proxy from giving such links to other clients.
+/// Adds `Vary`, so that a caching proxy does not give other clients the links that were made for a member or for `warm`.
 pub(super) fn vary_by_sender(fields: &mut HeaderMap) {
     fields.append(VARY, HeaderValue::from_static("straightway-member, straightway-warm"));
 }
 
-/// The address that [`note`] has found.
+/// The public address that [`note`] has found.
 pub(super) fn noted(parts: &Parts) -> Option<&PublicUrl> {
     parts.extensions.get::<Arc<PublicUrl>>().map(Arc::as_ref)
 }

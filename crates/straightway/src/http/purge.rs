@@ -26,7 +26,7 @@ use crate::state::NodeState;
 const MAX_DELAY: Duration = Duration::from_millis(500);
 /// The fields that ask for a soft purge, as users of Fastly and Varnish know them.
 const SOFT: [&str; 2] = ["fastly-soft-purge", "soft-purge"];
-/// Part of each answer to a soft purge.
+/// The note in each answer to a soft purge.
 pub(crate) const OWN_OBJECTS_STAY: &str =
     "the node's own objects have no origin, and are left as they are";
 

@@ -19,7 +19,7 @@ use super::exchange::Exchange;
 pub(crate) enum RequestBody {
     #[default]
     Empty,
-    /// Both are boxed, so that requests without a body do not carry their state.
+    /// The body of an HTTP/1 request. This variant and the next are boxed, so that requests without a body do not carry their state.
     Http1(Box<Http1Body>),
     Http2(Box<Http2Body>),
 }
@@ -40,7 +40,7 @@ pub(crate) struct Http2Body {
     remaining: Option<u64>,
     /// The bytes that [`RequestBody::look_ahead`] has read.
     ahead: Option<Bytes>,
-    /// Has `100 Continue` sent, at the first attempt to read.
+    /// Notified at the first attempt to read, so that `100 Continue` is sent.
     wanted: Option<oneshot::Sender<()>>,
 }
 

@@ -186,7 +186,7 @@ fn finish(
     }
 }
 
-/// Why no method may answer a request.
+/// The refusal of a request whose host is missing, repeated or not served by this node. `None`: the host is acceptable.
 fn refuse(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     if !host::names_one(parts) {
         return Some(Problem::new(StatusCode::BAD_REQUEST, "send one Host header"));
@@ -195,7 +195,8 @@ fn refuse(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     (!is_served).then(host::misdirected)
 }
 
-/// The methods that take time anyway: boxed, so that a connection that only reads does not carry their state.
+/// Answers the methods other than `GET` and `HEAD`, which take time anyway. The future is boxed, so that a connection that only reads does
+/// not carry their state.
 fn change<'a>(
     exchange: &'a Arc<Exchange>,
     parts: Parts,

@@ -39,7 +39,7 @@ pub(super) fn is_asked_for(parts: &Parts) -> bool {
         && names(CONNECTION, &HeaderValue::from_static("upgrade"))
 }
 
-/// Adds the fields of the handshake that end with a connection.
+/// Adds the hop-by-hop headers of a WebSocket handshake: `Connection` and `Upgrade`.
 pub(super) fn add_fields(headers: &mut HeaderMap) {
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, WEBSOCKET);

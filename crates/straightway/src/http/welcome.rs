@@ -12,7 +12,7 @@ use super::problem::Problem;
 use super::{admission, proxied, public};
 use crate::mirror_list::{ListedMirror, origins, reachable};
 
-/// The page, with the mirrors that this client may read. `refused` is the answer that the path would get by itself. `None`: the
+/// The welcome page, with the mirrors that this client may read. `refused` is the answer that the path would get by itself. `None`: the
 /// request is for something else, or there is no such mirror.
 #[cold]
 pub(super) fn answer(
@@ -90,7 +90,7 @@ fn readable_hub(exchange: &Exchange, parts: &Parts) -> Option<ListedMirror> {
         .find(|mirror| may_read(exchange, parts, mirror) == Some(true))
 }
 
-/// Whether the client would be admitted to the path of a mirror.
+/// Whether the client would be admitted to the path of a mirror. `None`: the mirror's URL or path cannot be parsed.
 fn may_read(exchange: &Exchange, parts: &Parts, mirror: &ListedMirror) -> Option<bool> {
     let url = mirror.url.parse::<Uri>().ok()?;
     let mut request = parts.clone();

@@ -12,12 +12,13 @@ use crate::storage::Storage;
 /// A file in the data folder that carries the wait over a restart.
 const MARKER: &str = "copying";
 
-/// The share that a member has yet to copy.
+/// A member's pending copy of its share of the kept files. Holds the path of the [`MARKER`] file.
 #[derive(Debug)]
 pub(super) struct FirstShare(PathBuf);
 
 impl FirstShare {
-    /// Must be called before the member follows the cluster's keeps.
+    /// Writes the marker if the member has yet to copy its share. `None`: it need not. Must be called before the member follows the
+    /// cluster's keeps.
     pub(super) fn due(settings: &Settings, storage: &Storage) -> Option<Self> {
         let folder = &settings.storage.data_dir;
         let marker = folder.join(MARKER);
@@ -30,7 +31,7 @@ impl FirstShare {
         Some(Self(marker))
     }
 
-    /// The node is not ready from now on, until the future has ended.
+    /// Copies the share and removes the marker. The node is not ready from now on, until the future has ended.
     pub(super) fn copy(self, node: Arc<NodeState>) -> impl Future<Output = ()> {
         node.lacks_share.store(true, Ordering::Relaxed);
         async move {

@@ -24,7 +24,7 @@ use crate::storage::Storage;
 /// Information about a running member of a cluster.
 #[derive(Debug, Clone)]
 pub struct Membership {
-    /// Its number.
+    /// The member's ID in the cluster.
     pub id: u64,
     /// The UDP address of its cluster listener.
     pub address: SocketAddr,
@@ -35,7 +35,7 @@ pub struct Membership {
 /// How long a starting member waits for the cluster. After that it reports that it is ready, but answers 503 to requests that
 /// need a majority.
 const FIRST_WORD: Duration = Duration::from_secs(5);
-/// How long it then waits for the first heartbeats of the others, of which one may be down.
+/// After [`FIRST_WORD`], how long a starting member waits for the first heartbeats of the others, of which one may be down.
 const FIRST_HEARTBEATS: Duration = Duration::from_secs(2);
 const HEARTBEAT_CHECK: Duration = Duration::from_millis(10);
 /// The lifetime of the first ticket.
@@ -101,7 +101,8 @@ pub(super) fn cluster_config(
 /// empty.
 const ROUTES_MARKER: &str = "routes";
 
-/// Has the cluster's purges reach the responses, also while the member has no routes, and makes up for those that another cache has got.
+/// Makes the cluster's purges apply to the stored responses, also while the member has no routes. If `marker` shows that the member last
+/// ran with another cache, treats the purges so far as missed.
 async fn follow_purges(
     marker: &Path,
     has_routes: bool,
@@ -211,7 +212,8 @@ async fn member(
     Ok((cluster, membership))
 }
 
-/// A member asks only those that it hears for the kept files that it lacks, and the leader's first word may come before any heartbeat.
+/// Waits until all members are known to answer. A member asks only such members for the kept files that it lacks, and the leader's first
+/// message may come before any heartbeat.
 async fn hear_all(cluster: &Cluster) {
     while !cluster.catalogue().members().iter().all(|member| cluster.answers(member.id)) {
         tokio::time::sleep(HEARTBEAT_CHECK).await;
@@ -224,8 +226,8 @@ pub(super) fn limit_catalogue(cluster: &Cluster, setting: Option<u64>, storage: 
     cluster.set_catalogue_limit(setting.unwrap_or_else(default));
 }
 
-/// A larger catalogue than the cache's share is kept whole. Its size is rounded up, so that members that start at different times
-/// get the same limit.
+/// The default limit on the catalogue in bytes: a sixteenth of `capacity`, between 16 MiB and 1 GiB. If the `found` catalogue is larger, it
+/// is kept whole. Its size is rounded up, so that members that start at different times get the same limit.
 fn default_catalogue_limit(capacity: u64, found: u64) -> u64 {
     // Puts in flight exceed the limit a little, which must not raise it at the next start.
     const EXCESS_BYTES: u64 = 4 << 20;

@@ -6,15 +6,15 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, interval_at};
 
 /// Time between notifications during a long start or stop.
 const PROGRESS: Duration = Duration::from_secs(10);
-/// How long the manager then waits for the next notification.
+/// How long the service manager is asked to wait for the next notification, in microseconds.
 const PATIENCE_US: u32 = 60_000_000;
 
-/// The node serves.
+/// Notifies the service manager that the node serves.
 pub(super) fn ready() {
     send(&[NotifyState::Ready]);
 }
 
-/// The node reads its settings again; [`ready`] ends that.
+/// Notifies the service manager that the node reads its settings again; [`ready`] ends that.
 pub(super) fn reloading() {
     // systemd 253 and later takes the message only with the time in it.
     match NotifyState::monotonic_usec_now() {
@@ -30,7 +30,7 @@ pub(super) fn alive() {
     send(&[NotifyState::Watchdog]);
 }
 
-/// The node finishes running requests.
+/// Notifies the service manager that the node is stopping, and finishes running requests.
 pub(super) fn stopping() {
     send(&[NotifyState::Stopping]);
 }

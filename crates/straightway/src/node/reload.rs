@@ -34,7 +34,7 @@ pub(super) struct Reloader {
     disks: Vec<DiskSettings>,
     /// The tokens in force.
     tokens: Vec<TokenSettings>,
-    /// The files of `text`, as they were when they came into force.
+    /// The digests of the files that `text` names, from when they came into force.
     contents: Contents,
 }
 
@@ -49,7 +49,7 @@ fn contents_of(text: &toml::Table) -> Contents {
 /// Reads and checks settings. It may wait for files, so it runs on a thread of its own.
 #[derive(Debug)]
 struct Reader {
-    /// `None`: the node was started by a program that holds its settings.
+    /// Where the settings are read from. `None`: the node was started by a program that holds its settings.
     sources: Option<ConfigSources>,
     certificate: Option<Arc<RenewableCertificate>>,
     /// The addresses on which the node listens. They do not change, even if the settings do.
@@ -64,7 +64,7 @@ struct Checked {
     contents: Contents,
     warnings: Vec<String>,
     renewed: Option<LoadedCertificate>,
-    /// For connections to origins.
+    /// The TLS configuration for connections to origins.
     tls: Arc<rustls::ClientConfig>,
 }
 
@@ -72,7 +72,7 @@ struct Checked {
 type Fault = Box<dyn Error + Send + Sync>;
 
 impl Reader {
-    /// `None`: only the certificate is in a file, and it is in use now.
+    /// Reads and checks the settings. `None`: the node has no sources of settings, so only its certificate was renewed.
     fn read(&self, is_member: bool) -> Result<Option<Checked>, Fault> {
         let Some(sources) = &self.sources else {
             self.certificate.as_ref().map_or(Ok(()), |held| held.renew())?;
@@ -168,7 +168,7 @@ impl Reloader {
         self.apply(&node, checked, tokens)
     }
 
-    /// Whether the disks in use stay as they are, and the first one, beside which the data folder lies by default.
+    /// Whether `files` keeps all working disks, and has the same first disk, beside which the data folder lies by default.
     fn only_adds_disks(&self, node: &NodeState, files: &groups::StorageSettings) -> bool {
         let reports = node.storage.reports();
         let is_absent = |disk: &DiskSettings| {
@@ -237,13 +237,13 @@ impl Reloader {
         Ok(ReloadReport { changed: applied, needs_restart: pending, tokens, files, warnings })
     }
 
-    /// The files whose content is another one than that in force.
+    /// The files whose content differs from that in force.
     fn rewritten(&self, contents: &Contents) -> Vec<NamedFile> {
         let known = contents.keys().filter(|file| self.contents.contains_key(*file));
         known.filter(|file| self.contents.get(*file) != contents.get(*file)).cloned().collect()
     }
 
-    /// The names of the settings whose text is another one than that in force.
+    /// The names of the settings whose text differs from that in force.
     fn changed(&self, text: &toml::Table) -> BTreeSet<String> {
         let names = self.text.keys().chain(text.keys());
         names.filter(|name| self.text.get(*name) != text.get(*name)).cloned().collect()

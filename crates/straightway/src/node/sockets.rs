@@ -78,7 +78,7 @@ pub(super) struct EarlyListeners {
 }
 
 impl EarlyListeners {
-    /// Begins to answer. `admin` is the socket of a service manager.
+    /// Opens both listeners and begins to answer health checks. `admin` is the socket of a service manager.
     pub(super) async fn begin(
         admin: Option<TcpListener>,
         settings: &ListenerSettings,
@@ -106,7 +106,7 @@ impl EarlyListeners {
     }
 }
 
-/// Waits a moment for an address that is in use: a killed process frees its memory before it closes its sockets.
+/// Binds a listener. Waits a moment for an address that is in use: a killed process frees its memory before it closes its sockets.
 async fn bind(address: SocketAddr) -> Result<TcpListener, NodeError> {
     let deadline = Instant::now() + ADDRESS_WAIT;
     loop {

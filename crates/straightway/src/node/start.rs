@@ -66,7 +66,7 @@ pub struct Ready {
     pub(crate) disks: usize,
     /// The memory for the bodies of large objects, at the start.
     pub memory: MemoryStats,
-    /// The cluster that it is a member of.
+    /// The cluster that the node is a member of.
     pub cluster: Option<Membership>,
 }
 
@@ -77,7 +77,7 @@ pub struct Node {
     ready: Ready,
     pub(super) data: DataServer,
     admin: AdminServer,
-    /// Fetches lost files of keeps again.
+    /// The task that fetches lost files of keeps again.
     keeping: JoinHandle<()>,
     pulls: Option<SavedTables>,
     /// The runtime of the cluster's connections.
@@ -103,7 +103,7 @@ impl Node {
         Box::pin(Self::start_from(Settings::new(settings, more), LaunchOptions::default())).await
     }
 
-    /// As [`Self::start_with`], with what only the program's own command line has.
+    /// As [`Self::start_with`], with the sources of the settings and the sockets of a service manager.
     pub(super) async fn start_from(
         mut settings: Settings,
         launch: LaunchOptions,

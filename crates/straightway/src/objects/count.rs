@@ -22,7 +22,7 @@ const BATCH_RESPONSES: usize = 3000;
 #[derive(Debug, Default)]
 pub(crate) struct ObjectCount {
     pub(crate) found: u64,
-    /// Whether there may be more.
+    /// Whether the count is incomplete, so that there may be more than `found`.
     pub(crate) is_partial: bool,
     /// The members whose responses are not counted.
     pub(crate) missing: Vec<MissingMember>,
@@ -57,7 +57,7 @@ impl CountScope {
         }
     }
 
-    /// Counts them, for at most [`PATIENCE`].
+    /// Counts the responses in this scope, for at most [`PATIENCE`].
     pub(super) async fn count(&self, storage: &Storage) -> ObjectCount {
         let deadline = Instant::now() + PATIENCE;
         let mut found = 0;

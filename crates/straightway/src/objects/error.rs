@@ -23,7 +23,7 @@ pub(crate) enum ObjectError {
     /// The cache of this node failed.
     #[error(transparent)]
     Cache(#[from] CacheError),
-    /// The members of the cluster cannot do it now.
+    /// The members of the cluster cannot carry out the operation now.
     #[error(transparent)]
     Cluster(ClusterError),
     /// Too few members have room for the object.

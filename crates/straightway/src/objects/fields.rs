@@ -11,11 +11,11 @@ use http::{HeaderName, HeaderValue};
 pub(crate) const MAX_BYTES: usize = 16 * 1024;
 
 const VERSION: u8 = 1;
-/// A field whose name stands in the payload: its length in one byte, the name in lower case, the value.
+/// The record kind of a field whose name stands in the payload: its length in one byte, the name in lower case, the value.
 const NAMED: u8 = 0;
-/// Kinds from here on are notes, not fields.
+/// Record kinds from here on are notes, not fields.
 const NOTES: u8 = 0x80;
-/// [`StoredFields::shared_second`]; no payload.
+/// The record kind that sets [`StoredFields::shared_second`]. It has no payload.
 const SHARED_SECOND: u8 = NOTES;
 
 /// The header's name (RFC 9213); `http` has no constant for it.
@@ -50,7 +50,7 @@ pub(crate) struct StoredFields {
 }
 
 impl StoredFields {
-    /// The bytes to keep; none for an object without fields.
+    /// Encodes the fields for the store. The result is empty for an object without fields.
     pub(crate) fn encode(&self) -> Result<Bytes, TooLong> {
         let mut bytes = BytesMut::new();
         for (name, value) in &self.list {

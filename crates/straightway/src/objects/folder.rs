@@ -9,7 +9,7 @@ use super::front::Objects;
 
 /// Keys that are read at a time.
 const BATCH: usize = 1000;
-/// Keys among which there is nearly always one with an object.
+/// The number of keys that are tried first to see whether a folder exists. Nearly always, one of them still has an object.
 const FEW: usize = 8;
 /// Longest that a page may take: each object may cost a read from the device.
 const MAX_TIME: Duration = Duration::from_secs(5);
@@ -21,7 +21,7 @@ const OF_RESPONSES: [&str; 3] = ["file:", "http:", "https:"];
 /// A page of a folder.
 #[derive(Debug)]
 pub(crate) struct FolderPage {
-    /// In the order of their keys.
+    /// The objects and folders, in the order of their keys.
     pub(crate) children: Vec<FolderEntry>,
     /// The cursor of the next page, or `None` on the last page.
     pub(crate) next: Option<String>,

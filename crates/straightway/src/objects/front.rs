@@ -20,9 +20,9 @@ use crate::storage::Storage;
 /// The objects that a node serves.
 #[derive(Debug)]
 pub(crate) enum Objects {
-    /// The objects in its own cache.
+    /// The objects in the node's own cache.
     Local(LocalObjects),
-    /// The objects of its cluster.
+    /// The objects of the node's cluster.
     Cluster(ClusterObjects),
 }
 

@@ -32,12 +32,12 @@ pub(crate) use options::ObjectOptions;
 pub(crate) use page::{MissingMember, ObjectPage, PageCursor};
 pub(crate) use storing::ObjectUpload;
 
-/// The object of a key.
+/// The result of looking a key up: where its object is.
 pub(crate) enum ObjectLocation {
     /// An object in this node's cache. One of a cluster comes with the description that its members agree on.
     Here(straightway_cache::Object, Option<cluster::ObjectDescription>),
     /// An object whose bytes must be fetched.
     Elsewhere(cluster::RemoteObject),
-    /// Nothing.
+    /// The key has no object.
     Nothing,
 }

@@ -8,10 +8,10 @@ use straightway_proxy::key::{KeyForm, ResponseKey};
 /// The name prefix of the cluster's objects in the cache. No client's key starts with it.
 pub(crate) const MARK: &str = "\u{1}";
 
-/// How the keys of the cluster's objects begin that are the records of keeps.
+/// The key prefix of the records of keeps among the cluster's objects.
 pub(crate) const KEEP_PREFIX: &str = "\u{1}keep:";
 
-/// Comes after the names of all objects of the cluster, and before the keys of clients.
+/// A key that sorts after the names of all objects of the cluster, and before the keys of clients.
 pub(crate) const AFTER_OBJECTS: &str = "\u{1}\u{10ffff}";
 
 /// Under which name the cache keeps an object of the cluster.
@@ -46,7 +46,7 @@ pub(crate) fn url_of_key(key: &str) -> &str {
 }
 
 /// `URL#`, if the key is that of a variant or another form of a URL. The rest of such a key may differ between the members of a cluster.
-/// That of a mirror's blob does not, and comes after all others.
+/// `None` for a mirror's blob, whose key is the same on all members and sorts after the other forms.
 pub(super) fn family_of_key(key: &str) -> Option<&str> {
     key.get(
         ..=ResponseKey::of_response(key).filter(|parsed| parsed.form != KeyForm::Blob)?.url.len(),

@@ -12,8 +12,8 @@ pub(crate) struct ObjectOptions {
     pub(crate) content_type: Option<String>,
     /// The lifetime; `None`: that of the settings.
     pub(crate) ttl: Option<Duration>,
-    /// Tags to purge it by.
+    /// Tags by which the object can be purged.
     pub(crate) tags: Vec<String>,
-    /// Fields that its readers get. Whether it shares its second with another version is found out when it is stored.
+    /// The response fields for the object's readers. Their `shared_second` is decided only when the object is stored.
     pub(crate) fields: StoredFields,
 }

@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Mutex as Turns, MutexGuard as Turn};
 use tokio::time::timeout;
 
-/// One second, plus a margin for the delay between checking this list and setting the object's timestamp.
+/// How long a stored key is remembered at least: one second, plus a margin for the delay between checking this list and setting the
+/// object's timestamp.
 const WINDOW: Duration = Duration::from_secs(3);
 /// Keys that are remembered for each window. Further ones count as stored a moment ago.
 const MAX_KEYS: usize = 100_000;
@@ -26,7 +27,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(super) struct RecentKeys {
     recent: Mutex<Recent>,
     turns: Box<[Turns<()>]>,
-    /// Until when an object may replace one from before the start with the same second.
+    /// The end of the first second after the start, in which any key may have a version from the previous run with the same date. `None`:
+    /// the cache was empty.
     started: Option<Instant>,
 }
 
@@ -34,13 +36,13 @@ pub(super) struct RecentKeys {
 /// which they are noted.
 #[derive(Debug)]
 pub(super) struct PendingVersion<'a> {
-    /// Whether another one may have been stored within the last second before.
+    /// Whether another version of the key may have been stored within the last second before.
     pub(super) shares_second: bool,
     _turn: Option<Turn<'a, ()>>,
 }
 
 impl RecentKeys {
-    /// The keys of a node that starts now. `is_new`: with nothing from before.
+    /// The keys of a node that starts now. `is_new`: its cache has no objects from an earlier run.
     pub(super) fn new(is_new: bool) -> Self {
         let now = Instant::now();
         Self {
@@ -50,7 +52,7 @@ impl RecentKeys {
         }
     }
 
-    /// Notes that a key is about to be stored, when its turn has come.
+    /// Waits for earlier uploads of the key to finish, and notes that it is about to be stored.
     pub(super) async fn begin(&self, key: &str) -> PendingVersion<'_> {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);

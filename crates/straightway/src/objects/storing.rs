@@ -10,7 +10,7 @@ pub(crate) struct ObjectUpload<'a> {
     pub(super) put: PendingPut<'a>,
 }
 
-/// The last step, once the body is complete.
+/// The last step of a PUT, once the body is complete.
 pub(super) enum PendingPut<'a> {
     Local(local::LocalPut<'a>),
     Cluster(cluster::ClusterPut<'a>),

@@ -8,13 +8,13 @@ use tokio::sync::Semaphore;
 use super::names::{is_object_key, is_url};
 use crate::storage::Storage;
 
-/// Each survey takes a core and some tens of MiB.
+/// Admits one survey at a time, because each takes a core and some tens of MiB.
 static TURN: Semaphore = Semaphore::const_new(1);
 
 /// Which objects of a cache count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SurveyScope {
-    /// All that clients can ask for.
+    /// All objects that clients can ask for.
     All,
     /// Only responses of origins, because a cluster's catalogue has the rest.
     Responses,

@@ -1,7 +1,7 @@
 //! A rate limit whose state is one number: the time until which the client has used up its allowance (GCRA).
 use std::time::Duration;
 
-/// An amount for each period, with a burst.
+/// A limit of `count` requests or bytes per period. A client may run `ahead_ns` ahead of that rate, which allows bursts.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RateLimit {
     count: u64,
@@ -10,7 +10,7 @@ pub(super) struct RateLimit {
 }
 
 impl RateLimit {
-    /// `count` is above 0.
+    /// A limit of `count` units per `period`, with bursts worth the time `ahead`. A `count` of 0 is taken as 1.
     pub(super) fn new(count: u64, period: Duration, ahead: Duration) -> Self {
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         Self { count: count.max(1), period_ns: ns(period), ahead_ns: ns(ahead) }
@@ -28,7 +28,7 @@ impl RateLimit {
         u64::try_from(units).unwrap_or(u64::MAX)
     }
 
-    /// Whether a client that has used its share up to a moment may have more now, or how long it has to wait.
+    /// Checks whether a client whose allowance is used up until `used_until_ns` may have more now. The error is the time to wait.
     pub(super) fn admits(&self, used_until_ns: u64, now_ns: u64) -> Result<(), Duration> {
         match used_until_ns.saturating_sub(now_ns).checked_sub(self.ahead_ns) {
             None | Some(0) => Ok(()),

@@ -4,18 +4,18 @@ use std::net::IpAddr;
 
 use parking_lot::Mutex;
 
-/// Sets of clients. With eight in each, 65,536 clients are remembered, in 1.6 MiB.
+/// The number of sets in the table. With eight in each, 65,536 clients are remembered, in 1.6 MiB.
 const SETS: usize = 8192;
 /// Clients in a set.
 const WAYS: usize = 8;
 
-/// Clients in the order of a hash that they cannot predict.
+/// The used allowance of each client, in a set-associative table. Clients cannot predict the hash that chooses their set.
 pub(super) struct AllowanceTable {
     hasher: RandomState,
     sets: Box<[Mutex<[Client; WAYS]>]>,
 }
 
-/// Until when a client has used up its shares, in the node's nanoseconds.
+/// Until when a client has used up its allowances of requests and bytes, in nanoseconds since the node's start.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct UsedAllowance {
     pub(super) requests: u64,
@@ -24,7 +24,7 @@ pub(super) struct UsedAllowance {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Client {
-    /// 0 for an entry without a client.
+    /// The client's address as a number (see [`name`]), or 0 for an entry without a client.
     client: u64,
     used: UsedAllowance,
 }

@@ -11,9 +11,9 @@ use crate::http::exchange::Phase;
 pub(super) enum AckState {
     /// Nothing was received since the last write, which acknowledged all bytes.
     Sent,
-    /// Bytes were received since then.
+    /// Bytes were received since the last write.
     Delayed,
-    /// The kernel delays none until the next write.
+    /// The kernel delays no acknowledgement until the next write.
     Quick,
 }
 

@@ -18,7 +18,7 @@ const MAX_BYTES: usize = 3 << 20;
 
 type Copying = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
 
-/// The copies of one connection, in the order of sending.
+/// The copied bytes that one connection has yet to send, in order.
 #[derive(Default)]
 pub(super) struct SendBacklog {
     copies: VecDeque<Bytes>,

@@ -70,7 +70,7 @@ pub(super) async fn serve<T: Transport>(
     }
 }
 
-/// Why hyper is not needed any more.
+/// Why hyper has stopped serving a connection.
 enum End {
     Cut,
     Closed,

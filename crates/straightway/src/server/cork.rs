@@ -4,7 +4,7 @@
 //! waits for its next slice, the kernel holds the last short segment back for at most 200 ms.
 use tokio::net::TcpStream;
 
-/// For shorter bodies, the two system calls cost more than they save.
+/// The shortest body for which the socket is corked. For shorter bodies, the two system calls cost more than they save.
 const LONG_BYTES: u64 = 1 << 20;
 
 /// Whether a socket is corked. The kernel holds a short segment back for at most 200 ms.

@@ -37,7 +37,8 @@ use crate::http::route;
 const MAX_STREAMS: u32 = 100;
 /// Bytes of a request body that a client may send ahead. An upload moves at most this much in each round trip.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
-/// The same for all streams together. Each has its full share, so that stalled uploads cannot block another one (RFC 9113 §5.2).
+/// Bytes that a client may send ahead on all streams together. Each has its full share, so that stalled uploads cannot block another one
+/// (RFC 9113 §5.2).
 const CONNECTION_WINDOW_BYTES: u32 = MAX_STREAMS * STREAM_WINDOW_BYTES;
 /// Memory for keeping track of small DATA frames. A client that needs more is disconnected. h2 would allow half the window.
 const SMALL_FRAMES_BYTES: usize = 512 * 1024;

@@ -12,11 +12,11 @@ const MAX_SOCKETS: usize = 64;
 /// The sockets, by their names (`FileDescriptorName=` of a systemd socket unit).
 #[derive(Debug, Default)]
 pub(crate) struct InheritedSockets {
-    /// All that have another name than the ones below.
+    /// The data listeners: all sockets that are named neither `plain` nor `admin`.
     pub(crate) data: Vec<TcpListener>,
-    /// `plain`: data listeners without TLS.
+    /// The sockets named `plain`: data listeners without TLS.
     pub(crate) plain: Vec<TcpListener>,
-    /// `admin`.
+    /// The socket named `admin`: the admin listener.
     pub(crate) admin: Option<TcpListener>,
 }
 

@@ -19,9 +19,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct DataListener {
     pub(crate) socket: TcpListener,
-    /// Whether its connections begin with a TLS handshake.
+    /// Whether the listener's connections begin with a TLS handshake.
     pub(crate) is_encrypted: bool,
-    /// Whether its clients speak S3.
+    /// Whether the listener's clients speak S3.
     pub(crate) is_s3: bool,
 }
 
@@ -84,7 +84,7 @@ async fn next(listener: &DataListener, node: &NodeState) -> io::Result<AcceptedC
     })
 }
 
-/// Gives the connection to the thread whose turn it is, or the next one with room; waits when all are behind.
+/// Gives the connection to the thread whose turn it is, or the next one with room; waits when all are behind. Returns the next turn.
 async fn hand_out(
     workers: &[mpsc::Sender<AcceptedConnection>],
     turn: usize,
@@ -105,7 +105,7 @@ async fn hand_out(
     turn + 1
 }
 
-/// Errors that concern the connection that was to be accepted, not the listener.
+/// Whether an error concerns only the connection that was to be accepted, not the listener.
 fn is_of_one_connection(error: &io::Error) -> bool {
     matches!(
         error.kind(),

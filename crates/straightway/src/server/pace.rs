@@ -25,7 +25,7 @@ pub(super) struct BandwidthPacer {
 }
 
 impl BandwidthPacer {
-    /// `None`: the bandwidth is not limited.
+    /// The pacer for a connection. `None`: the bandwidth is not limited.
     pub(super) fn of(exchange: &Exchange) -> Option<Self> {
         let bandwidth = exchange.node().rates.as_ref()?.bandwidth()?;
         let at_once = usize::try_from((bandwidth / 8).clamp(MIN_BYTES, MAX_BYTES)).ok()?;
@@ -63,7 +63,7 @@ impl BandwidthPacer {
     }
 }
 
-/// Counts sent bytes.
+/// Counts sent bytes against the client's limit on bandwidth.
 pub(super) fn count(exchange: &Exchange, bytes: usize) {
     let node = exchange.node();
     if let (Some(rates), Some(client)) = (&node.rates, exchange.client.limited()) {

@@ -76,7 +76,7 @@ impl WorkerConnections {
 pub(super) struct ConnectionRegistration {
     pub(super) pool: Arc<WorkerConnections>,
     id: u64,
-    /// A stream has none.
+    /// The connection's share of the limit on open connections. `None` for an HTTP/2 stream.
     permit: Option<OwnedSemaphorePermit>,
 }
 

@@ -44,7 +44,7 @@ use crate::http::exchange::{DiskRead, Exchange, Phase};
 /// The longest slice that is a head or a part's framing. A longer one outside the mapping, in a body that was handed over
 /// mapped, has been copied.
 const LONGEST_FRAMING_BYTES: usize = 16 * 1024;
-/// A longer slice comes from the cache or from a fast origin, so the next one follows at once.
+/// A slice of more bytes than this comes from the cache or from a fast origin, so the next one follows at once.
 const BULK_BYTES: usize = 256 * 1024;
 /// This many bytes fit a client's receive buffer, so they arrive even if it reads slowly. A running node closes a connection that has sent
 /// no more without asking the kernel about its queue.
@@ -53,7 +53,7 @@ const SHORT_CONNECTION_BYTES: u64 = 64 * 1024;
 /// Where the long slices of a write lie.
 #[derive(Default)]
 struct LongSlices {
-    /// Whether some belong to a stored body, so that more follow at once.
+    /// Whether some slices belong to a stored body, so that more follow at once.
     are_stored: bool,
     are_framed: bool,
 }
@@ -64,7 +64,7 @@ pub(crate) struct ClientSocket<T: Transport> {
     exchange: Arc<Exchange>,
     /// The next part, which was not in memory: another thread reads and sends it.
     reading: Option<DiskRead>,
-    /// Limits what is sent, if anything does.
+    /// The limit on the client's bandwidth, if there is one.
     pace: Option<BandwidthPacer>,
     /// Bytes that were taken from hyper and not sent yet, if there are any.
     backlog: Option<Box<SendBacklog>>,

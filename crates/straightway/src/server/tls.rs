@@ -74,7 +74,8 @@ pub(crate) struct RenewableCertificate {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Files {
     paths: TlsPaths,
-    /// Digests of their content. A time and a length would not show that a file has become readable, or was copied with its time.
+    /// Digests of the certificate file and the key file, `None` if unreadable. A time and a length would not show that a file has become
+    /// readable, or was copied with its time.
     seen: [Option<[u8; 32]>; 2],
 }
 
@@ -187,7 +188,7 @@ mod tests {
     const FIRST_KEY: &str = include_str!("../../tests/fixtures/tls-key.pem");
     const RENEWED: &str = include_str!("../../tests/fixtures/tls-renewed-cert.pem");
     const RENEWED_KEY: &str = include_str!("../../tests/fixtures/tls-renewed-key.pem");
-    /// Expires before 2050, so its date has the shorter of the two encodings.
+    /// A certificate that expires before 2050, so its date has the shorter of the two encodings.
     const ISSUER: &str = include_str!("../../tests/fixtures/tls-issuer.pem");
 
     /// Replaces both files as Kubernetes updates a Secret. Their times and lengths never change.

@@ -27,7 +27,7 @@ const QUEUED_CONNECTIONS: usize = 64;
 pub(super) struct AcceptedConnection {
     pub(super) stream: StdTcpStream,
     pub(super) permit: OwnedSemaphorePermit,
-    /// Whether it begins with a TLS handshake.
+    /// Whether the connection begins with a TLS handshake.
     pub(super) is_encrypted: bool,
     pub(super) is_s3: bool,
 }
@@ -207,7 +207,7 @@ async fn drive(pool: &Arc<WorkerConnections>, stream: TcpStream, exchange: Arc<E
     }
 }
 
-/// `None`: the handshake has failed.
+/// Runs the TLS handshake within the header timeout. `None`: it has failed, which is counted here.
 async fn handshake(
     acceptor: &TlsAcceptor,
     stream: TcpStream,

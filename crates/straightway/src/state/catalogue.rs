@@ -40,7 +40,7 @@ pub(crate) struct NameRow {
     pub(crate) incomplete: usize,
     pub(crate) lost: usize,
     short_of_replicas: usize,
-    /// A file that versions share counts once.
+    /// The stored bytes of all versions. A file that versions share counts once.
     pub(crate) stored_bytes: u64,
     pub(crate) last_pulled_ms: Option<u64>,
     /// The name and the versioned name of each version, in lower case.
@@ -49,7 +49,7 @@ pub(crate) struct NameRow {
 }
 
 impl SharedRows {
-    /// Waits for the earlier requests.
+    /// Waits until the earlier requests have finished listing, and returns the right to list.
     pub(crate) async fn turn(&self) -> ListingTurn {
         ListingTurn(self.0.clone().lock_owned().await)
     }
@@ -120,12 +120,12 @@ fn rows_of(
 }
 
 impl NameRow {
-    /// Whether a text in lower case finds one of its versions.
+    /// Whether a text in lower case finds one of the row's versions.
     pub(crate) fn is_found_by(&self, search: &str) -> bool {
         self.spellings.iter().any(|(name, versioned)| name.contains(search) || versioned == search)
     }
 
-    /// `counted` has the keys of the files of its other versions.
+    /// Adds a version to the row. `counted` has the keys of the files of the row's other versions.
     fn add(&mut self, artifact: &Artifact, kept: &KeptVersions, counted: &mut HashSet<String>) {
         let versioned = artifact.versioned_name().to_string().to_lowercase();
         self.spellings.push((artifact.name.to_string().to_lowercase(), versioned));
@@ -148,7 +148,7 @@ impl NameRow {
     }
 }
 
-/// The default tag ranks highest, and commits and digests lowest. The others go by their numbers.
+/// The sort key of a version's label. The default tag ranks highest, and commits and digests lowest. The others go by their numbers.
 fn rank(label: &str, default: Option<&str>) -> (bool, bool, Vec<u64>) {
     let digits = label.split(|char: char| !char.is_ascii_digit());
     let numbers = digits.filter_map(|digits| digits.parse().ok()).collect();

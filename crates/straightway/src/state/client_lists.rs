@@ -8,17 +8,17 @@ use arc_swap::ArcSwap;
 use crate::config::groups::RoutingSettings;
 use crate::config::settings::Network;
 
-/// The list of the node. Each route has its own, or a copy of this one.
+/// The node's list of allowed clients (`allow_clients`). Each route has its own, or a copy of this one.
 #[derive(Debug, Default)]
 pub(crate) struct ClientLists {
     /// Whether there has been a list since the start. It stays set, because a reload may keep the former routes.
     is_used: AtomicBool,
-    /// Empty: all clients.
+    /// The networks of the allowed clients. An empty list allows all.
     of_node: ArcSwap<Vec<Network>>,
 }
 
 impl ClientLists {
-    /// To be called before the routes of these settings take requests.
+    /// Takes over the list of new settings. To be called before the routes of these settings take requests.
     pub(crate) fn replace(&self, routing: &RoutingSettings) {
         self.of_node.store(Arc::new(routing.allow_clients.clone()));
         let has_list = !routing.allow_clients.is_empty()

@@ -8,11 +8,12 @@ use crate::config::settings::Protocol;
 /// How requests for a node's own objects are answered, by the beginning of their keys.
 #[derive(Debug)]
 pub(crate) struct ProtocolTable {
-    /// The first prefix that fits counts. The last one fits all keys.
+    /// Key prefixes, each with an optional pattern for the rest of the key and with its protocols. The first prefix that fits counts. The
+    /// last one fits all keys.
     manners: Vec<(String, Option<PathPattern>, EnabledProtocols)>,
 }
 
-/// The protocols that are switched on.
+/// The protocols that are switched on for one key.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct EnabledProtocols {
     pub(crate) web: bool,
@@ -20,7 +21,7 @@ pub(crate) struct EnabledProtocols {
 }
 
 impl ProtocolTable {
-    /// `None`: nothing is switched on.
+    /// The table for these settings. `None`: no protocol is switched on.
     pub(crate) fn new(settings: &RoutingSettings) -> Option<Self> {
         let RoutingSettings { routes, web, protocol, allow_clients: _ } = settings;
         let all = EnabledProtocols { web: *web, protocol: *protocol };

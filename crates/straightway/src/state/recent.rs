@@ -15,21 +15,22 @@ pub(crate) struct TroubleCounts {
     pub(crate) index_evictions: u64,
 }
 
-/// Follows the counters. It is as exact as it is asked often, which the history does every few seconds.
+/// Tracks when the cache's counters of trouble grow. It sees them only in calls of [`Self::note`], which the history makes every few
+/// seconds.
 #[derive(Debug, Default)]
 pub(crate) struct RecentTroubles(Mutex<[Followed; 3]>);
 
 #[derive(Debug, Default)]
 struct Followed {
-    /// The counter when it was last quiet, and now.
+    /// The counter's value when it had last stood still for [`RECENT`].
     quiet: u64,
     latest: u64,
-    /// The node's uptime when it last grew.
+    /// The node's uptime when the counter last grew.
     grown: Duration,
 }
 
 impl RecentTroubles {
-    /// Notes the counters at this uptime.
+    /// Notes the counters at this uptime, and returns their recent growth.
     pub(crate) fn note(&self, cache: &CacheStats, uptime: Duration) -> TroubleCounts {
         let [io_errors, damaged, index_evictions] = &mut *self.0.lock();
         TroubleCounts {

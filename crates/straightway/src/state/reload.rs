@@ -51,7 +51,7 @@ pub(crate) type ReloadOutcome = Result<ReloadReport, ReloadError>;
 #[derive(Debug)]
 pub(crate) struct ReloadHandle {
     sender: mpsc::Sender<oneshot::Sender<ReloadOutcome>>,
-    /// Locked while they are read, so that clients without a valid token occupy at most one thread.
+    /// The sources of the settings. Locked while they are read, so that clients without a valid token occupy at most one thread.
     sources: Option<Arc<Mutex<ConfigSources>>>,
 }
 

@@ -47,7 +47,7 @@ impl ConnectionSlots {
     }
 }
 
-/// At least one connection, and at most what the semaphore counts.
+/// Limits a number of connections to between one and the most that the semaphore can count.
 fn clamp(limit: usize) -> usize {
     limit.clamp(1, u32::MAX as usize)
 }

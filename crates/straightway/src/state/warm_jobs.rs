@@ -6,11 +6,11 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 
-/// Jobs that fetch at a time. More would evict each other's files sooner than they would end sooner.
+/// Most jobs that fetch at a time. More would hardly end sooner, and would evict each other's files.
 const MAX_FETCHING: usize = 2;
-/// Jobs that have not ended, with those that wait for their turn.
+/// Most jobs that have not ended, with those that wait for their turn.
 const MAX_RUNNING: usize = 16;
-/// Jobs that are remembered.
+/// Most jobs that are remembered, running or ended.
 const MAX_JOBS: usize = 64;
 
 /// One job, as `/api/warm` shows it.
@@ -19,7 +19,7 @@ pub(crate) struct WarmJob {
     pub(crate) id: u64,
     pub(crate) names: Vec<String>,
     pub(crate) state: JobState,
-    /// `None`: not all lengths are known yet.
+    /// The total bytes of the job's files. `None`: not all lengths are known yet.
     pub(crate) bytes: Option<u64>,
     pub(crate) done_bytes: u64,
     /// One line for each name that has failed.
@@ -37,7 +37,7 @@ pub(crate) enum JobState {
 /// The jobs of one node.
 #[derive(Debug)]
 pub(crate) struct WarmJobs {
-    /// The newest one first.
+    /// The running and the ended jobs, the newest one first.
     all: Mutex<VecDeque<Arc<Mutex<WarmJob>>>>,
     /// A job holds a permit while it fetches.
     pub(crate) turns: Semaphore,
@@ -74,7 +74,7 @@ impl WarmJobs {
         all.front().cloned()
     }
 
-    /// The newest one first.
+    /// A snapshot of all jobs, the newest one first.
     pub(crate) fn list(&self) -> Vec<WarmJob> {
         self.all.lock().iter().map(|job| job.lock().clone()).collect()
     }

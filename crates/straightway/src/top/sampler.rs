@@ -10,11 +10,12 @@ use straightway_proxy::bump;
 const EXACT_RATE: u64 = 64;
 /// The probability halves after this many samples in one period, so that a sudden load need not wait for the period's end.
 const BURST: u64 = 256;
-/// The probability is at least one in 128.
+/// The highest level of the sampler. The probability of being chosen is therefore at least one in 128.
 const MAX_LEVEL: u32 = 7;
-/// The probability doubles with each doubling of the body, from 64 KiB on. So all bodies from 4 MiB on are chosen.
+/// Bodies below 2 to this power of bytes count as small. The probability of being chosen doubles with each doubling of the body, from 64
+/// KiB on. So all bodies from 4 MiB on are chosen.
 const SMALL_BODY_BITS: u32 = 16;
-/// A miss costs about eight hits, and misses are often a small share of the requests.
+/// A miss is chosen 2 to this power times as often as a hit. It costs about eight hits, and misses are often a small share of the requests.
 const MISS_LEVELS: u32 = 3;
 
 /// The sampler of one network thread. Only that thread writes it.
@@ -26,7 +27,7 @@ pub(super) struct Sampler {
     random: AtomicU64,
     /// Samples in this period.
     samples: AtomicU64,
-    /// The sum of their weights, which estimates the number of requests.
+    /// The sum of the weights of this period's samples, which estimates the number of requests.
     requests: AtomicU64,
 }
 

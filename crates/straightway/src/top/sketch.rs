@@ -10,10 +10,10 @@ use std::ops::AddAssign;
 pub(super) const STEPS: usize = 12;
 /// Most entries that each measure keeps when the table is full.
 pub(crate) const KEPT: usize = 100;
-/// Most entries. The room beyond those that are kept makes pruning rare.
+/// Most entries in the table. The room beyond those that are kept makes pruning rare.
 const CAPACITY: usize = 450;
 
-/// What an item has caused.
+/// The requests, sent bytes and misses of one URL.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct UrlCounts {
     pub(crate) requests: u64,
@@ -25,7 +25,7 @@ pub(crate) struct UrlCounts {
 #[derive(Debug)]
 pub(super) struct Sketch<T> {
     entries: BTreeMap<u64, Box<Entry<T>>>,
-    /// The place of the newest step.
+    /// The index of the newest step in each entry's `steps`.
     step: usize,
 }
 

@@ -4,7 +4,7 @@
 
 use crate::http::text::sha256;
 
-/// The name of an output.
+/// The SHA-256 and the length in bytes by which Bazel identifies an output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct OutputDigest {
     pub(super) sha256: [u8; 32],
@@ -139,7 +139,7 @@ impl<'a> Fields<'a> {
         Some(taken)
     }
 
-    /// A number of at most ten bytes, seven bits each.
+    /// Reads a protobuf varint of at most ten bytes, seven bits each.
     fn number(&mut self) -> Option<u64> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {

@@ -16,7 +16,8 @@ impl Exchange {
     }
 }
 
-/// The grace begins after a running response, because its head may have promised to keep the connection.
+/// Whether the time for one more request has passed. It begins after a running response, because its head may have promised to keep the
+/// connection.
 fn is_grace_over(phase: Phase, time_in_phase: Duration, grace: Duration) -> bool {
     grace.is_zero() || matches!(phase, Phase::Idle | Phase::Head) && time_in_phase >= grace
 }

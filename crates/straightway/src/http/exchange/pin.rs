@@ -58,7 +58,7 @@ impl Exchange {
         self.unpin.load(Ordering::Relaxed)
     }
 
-    /// Notes that the sender has done so.
+    /// Notes that the sender has done what [`Self::is_asked_to_unpin`] asks for.
     pub(crate) fn unpinned(&self) {
         self.unpin.store(false, Ordering::Relaxed);
         if self.phase() == Phase::Flushing {

@@ -20,7 +20,7 @@ impl Exchange {
         self.counters().count_served(outcome);
     }
 
-    /// Begins the record of a request. `None`: records have no reader.
+    /// Begins the record of a request. `None`: the access log is off, and no client watches requests.
     pub(crate) fn begin_record(&self, request: &Parts) -> Option<Box<RequestRecord>> {
         if !self.node.access.is_on() && !self.node.feed.has_watchers() {
             return None;
@@ -60,7 +60,7 @@ impl Exchange {
         self.hand_on(*record);
     }
 
-    /// The one place where the record of a finished request reaches its readers.
+    /// Passes the record of a finished request to the watchers and the access log.
     fn hand_on(&self, record: RequestRecord) {
         if self.node.feed.has_watchers() {
             self.node.feed.publish_request(event_of(&record));

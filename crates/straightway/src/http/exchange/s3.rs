@@ -9,11 +9,11 @@ use crate::served::{RouteOutcome, Served};
 /// Facts about the current request.
 #[derive(Debug, Default)]
 pub(super) struct S3Note {
-    /// The token whose signature it has.
+    /// The name of the token that has signed the request.
     pub(super) token_name: Option<Arc<str>>,
     /// How the mirror has answered the requests for documents and heads.
     outcome: Option<RouteOutcome>,
-    /// Dropped when its response ends.
+    /// Dropped when the response ends, which completes [`Exchange::s3_response_ended`].
     sending: Option<oneshot::Sender<()>>,
 }
 

@@ -96,7 +96,7 @@ pub(super) async fn batch(
 
 /// The base URL of the objects of a request.
 struct Place {
-    /// Scheme and host, as the client reached the node.
+    /// The node's URL, as the client reached the node.
     node: String,
     /// The path that the names of objects are appended to, with a slash at its end.
     path: String,

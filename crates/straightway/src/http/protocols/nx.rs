@@ -9,7 +9,7 @@ use crate::http::key;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// Has a `PUT` store only a new entry, if this is the protocol of its key. `true`: [`answer`] is to be called with the result.
+/// Makes a `PUT` conditional on a new entry, if its key uses the Nx protocol. `true`: [`answer`] is to be called with the result.
 pub(in crate::http) fn only_new(node: &NodeState, parts: &mut Parts) -> bool {
     if !is_nx(node, parts) {
         return false;
@@ -47,7 +47,8 @@ pub(in crate::http) fn refusal(
     if is_nx(node, parts) { readable(problem) } else { Err(problem) }
 }
 
-/// Nx shows the text of a 401 only if its type is exactly `text/plain`.
+/// Turns a 401 into a plain text response, and returns other problems as errors. Nx shows the text of a 401 only if its type is exactly
+/// `text/plain`.
 fn readable(problem: Problem) -> Result<Response<Body>, Problem> {
     if problem.status() == StatusCode::UNAUTHORIZED {
         Ok(problem.into_text_response())

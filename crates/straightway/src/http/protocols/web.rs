@@ -23,10 +23,10 @@ use crate::objects::{FolderEntry, FolderPage};
 
 /// Most objects and folders on a page.
 const PAGE: usize = 10_000;
-/// Characters of a name before the date is moved to the right.
+/// The width of the column of names in a list, in characters.
 const NAME_WIDTH: usize = 50;
 
-/// Answers for a key without an object. The first of the `keys` that has something counts; they are without the query.
+/// Answers a request that found no object with an index page, a list or a redirect. Tries the `keys`, which have no query, in order.
 pub(super) async fn answer(
     exchange: &Arc<Exchange>,
     method: &Method,
@@ -43,7 +43,7 @@ pub(super) async fn answer(
     Err(Problem::not_found())
 }
 
-/// As [`answer`]. A folder's key is empty or ends with a slash.
+/// As [`answer`], for one key. A folder's key is empty or ends with a slash.
 async fn answer_key(
     exchange: &Arc<Exchange>,
     method: &Method,
@@ -160,7 +160,7 @@ fn page(key: &str, folder: &FolderPage, next: Option<&str>) -> String {
     page
 }
 
-/// `02-Jan-2026 03:04`, as in the lists of other servers.
+/// Formats a Unix time in milliseconds like `02-Jan-2026 03:04`, as in the lists of other servers.
 fn short_date(ms: u64) -> String {
     // Fri, 02 Jan 2026 03:04:05 GMT
     let date = format_date(ms);

@@ -142,7 +142,7 @@ pub(super) async fn make_collection(
 /// A multi-status document.
 struct Answer {
     xml: String,
-    /// That of the public address.
+    /// The path prefix of the node's public address, with which each link begins.
     prefix: String,
 }
 
@@ -187,7 +187,7 @@ impl Answer {
         xml.push_str("</D:prop><D:status>HTTP/1.1 200 OK</D:status></D:propstat></D:response>");
     }
 
-    /// Adds the children that the list `may_show`.
+    /// Adds the objects and folders in the folder `key` for which `may_show` is true.
     async fn add_children(
         &mut self,
         objects: &Objects,

@@ -56,7 +56,8 @@ pub(in crate::http) async fn answer(
     Some(response)
 }
 
-/// Keeps the request, which is only prepared for the origin if the cache fails in the middle of the body.
+/// Lets a stored body continue from the origin if the cache fails midway. Takes the request out of `parts`, but prepares it for the origin
+/// only after such a failure.
 fn with_lazy_fallback(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,

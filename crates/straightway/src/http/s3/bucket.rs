@@ -17,12 +17,13 @@ use crate::http::exchange::Exchange;
 use crate::http::{admission, proxied, text};
 use crate::served::{RouteOutcome, Served};
 
-/// Without its hub, a mirror redirects the former names of a model.
+/// Most redirects that are followed within a mirror. Without its hub, a mirror redirects the former names of a model.
 const MAX_REDIRECTS: usize = 3;
 const NO_BUCKET: &str = "no mirror of Hugging Face has this name; use s3://huggingface/ORG/MODEL with path-style addressing \
                          (RUNAI_STREAMER_S3_USE_VIRTUAL_ADDRESSING=0)";
 
-/// All its targets are encoded, and lie below the mirror's path.
+/// The mirror of a hub, as a bucket for one S3 client. The targets that its methods take are percent-encoded, and relative to the mirror's
+/// path.
 pub(super) struct MirrorBucket<'a> {
     pub(super) name: String,
     pub(super) exchange: &'a Arc<Exchange>,
@@ -68,7 +69,7 @@ impl<'a> MirrorBucket<'a> {
         found.ok_or_else(|| S3Error::new(ErrorCode::NoSuchBucket, NO_BUCKET))
     }
 
-    /// The client may know of the bucket if it may read any part of it.
+    /// Checks that the client may know of the bucket, which is the case if it may read any part of it.
     pub(super) fn check_visible(&self) -> Result<(), S3Error> {
         let Err(refusal) = self.check_reader("") else { return Ok(()) };
         let paths = self.exchange.node().tokens.boundaries(&self.parts(Method::GET, "")?.headers);
@@ -87,7 +88,8 @@ impl<'a> MirrorBucket<'a> {
         self.check_list(&HubRepository::named(folder.repository()), &folder.encoded_revision())
     }
 
-    /// A list needs the right to the files. If the hub's list is private, it also needs a token for that or for the files.
+    /// Checks the right to list a revision. A list needs the right to the files. If the hub's list is private, it also needs a token for
+    /// that or for the files.
     fn check_list(&self, repository: &HubRepository, revision: &str) -> Result<(), S3Error> {
         let files = format!("{}{revision}/", repository.files_path());
         self.check_reader(&files)?;
@@ -99,7 +101,7 @@ impl<'a> MirrorBucket<'a> {
         tokens.judge_any(&headers, once(GuardedAction::Read(uri.path()))).map_err(|_| refusal)
     }
 
-    /// Applies the node's private paths and lists of clients.
+    /// Checks that the client may read `target`, by the node's private paths and lists of clients.
     pub(super) fn check_reader(&self, target: &str) -> Result<(), S3Error> {
         let refused = admission::check_reader(self.exchange, &self.parts(Method::GET, target)?);
         match (refused, &self.login.bearer) {
@@ -124,7 +126,7 @@ impl<'a> MirrorBucket<'a> {
         Ok(request.into_parts().0)
     }
 
-    /// The route of such a request. Another route may take a part of the mirror's paths, and has other rights.
+    /// The route of a request that [`Self::parts`] has made. Another route may take a part of the mirror's paths, and has other rights.
     pub(super) fn route_of(&self, parts: &Parts) -> Result<Arc<Route>, S3Error> {
         let route =
             proxied::route(self.exchange.node(), self.proxy, parts).map_err(refusal::of_problem)?;
@@ -177,7 +179,7 @@ impl<'a> MirrorBucket<'a> {
         self.exchange.note_s3_step(RouteOutcome { route: self.route.id(), how, reason });
     }
 
-    /// Each range needs the head of its file, which the thread usually remembers.
+    /// The answer to a `HEAD`, if this thread remembers it. That is usual, because each range needs the head of its file.
     fn remembered_head(&self, parts: &Parts) -> Option<Response<Bytes>> {
         if parts.method != Method::HEAD {
             return None;

@@ -27,9 +27,9 @@ static INVENTORY_TURN: Semaphore = Semaphore::const_new(1);
 /// A version in the inventory.
 struct StoredVersion {
     folder: ModelFolder,
-    /// The folder of its model without a revision.
+    /// The folder of the version's model without a revision.
     default_folder: ModelFolder,
-    /// The targets of its largest stored files.
+    /// The targets of the version's largest stored files. If one is stored for all clients, the version may be listed.
     proofs: Vec<String>,
 }
 
@@ -50,7 +50,8 @@ pub(super) async fn page(
     Ok(page)
 }
 
-/// Reading the inventory takes time for each stored file. A page that lies within one model does without it.
+/// Lists a page for a prefix that lies above the models' folders. Reading the inventory takes time for each stored file. A page that lies
+/// within one model does without it.
 async fn page_above(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
@@ -71,7 +72,7 @@ async fn page_above(
     page_of(bucket, request, folders, named).await
 }
 
-/// Leaves out the models that are closed or removed, except for the one that the prefix names.
+/// Lists a page of the files in `folders`. Leaves out the models that are forbidden or removed, except for the one that the prefix names.
 async fn page_of(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
@@ -89,7 +90,8 @@ async fn page_of(
     Ok(pager.finish())
 }
 
-/// A model that does not exist has no files. It is an error if the reader's pinned commit has gone.
+/// Adds the files of a model that the client may read to `pager`. A model that does not exist has no files. It is an error if the reader's
+/// pinned commit has gone.
 async fn add_files(
     bucket: &MirrorBucket<'_>,
     folder: &ModelFolder,
@@ -123,7 +125,7 @@ async fn add_files(
     }
 }
 
-/// The public list of a gated model hides its digests. They stay empty if the client may not read the files.
+/// Fills in the entity tags that the public list of a gated model hides. They stay empty if the client may not read the files.
 async fn add_hidden_tags(bucket: &MirrorBucket<'_>, page: &mut Page) {
     for (key, entry) in &mut page.entries {
         if let ListEntry::File(info) = entry
@@ -167,7 +169,8 @@ async fn folders_below(
     failure.filter(|_| folders.is_empty()).map_or(Ok(folders), Err)
 }
 
-/// The inventory also has the private models that other clients have pulled with their logins at the hub.
+/// Whether the client may list a stored version. The inventory also has the private models that other clients have pulled with their logins
+/// at the hub.
 async fn is_readable(bucket: &MirrorBucket<'_>, version: &StoredVersion) -> bool {
     if bucket.check_folder(&version.folder).is_err() {
         return false;
@@ -212,7 +215,7 @@ async fn stored_versions(
 }
 
 impl StoredVersion {
-    /// `None`: it has no stored file, or no key can name it.
+    /// The version that an artifact of the inventory stands for. `None`: it has no stored file, or no key can name it.
     fn of(mut artifact: Artifact) -> Option<Self> {
         artifact.files.retain(|file| file.stored_bytes > 0);
         artifact.files.sort_by_key(|file| Reverse(file.stored_bytes));

@@ -10,9 +10,9 @@ const UNSIGNED: &str =
     "this needs a token; use its name as the key ID, and the token as the secret";
 const UNKNOWN_KEY: &str = "no token has this name; use admin for that of --token-file, and team for one in the file team.token";
 
-/// Who has sent a request.
+/// The sender of an S3 request, according to its signature.
 pub(super) struct SignedLogin {
-    /// As the client claims it. Empty without a signature.
+    /// The access key ID that the client claims. Empty without a signature.
     pub(super) key_id: String,
     /// The token as a value of `Authorization`. Without one the client is anonymous, and gets the error only for a private path.
     pub(super) bearer: Result<HeaderValue, S3Error>,

@@ -15,13 +15,13 @@ pub(super) struct PinnedModel<'a> {
     bucket: &'a MirrorBucket<'a>,
     repository: HubRepository,
     pub(super) commit: Commit,
-    /// `None`: the client names the commit itself.
+    /// The name under which the commit is pinned for this reader. `None`: the client names the commit itself.
     pin: Option<PinName>,
 }
 
-/// What the mirror says about a file.
+/// The properties of a file, from the mirror's answer to `HEAD`.
 pub(super) struct FileHead {
-    /// Where the mirror has it.
+    /// The file's target at the mirror, after redirects.
     pub(super) target: String,
     pub(super) etag: String,
     pub(super) len: u64,
@@ -64,7 +64,8 @@ impl<'a> PinnedModel<'a> {
         self.pin.is_some()
     }
 
-    /// To be called before each successful answer. Errors renew nothing, so the pin of a removed commit ends despite retries.
+    /// Renews the reader's pin on the commit. To be called before each successful answer. Errors renew nothing, so the pin of a removed
+    /// commit ends despite retries.
     pub(super) async fn confirm(&self) -> Result<(), S3Error> {
         let Some(name) = &self.pin else { return Ok(()) };
         self.bucket.proxy.commit_pins().confirm(name, &self.commit).await.map_err(refusal::of_pin)
@@ -133,7 +134,7 @@ impl<'a> PinnedModel<'a> {
     }
 }
 
-/// The tag of a file in a bucket. That of the hub is a digest even if it is marked as weak.
+/// The S3 entity tag for a file with these headers. The hub's tag is a digest even if it is marked as weak.
 pub(super) fn etag_in(fields: &HeaderMap) -> Option<String> {
     Some(object_tag(fields.get(ETAG)?.to_str().ok()?.trim_start_matches("W/")))
 }

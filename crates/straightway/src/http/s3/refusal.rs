@@ -36,7 +36,7 @@ pub(super) fn of_pin(error: PinError) -> S3Error {
     S3Error::new(code, error.to_string())
 }
 
-/// For a response of the mirror that lacks the file or document.
+/// The S3 error for a response of the mirror that lacks the file or document.
 pub(super) fn of_response(status: StatusCode, fields: &HeaderMap) -> S3Error {
     let text = |name: &str| fields.get(name).and_then(|value| value.to_str().ok());
     let message =

@@ -11,7 +11,7 @@ use crate::objects::count::{CountBatch, CountScope, ObjectCount, PATIENCE};
 const MAX_HASHES: usize = 250_000;
 
 impl ClusterObjects {
-    /// Counts them, for at most [`PATIENCE`].
+    /// Counts the `covered` responses of all members, for at most [`PATIENCE`].
     pub(in crate::objects) async fn count(&self, covered: &CountScope) -> ObjectCount {
         let members = self.cluster.catalogue().members();
         let max_hashes = MAX_HASHES / members.len().max(1);
@@ -30,7 +30,8 @@ impl ClusterObjects {
         ObjectCount { found: all.len() as u64, ..count }
     }
 
-    /// The hashes of one member's responses, and what is missing of them.
+    /// The hashes of one member's `covered` responses. The returned count says only whether they are incomplete, or the member did not
+    /// answer.
     async fn hashes_of(
         &self,
         member: &catalogue::Member,

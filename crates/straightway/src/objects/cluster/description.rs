@@ -28,12 +28,12 @@ impl ObjectDescription {
         meta_of(&self.entry)
     }
 
-    /// The fields as its holders keep them.
+    /// The object's response fields, encoded as its holders store them.
     pub(crate) fn attributes(&self) -> &Bytes {
         &self.attributes
     }
 
-    /// The fields. Without attributes, the content coding is known all the same: the catalogue has it.
+    /// The object's decoded response fields. Without attributes, the content coding is known all the same: the catalogue has it.
     pub(crate) fn fields(&self) -> StoredFields {
         let mut fields = StoredFields::decode(&self.attributes);
         // Two members may store versions of a key in the same second, and neither knows of the other then.

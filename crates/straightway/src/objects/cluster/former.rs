@@ -11,9 +11,9 @@ use crate::config::groups;
 use crate::objects::names::{KEEP_PREFIX, MARK, is_object_key};
 use crate::storage::Storage;
 
-/// Entries of a folder that are looked at.
+/// Most entries of a folder that are searched for the data folders of members.
 const MAX_ENTRIES: usize = 1000;
-/// Data folders that an error names.
+/// Most data folders that an error names.
 const MAX_NAMED: usize = 3;
 /// Limits on the search in [`warn_of_member`], which would otherwise walk over all objects after a crash.
 const MAX_OBJECTS: usize = 100;
@@ -22,8 +22,8 @@ const MAX_TIME: Duration = Duration::from_secs(2);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 const RECORD_PAUSE: Duration = Duration::from_millis(250);
 
-/// Must be called before a new cluster is founded. If the data folder is new and the cache is not, one of them may have been
-/// renamed, and the node would unintentionally leave its cluster.
+/// Refuses to found a new cluster with a cache that holds the objects of another one. If the data folder is new and the cache is not, one
+/// of them may have been renamed, and the node would unintentionally leave its cluster.
 ///
 /// # Errors
 /// [`ClusterError::Config`] says what was found and what to do.

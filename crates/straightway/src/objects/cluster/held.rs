@@ -25,7 +25,7 @@ const KEYS_AHEAD: usize = 512;
 /// A page of one member's responses.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ResponsePage {
-    /// In the order of their places.
+    /// The responses, in the order of their places.
     pub(super) responses: Vec<ListedResponse>,
     /// The place up to which the page is complete. `None`: the member has no further responses that were asked for.
     pub(super) through: Option<String>,
@@ -53,7 +53,7 @@ impl ListedResponse {
         Self { place, key, len, content_type, tags, stored_ms, expires_ms, modified_ms, digest }
     }
 
-    /// Its place and its description.
+    /// The response's place in the shared order, and its description.
     pub(super) fn into_parts(self) -> (String, ObjectMeta) {
         let Self { key, len, content_type, tags, stored_ms, expires_ms, digest, .. } = self;
         let last_modified_ms = self.modified_ms;

@@ -24,7 +24,7 @@ use crate::objects::names::{is_object_key, is_url, object_key};
 use crate::storage::Storage;
 use straightway_proxy::{BackgroundHasher, MissedPurges, is_response};
 
-/// Marks that the import is complete.
+/// The file in the data folder that marks that the import is complete.
 const MARKER: &str = "imported";
 /// Bytes that are copied at a time.
 const STEP: u64 = 64 * 1024;
@@ -37,7 +37,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Objects that are removed at a time.
 const REMOVAL_BATCH: usize = 64;
-/// Most reasons that are counted separately.
+/// Most reasons for dropped objects that are counted separately.
 const REASONS: usize = 16;
 
 /// Whether the first start of a member has yet to end.
@@ -118,7 +118,8 @@ pub(crate) async fn run(
     File::open(data_dir)?.sync_all()
 }
 
-/// Objects that reappear after a crash are ignored, or handled by the start that continues the import.
+/// Removes the objects of `keys` from the cache, and empties the list. Objects that reappear after a crash are ignored, or handled by the
+/// start that continues the import.
 async fn discard(storage: &Storage, keys: &mut Vec<String>) {
     if let Err(error) = storage.discard(keys).await {
         // In a cluster, no client can request them. Their space will be reused.
@@ -134,7 +135,7 @@ struct Done {
     left_out: BTreeMap<String, u64>,
 }
 
-/// The result for one object.
+/// The result of importing one object.
 enum Brought {
     Here,
     /// The object was evicted or expired before its turn.
@@ -184,7 +185,7 @@ impl Done {
     }
 }
 
-/// Why an object could not be brought in.
+/// Why an object could not be imported.
 #[derive(Debug, thiserror::Error)]
 enum NotImported {
     #[error(transparent)]
@@ -218,7 +219,7 @@ async fn insist(
     }
 }
 
-/// Stores an object once more under a number of its own, and announces it, unless the key has one already.
+/// Copies an object to a new object ID and commits it to the catalogue, unless the catalogue has its key already.
 async fn import(
     cluster: &Cluster,
     storage: &Storage,

@@ -5,7 +5,7 @@ use straightway_cluster::Cluster;
 
 use crate::storage::Storage;
 
-/// This node as a member of its cluster.
+/// The objects of a cluster, as this member reads, lists and changes them.
 #[derive(Debug)]
 pub(crate) struct ClusterObjects {
     pub(super) cluster: Cluster,

@@ -18,11 +18,11 @@ pub(crate) use crate::objects::page::MissingMember;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum MemberQuestion {
-    /// The space that its responses below a prefix take. The answer is a [`straightway_proxy::usage::UsageSurvey`].
+    /// The space that the member's responses below a prefix take. The answer is a [`straightway_proxy::usage::UsageSurvey`].
     Usage { prefix: String, host: String },
-    /// A page of its responses.
+    /// A page of the member's responses.
     List { prefix: String, after: Option<String>, until: Option<String>, limit: usize },
-    /// The next of its responses that a purge covers.
+    /// The next batch of the member's responses that a purge covers.
     Count { covered: CountScope, cursor: u64 },
 }
 

@@ -70,7 +70,7 @@ impl ClusterObjects {
         Ok(entry.filter(|entry| entry.live(now_ms())))
     }
 
-    /// This node's copy of an object could not be read. `Ok`: other members may have the object, so look it up again.
+    /// Handles an error in reading this node's copy of an object. `Ok`: other members may have the object, so look it up again.
     pub(in crate::objects) fn unreadable(
         &self,
         description: Option<&ObjectDescription>,

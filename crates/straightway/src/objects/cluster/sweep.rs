@@ -16,9 +16,9 @@ use crate::storage::Storage;
 /// started its PUT confirms that it gave up. A PUT may take as long as its client, so its bytes may be here long before it is
 /// committed.
 const SWEEP_INTERVAL: Duration = Duration::from_mins(10);
-/// The same after a purge of everything, from which an operator expects an empty cache.
+/// The time between two sweeps after a purge of everything, from which an operator expects an empty cache.
 const AFTER_PURGE: Duration = Duration::from_secs(2);
-/// Sweeps that follow such a purge at that interval, until one finds nothing.
+/// Most sweeps that follow a purge of everything at intervals of [`AFTER_PURGE`]. They end once one finds nothing.
 const SWEEPS_AFTER_PURGE: u32 = 8;
 /// Time limit for the answers of other members.
 const PATIENCE: Duration = Duration::from_secs(5);

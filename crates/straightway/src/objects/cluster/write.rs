@@ -83,7 +83,8 @@ impl ClusterObjects {
         }
     }
 
-    /// A condition, as the cluster checks it when the change takes effect. It is judged here by what the members agree on now.
+    /// Checks a request's condition against the current entry, and returns the condition that the cluster must check again when it commits
+    /// the change.
     async fn agreed(
         &self,
         key: &str,
@@ -105,7 +106,7 @@ impl ClusterObjects {
 }
 
 impl ClusterPut<'_> {
-    /// Announces the object; `true`: it replaced another one.
+    /// Finishes the local copy and commits the object to the catalogue; `true`: it replaced another one.
     pub(in crate::objects) async fn finish(
         self,
         writer: TimedWriter,
@@ -135,8 +136,8 @@ impl ClusterPut<'_> {
 /// How far ahead of the clock [`changed_ms`] goes.
 const MOST_AHEAD_MS: u64 = 10_000;
 
-/// When a version of an object counts as changed: a second after the `earlier` one, if that lies within reach. Requests that name a
-/// date tell the two apart then, even if they were stored in the same second, or by members whose clocks differ.
+/// The modification time of a new version: now, or a second after `earlier_ms` if that is later, but at most [`MOST_AHEAD_MS`] ahead.
+/// Requests that name a date tell the two apart then, even if they were stored in the same second, or by members whose clocks differ.
 fn changed_ms(now_ms: u64, earlier_ms: Option<u64>) -> u64 {
     let next_ms = earlier_ms.map_or(0, |earlier| earlier.saturating_add(1000));
     next_ms.clamp(now_ms, now_ms.saturating_add(MOST_AHEAD_MS))

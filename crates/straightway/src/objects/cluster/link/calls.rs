@@ -25,7 +25,7 @@ use crate::certificate::ServedCertificate;
 
 /// How a call begins. The previous release refuses it with [`previous::UNKNOWN_QUESTION`].
 const CALL_PREFIX: &[u8] = b"call ";
-/// Longest line on the lane for copies.
+/// Most bytes of the JSON line with which an answer on the lane for copies begins.
 const MAX_LINE_BYTES: usize = 256 << 20;
 
 /// Calls a member of this release or of the previous one.
@@ -49,7 +49,8 @@ pub(super) async fn call(
     exchange(&call, send).await
 }
 
-/// `send` gives one message to the member, and returns its reply.
+/// Makes a call, and repeats it in the previous release's encoding if the member does not know this one. `send` gives one message to the
+/// member, and returns its reply.
 async fn exchange<F>(
     call: &MemberCall,
     send: impl Fn(Bytes) -> F,
@@ -177,7 +178,7 @@ where
     })
 }
 
-/// Each chunk has a checksum on the wire, as it has on the disks.
+/// A stream of chunks that is sent without computing a digest. Each chunk has a checksum on the wire, as it has on the disks.
 struct UnhashedChunks(BoxStream<'static, Bytes>);
 
 impl ChunkSource for UnhashedChunks {

@@ -13,7 +13,7 @@ use straightway_cluster::net::MAX_CALL_BYTES;
 use tokio::time::Instant;
 
 const PART_BYTES: usize = MAX_CALL_BYTES - 16;
-/// Longest answer.
+/// Most bytes of an answer, in all its parts together.
 const MAX_ANSWER_BYTES: u64 = 1 << 30;
 /// Answers that are held at a time. A further one takes the place of the oldest.
 const MAX_HELD: usize = 64;

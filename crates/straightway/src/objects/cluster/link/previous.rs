@@ -20,9 +20,9 @@ use straightway_proxy::keep::StemContent;
 
 use super::parts::{self, HeldAnswers};
 
-/// What a member of that release replies to a message that it cannot read.
+/// The reply of a member of the previous release to a message that it cannot read.
 pub(super) const UNKNOWN_QUESTION: &str = "it does not know the question; upgrade it";
-/// Only earlier releases send other questions about keeps.
+/// The refusal of an unknown question about keeps, which only releases before the previous one send.
 const TOO_OLD: &str = "it cannot work with a member that is older than its previous release; stop the whole cluster, and upgrade all members";
 
 const KEEP: &[u8] = b"keep ";
@@ -35,7 +35,7 @@ const XET: &[u8] = b"xet ";
 /// Most bytes of a list in a reply, which has 64 KiB.
 const LIST_BYTES: usize = 48 << 10;
 
-/// Each call about keeps uses some of the fields.
+/// The previous release's reply to the calls about keeps. Each call uses some of the fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct KeepReply {
@@ -46,7 +46,7 @@ struct KeepReply {
     cursor: Option<u64>,
 }
 
-/// Calls a member of that release. `send` gives one message to it, and returns its reply.
+/// Calls a member of the previous release. `send` gives one message to it, and returns its reply.
 pub(super) async fn exchange<F>(
     call: &MemberCall,
     send: impl Fn(Bytes) -> F,
@@ -111,7 +111,7 @@ fn encode_call(call: &MemberCall) -> Vec<u8> {
     }
 }
 
-/// Reads a message of a member of that release. `None`: it is no call.
+/// Reads a message of a member of the previous release. `None`: it is no call.
 pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError>> {
     if let Some(call) = message.strip_prefix(KEEP) {
         return Some(serde_json::from_slice(call).map_err(|_| TOO_OLD.into()));
@@ -130,7 +130,7 @@ pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError
     Some(Ok(MemberCall::Proxy(call)))
 }
 
-/// The reply to a member of that release.
+/// The reply to a member of the previous release.
 pub(super) async fn encode_answer(
     answer: MemberAnswer,
     is_certificate: bool,

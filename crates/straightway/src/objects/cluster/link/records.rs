@@ -19,7 +19,7 @@ pub(super) fn all(cluster: &Cluster) -> Vec<RecordEntry> {
     entries.iter().map(|entry| record_entry(entry)).collect()
 }
 
-/// Reads this member's copy, which it first fetches if it has none.
+/// Reads this member's copy of a record, which it first fetches if it has none.
 pub(super) async fn read(
     cluster: &Cluster,
     storage: &Storage,
@@ -51,7 +51,8 @@ pub(super) async fn read(
     Ok(body)
 }
 
-/// `false`: the record does not have the `expected` entry.
+/// Replaces the record `name`, or removes it if `new` is `None`. `false`: its entry does not have the `expected` log index, so nothing
+/// changed.
 pub(super) async fn write(
     cluster: &Cluster,
     storage: &Storage,
