@@ -6,7 +6,7 @@ use straightway_proxy::Routes;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::StoredKey;
-use straightway_proxy::route::Owners;
+use straightway_proxy::route::KeyOwners;
 
 /// Fewest digits by which a commit or a digest can be named, as in git.
 const MIN_DIGITS: usize = 7;
@@ -141,7 +141,7 @@ fn folders_of(name: &ArtifactName, routes: &Routes) -> Vec<String> {
 }
 
 fn is_key_of(key: &str, name: &ArtifactName, routes: &Routes) -> bool {
-    let Some(owner) = Owners::new(routes).of(&ResponseKey::parse(key)) else { return false };
+    let Some(owner) = KeyOwners::new(routes).of(&ResponseKey::parse(key)) else { return false };
     let key = StoredKey { key: key.to_owned(), base: owner.base, is_elsewhere: owner.is_elsewhere };
     owner.route.preset() == Some(name.kind)
         && name.kind.subject(&key.place()).is_some_and(|subject| {

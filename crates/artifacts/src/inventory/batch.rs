@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use straightway_proxy::probe::{CacheAnswer, CacheQuestion, InventoryError, Probe, Probed};
+use straightway_proxy::probe::{CacheAnswer, CacheQuestion, InventoryError, Probe, ProbeResult};
 use tokio::sync::oneshot;
 
 use super::caches::SiteCaches;
@@ -12,7 +12,7 @@ use super::caches::SiteCaches;
 /// Limit on the [weight](Probe::weight) of a question. A call to a member has 64 KiB.
 const MAX_QUESTION_WEIGHT: usize = 40 << 10;
 
-type Waiting = (Vec<Probe>, oneshot::Sender<Vec<Probed>>);
+type Waiting = (Vec<Probe>, oneshot::Sender<Vec<ProbeResult>>);
 
 /// The probes that wait for their turn.
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub(super) struct ProbeBatch(RefCell<Vec<Waiting>>);
 
 impl ProbeBatch {
     /// The finding of each probe. Only for a task of [`Self::run`].
-    pub(super) async fn probe(&self, probes: impl IntoIterator<Item = Probe>) -> Vec<Probed> {
+    pub(super) async fn probe(&self, probes: impl IntoIterator<Item = Probe>) -> Vec<ProbeResult> {
         let probes = probes.into_iter().collect::<Vec<_>>();
         let (sender, findings) = oneshot::channel();
         if probes.is_empty() {
@@ -52,7 +52,10 @@ impl ProbeBatch {
 }
 
 /// The best finding of all caches for each probe.
-pub(super) fn ask(caches: &SiteCaches, probes: &[Probe]) -> Result<Vec<Probed>, InventoryError> {
+pub(super) fn ask(
+    caches: &SiteCaches,
+    probes: &[Probe],
+) -> Result<Vec<ProbeResult>, InventoryError> {
     let mut findings = Vec::with_capacity(probes.len());
     while let Some(rest) = probes.get(findings.len()..).filter(|rest| !rest.is_empty()) {
         let mut weight = 0;

@@ -1,6 +1,6 @@
 //! Finds out how much of each file is stored.
 use straightway_mirrors::{Algorithm, Digest, Preset};
-use straightway_proxy::probe::{Probe, Probed, StoredKey};
+use straightway_proxy::probe::{Probe, ProbeResult, StoredKey};
 
 use super::artifact::{ArtifactFile, MissingReason};
 use super::batch::ProbeBatch;
@@ -22,7 +22,7 @@ pub(super) struct UnmeasuredFile<'a> {
     /// The names beside which its body may lie.
     pub(super) places: Vec<&'a StoredKey>,
     /// A response that has the file without a name.
-    pub(super) whole: Option<(&'a StoredKey, Probed)>,
+    pub(super) whole: Option<(&'a StoredKey, ProbeResult)>,
 }
 
 /// What a list, a manifest or a name says about the bytes of a file.
@@ -35,7 +35,7 @@ pub(super) struct FileContent {
 }
 
 impl FileContent {
-    pub(super) fn of(probed: &Probed) -> Self {
+    pub(super) fn of(probed: &ProbeResult) -> Self {
         let head = probed.head.as_deref();
         let digest = head.and_then(|head| head.digest.as_ref()?.parse().ok());
         Self { len: probed.len, digest, etag: head.and_then(|head| head.etag.clone()) }
@@ -85,7 +85,7 @@ pub(super) async fn measure(
     let measured = |(file, blob_key, count): (UnmeasuredFile<'_>, Option<String>, usize)| {
         let mut path = file.path;
         let mut body_key = blob_key.clone();
-        let mut best = Probed::default();
+        let mut best = ProbeResult::default();
         let is_named = file.is_named || file.whole.is_some();
         let places = file
             .places

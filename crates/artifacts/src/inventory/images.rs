@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{ImageManifest, ImagePart};
-use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
+use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 
 use super::artifact::{Artifact, ArtifactDocument, Attachment};
 use super::batch::ProbeBatch;
@@ -348,6 +348,6 @@ impl ImageKeys<'_> {
     }
 }
 
-fn manifest_in(probed: &Probed) -> Option<ImageManifest> {
+fn manifest_in(probed: &ProbeResult) -> Option<ImageManifest> {
     serde_json::from_str(probed.text()?).ok().filter(ImageManifest::is_known)
 }

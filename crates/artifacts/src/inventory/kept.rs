@@ -7,7 +7,7 @@ use straightway_mirrors::{ArtifactName, Preset, Subject};
 use straightway_proxy::RepositoryRecords;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::StoredKey;
-use straightway_proxy::route::{Owners, Route, Routes, place_of};
+use straightway_proxy::route::{KeyOwners, Route, Routes, place_of};
 
 /// What a node knows about artifacts besides the responses in its caches. All methods may block.
 pub trait Holdings {
@@ -66,7 +66,7 @@ pub(super) struct KeptPlace {
 
 impl KeptVersion {
     /// Sorts its paths by their mirrors.
-    pub(super) fn split(self, routes: &Routes, owners: &mut Owners<'_>) -> Vec<RepositoryKeep> {
+    pub(super) fn split(self, routes: &Routes, owners: &mut KeyOwners<'_>) -> Vec<RepositoryKeep> {
         let name = self.name;
         let mut parts = BTreeMap::<_, Vec<_>>::new();
         let mirrors =

@@ -5,7 +5,7 @@ use http::header::LINK;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use straightway_mirrors::{HubRepository, HubRequest, ListedFile};
 use straightway_proxy::key::ResponseKey;
-use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
+use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 use straightway_proxy::route::spelling;
 
 use super::artifact::{Artifact, ArtifactFile, MissingReason};
@@ -305,7 +305,7 @@ impl<'a> ModelKeys<'a> {
     }
 }
 
-fn note_stored(times: &mut BTreeMap<String, u64>, commit: &str, probed: &Probed) {
+fn note_stored(times: &mut BTreeMap<String, u64>, commit: &str, probed: &ProbeResult) {
     let first_ms = times.entry(commit.to_owned()).or_insert(u64::MAX);
     *first_ms = probed.stored_ms().min(*first_ms);
 }
@@ -315,7 +315,7 @@ fn point(
     pointers: &mut BTreeMap<String, (u64, String)>,
     sightings: &mut TagSightings,
     revision: &str,
-    probed: &Probed,
+    probed: &ProbeResult,
     commit: &str,
 ) {
     if !is_commit(revision) {

@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use straightway_mirrors::record::RecordReason;
-use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
+use straightway_proxy::probe::{KeyForm, Probe, ProbeResult, StoredKey};
 use straightway_proxy::route::spelling;
 
 use super::artifact::Artifact;
@@ -11,7 +11,7 @@ use super::files::{FileContent, UnmeasuredFile, measure};
 use super::kept::RepositoryKeep;
 use super::repository::StoredRepository;
 
-type FoundKeys<'a> = Vec<(&'a StoredKey, Probed)>;
+type FoundKeys<'a> = Vec<(&'a StoredKey, ProbeResult)>;
 
 pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) -> Vec<Artifact> {
     let keys: Vec<_> = repository.subjects().collect();

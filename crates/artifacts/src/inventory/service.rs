@@ -9,7 +9,7 @@ use straightway_proxy::probe::{
     CacheAnswer, CacheQuestion, HeldKeys, InventoryError, KeyForm, Probe, PullCount, PullCoverage,
     StoredKey, address_of,
 };
-use straightway_proxy::route::Owners;
+use straightway_proxy::route::KeyOwners;
 
 use super::artifact::Artifact;
 use super::batch::{ProbeBatch, ask};
@@ -125,7 +125,7 @@ impl<'a> Inventory<'a> {
     /// # Errors
     /// A cache cannot be read.
     pub fn files_behind(&self, keys: &[String]) -> Result<Vec<Option<FileState>>, InventoryError> {
-        let mut owners = Owners::new(self.caches.local.routes());
+        let mut owners = KeyOwners::new(self.caches.local.routes());
         let batch = ProbeBatch::default();
         let names = keys.iter().map(|key| {
             let owner = owners.of(&ResponseKey::parse(key))?;
@@ -254,7 +254,7 @@ impl<'a> Inventory<'a> {
                 counts.entry(repository).or_default().entry(version).or_default().add(&count);
             }
         }
-        let mut owners = Owners::new(self.caches.local.routes());
+        let mut owners = KeyOwners::new(self.caches.local.routes());
         let keeps = self
             .holdings
             .keeps(name)

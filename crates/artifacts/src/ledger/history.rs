@@ -1,7 +1,7 @@
 //! What commands tell the ledger's history, and what the node's log repeats of it.
 use straightway_ledger::{HistoryAction, HistoryEntry, HistoryTarget, Note, Purge, Text};
 use straightway_proxy::key::ResponseKey;
-use straightway_proxy::route::Owners;
+use straightway_proxy::route::KeyOwners;
 use straightway_proxy::{Routes, redacted};
 
 use super::discards::ledger_purge;
@@ -16,7 +16,7 @@ pub(crate) fn may_concern_mirror(what: &straightway_cache::Purge, routes: &Route
     }
     let Some(Purge::Key(text) | Purge::Prefix(text)) = ledger_purge(what) else { return true };
     let mirrors = routes.iter().filter(|route| route.preset().is_some());
-    let owner = Owners::new(routes).of(&ResponseKey::parse(&text));
+    let owner = KeyOwners::new(routes).of(&ResponseKey::parse(&text));
     owner.is_none_or(|owner| owner.route.preset().is_some())
         || mirrors.filter_map(|route| route.root()).any(|root| root.starts_with(&*text))
 }

@@ -3,7 +3,7 @@ use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
-use crate::reason::refusals::Refusal;
+use crate::reason::refusals::UnstoredResponse;
 use crate::reason::served::Served;
 
 /// A prediction of how the node would answer a `GET` now.
@@ -21,7 +21,7 @@ pub struct RequestFinding {
     /// The fields by which the stored responses for the URL vary.
     pub varies_by: Vec<String>,
     /// The last response, if it was not stored.
-    pub last: Option<Refusal>,
+    pub last: Option<UnstoredResponse>,
     /// Why the node would not ask the origin.
     pub error: Option<String>,
     /// The member of the cluster that owns the response, if that is another one.

@@ -21,7 +21,7 @@ use crate::cache::lookup::LookupCandidate;
 use crate::mirror::service::MirrorService;
 use crate::origin::outages::are_all_failing;
 use crate::reason::Reason;
-pub use crate::reason::refusals::Refusal;
+pub use crate::reason::refusals::UnstoredResponse;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::shared::sharing::{CachedResponse, Grant};
@@ -208,9 +208,9 @@ fn foresee(
     request: &ProxyRequest,
     stale: Option<&CachedResponse>,
     why: Forward,
-    last: Option<&Refusal>,
+    last: Option<&UnstoredResponse>,
 ) -> (Served, Reason) {
-    let recurs = |last: &&Refusal| match last.reason {
+    let recurs = |last: &&UnstoredResponse| match last.reason {
         _ if last.is_outdated => false,
         Reason::Credentials => request.head().has_credentials(),
         Reason::Range => request.range().is_some(),

@@ -8,13 +8,13 @@ use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{ArtifactName, HubRequest, named};
 
 use super::question::{
-    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, Probe, Probed, ProbedHead, StoredKey,
+    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, Probe, ProbeResult, ProbedHead, StoredKey,
 };
 use crate::key::{KeyForm, ResponseKey};
 use crate::mirror::keys::body_key;
 use crate::mirror::service::MirrorService;
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
-use crate::route::{Owners, Route, Routes, place_of};
+use crate::route::{KeyOwners, Route, Routes, place_of};
 
 use crate::store::responses::{ResponseStore, now};
 
@@ -81,7 +81,7 @@ impl LocalCache {
         prefixes: &[String],
         is_for_unkept_names: bool,
     ) -> Result<Vec<HeldKeys>, InventoryError> {
-        let mut owners = Owners::new(&self.routes);
+        let mut owners = KeyOwners::new(&self.routes);
         let mut count = 0;
         let mut found: HashMap<(usize, String), Vec<StoredKey>> = HashMap::new();
         let word = word_of(name);
@@ -134,7 +134,7 @@ impl LocalCache {
         Ok(found.into_iter().map(held).collect())
     }
 
-    fn probe_all(&self, probes: &[Probe]) -> Vec<Probed> {
+    fn probe_all(&self, probes: &[Probe]) -> Vec<ProbeResult> {
         let store = self.store();
         let mut bytes = 0;
         let is_full = store.has_been_full();
@@ -159,11 +159,11 @@ impl LocalCache {
         let findings = known.into_iter().map_while(|(probe, key, whole)| {
             (bytes < MAX_ANSWER_BYTES).then(|| {
                 let probed = match whole {
-                    Some(len) => Probed {
+                    Some(len) => ProbeResult {
                         is_found: true,
                         len: Some(len),
                         stored_bytes: len,
-                        ..Probed::default()
+                        ..ProbeResult::default()
                     },
                     None => self.probe(probe, &key, is_full),
                 };
@@ -174,7 +174,7 @@ impl LocalCache {
         findings.collect()
     }
 
-    fn probe(&self, probe: &Probe, key: &str, is_full: bool) -> Probed {
+    fn probe(&self, probe: &Probe, key: &str, is_full: bool) -> ProbeResult {
         let store = self.store();
         let max_len = if matches!(probe, Probe::Document(_)) { MAX_DOCUMENT_BYTES } else { 0 };
         // The cache remembers only its last evictions, and only until it stops. After that, a name without its body is the trace.
@@ -183,7 +183,7 @@ impl LocalCache {
             store.inspect(key, max_len).filter(|(entry, _)| entry.head.status() == StatusCode::OK);
         let Some((entry, body)) = found else {
             let was_evicted = store.was_evicted(key) || is_orphan && !store.may_hold(key);
-            return Probed { was_evicted, ..Probed::default() };
+            return ProbeResult { was_evicted, ..ProbeResult::default() };
         };
         let fields = entry.head.headers();
         let (stored_bytes, lacks_evicted) = store.stored_bytes(&entry);
@@ -204,7 +204,7 @@ impl LocalCache {
         let striped = entry.sliced().filter(|body| body.slices.is_striped);
         let slices = striped.map(|body| Box::new(store.held_slices(&body)));
         let was_evicted = lacks_evicted || is_orphan;
-        Probed { is_found: true, len, stored_bytes, was_evicted, head, slices }
+        ProbeResult { is_found: true, len, stored_bytes, was_evicted, head, slices }
     }
 }
 

@@ -4,7 +4,7 @@ mod question;
 
 pub use local::{LocalCache, address_of};
 pub use question::{
-    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, Probe, Probed, ProbedHead, StoredKey,
+    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, Probe, ProbeResult, ProbedHead, StoredKey,
 };
 
 pub use crate::mirror::pulls::{PullClient, PullCount, PullCoverage, PullTable};

@@ -60,7 +60,7 @@ pub enum CacheAnswer {
         coverage: PullCoverage,
     },
     /// The result of each probe, in the order of the question.
-    Probes(Vec<Probed>),
+    Probes(Vec<ProbeResult>),
 }
 
 /// The keys that one cache has of one repository.
@@ -109,7 +109,7 @@ pub enum Probe {
 /// What a [`Probe`] has found.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Probed {
+pub struct ProbeResult {
     /// Whether a response with the status 200 is stored.
     pub is_found: bool,
     /// The length in bytes of the response's body, or of the body that a name refers to.
@@ -156,7 +156,7 @@ impl Probe {
     }
 }
 
-impl Probed {
+impl ProbeResult {
     /// Whether all of the body is stored.
     pub fn is_whole(&self) -> bool {
         self.is_found && self.len == Some(self.stored_bytes)

@@ -9,14 +9,14 @@ use crate::upstream::OriginError;
 
 /// Maximum number of refusals. They take less than 3 MiB.
 const MAX_KEYS: usize = 3584;
-/// Longest [`Refusal::evidence`], and most bytes of all [`Refusal::credentials`].
+/// Longest [`UnstoredResponse::evidence`], and most bytes of all [`UnstoredResponse::credentials`].
 const MAX_TEXT_BYTES: usize = 160;
 /// Maximum number of names of credentials.
 const MAX_CREDENTIALS: usize = 4;
 
 /// The facts about a response that was not stored, for `explain`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Refusal {
+pub struct UnstoredResponse {
     /// Why the response was not stored.
     pub reason: Reason,
     /// The seconds since the response arrived.
@@ -35,7 +35,7 @@ pub struct Refusal {
 
 /// The latest unstored response for each key, with the version of the routing table at that time.
 #[derive(Debug, Default)]
-pub(crate) struct RefusalTable(BoundedTable<(Refusal, u64), MAX_KEYS>);
+pub(crate) struct RefusalTable(BoundedTable<(UnstoredResponse, u64), MAX_KEYS>);
 
 impl RefusalTable {
     /// Notes a response, unless its reason says nothing about the next `GET`.
@@ -80,9 +80,9 @@ impl RefusalTable {
     }
 
     /// The last response with the key of this request, if it was not stored.
-    pub(crate) fn last(&self, request: &ProxyRequest) -> Option<Refusal> {
+    pub(crate) fn last(&self, request: &ProxyRequest) -> Option<UnstoredResponse> {
         let ((refusal, routes), age) = self.0.get(request.key())?;
-        Some(Refusal {
+        Some(UnstoredResponse {
             ago_s: age.as_secs(),
             is_outdated: routes != request.route.routes,
             ..refusal
@@ -103,8 +103,15 @@ impl RefusalTable {
         let credentials = names.take(MAX_CREDENTIALS).map(str::to_owned).collect();
         let end = evidence.len().min(MAX_TEXT_BYTES);
         let evidence = String::from_utf8_lossy(&evidence.as_bytes()[..end]).into_owned();
-        let refusal =
-            Refusal { reason, ago_s: 0, status, len, evidence, credentials, is_outdated: false };
+        let refusal = UnstoredResponse {
+            reason,
+            ago_s: 0,
+            status,
+            len,
+            evidence,
+            credentials,
+            is_outdated: false,
+        };
         self.0.insert(request.key(), (refusal, request.route.routes));
     }
 }

@@ -57,7 +57,7 @@ pub(crate) use mirror::{LocatedResource, MirrorRouting};
 pub use name_rules::{NamePattern, NameRules};
 pub use names::RouteId;
 use names::RouteNames;
-pub use owners::{KeyOwner, Owners, place_of};
+pub use owners::{KeyOwner, KeyOwners, place_of};
 pub use pattern::PathPattern;
 pub use protocol::Protocol;
 pub use settings::{
@@ -65,7 +65,7 @@ pub use settings::{
     QueryRule, RouteSettings,
 };
 pub use transport::{NoProxy, OutgoingProxy, RouteTls};
-pub use typed::Resolved;
+pub use typed::ResolvedKey;
 
 /// Bytes of a folder's path that are percent-encoded in a URL.
 const IN_FOLDER: &AsciiSet = &CONTROLS

@@ -15,7 +15,7 @@ const MAX_SERVERS: usize = 4096;
 
 /// Finds the routes of keys.
 #[derive(Debug)]
-pub struct Owners<'a> {
+pub struct KeyOwners<'a> {
     routes: &'a Routes,
     /// The indices of the routes, each with a host that it is for. Those with the narrowest part of an origin come
     /// first.
@@ -39,7 +39,7 @@ pub struct KeyOwner<'a> {
     pub is_elsewhere: bool,
 }
 
-impl<'a> Owners<'a> {
+impl<'a> KeyOwners<'a> {
     /// Prepares to find the keys of these routes.
     pub fn new(routes: &'a Routes) -> Self {
         let host = |route: &Route| route.settings.host.as_ref().map(ToString::to_string);

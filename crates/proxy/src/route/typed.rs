@@ -12,7 +12,7 @@ const IN_TARGET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').a
 /// A key behind a route, and a request that has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Resolved {
+pub struct ResolvedKey {
     /// The key, as [`Route::key`] gives it.
     pub key: String,
     /// The key in the client's spelling, as [`Route::spelled_key`] gives it.
@@ -26,7 +26,7 @@ pub struct Resolved {
 impl Routes {
     /// Resolves a path, a client's URL or a key to a key and a request for it. `node` is the host by which the operator
     /// reaches the node. `None`: no route to an origin leads there.
-    pub fn resolve(&self, typed: &str, node: &str) -> Option<Resolved> {
+    pub fn resolve(&self, typed: &str, node: &str) -> Option<ResolvedKey> {
         if ResponseKey::parse(typed).is_shortened() {
             return None;
         }
@@ -79,7 +79,7 @@ impl Routes {
         self.all.iter().map(|route| below(route)).collect()
     }
 
-    fn resolve_key(&self, key: &str, node: &str) -> Option<Resolved> {
+    fn resolve_key(&self, key: &str, node: &str) -> Option<ResolvedKey> {
         // A mirror's blob belongs to no single URL.
         let url = Some(ResponseKey::parse(key)).filter(|key| key.form != KeyForm::Blob)?.url;
         self.all.iter().find_map(|route| {
@@ -95,7 +95,7 @@ impl Routes {
         host: &str,
         target: String,
         counts: impl Fn(&Route) -> bool,
-    ) -> Option<Resolved> {
+    ) -> Option<ResolvedKey> {
         let uri: Uri = target.parse().ok()?;
         let route: &Route = self.choose(host, uri.path()).ok()??;
         if route.settings.origins.is_empty() || !counts(route) {
@@ -103,7 +103,7 @@ impl Routes {
         }
         let key = route.key(host, &uri);
         let spelled_key = route.spelled_key(host, &uri);
-        Some(Resolved { key, spelled_key, host: host.to_owned(), target })
+        Some(ResolvedKey { key, spelled_key, host: host.to_owned(), target })
     }
 }
 

@@ -8,7 +8,7 @@ use super::largest::LargestPrefixes;
 use super::survey::{MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
 use crate::key::{BLOB_START, KeyForm, ResponseKey, SCHEMES};
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
-use crate::route::{KeyOwner, Owners, Routes, place_of};
+use crate::route::{KeyOwner, KeyOwners, Routes, place_of};
 use crate::store::attributes::{DecodedAttributes, decode};
 
 /// Blobs, and names, that are matched with each other. Further blobs count as having no name. Both together take about 16 MiB.
@@ -24,7 +24,7 @@ const ROUTES: usize = 2;
 #[derive(Debug)]
 pub struct UsageCounter<'a> {
     routes: &'a Routes,
-    owners: Owners<'a>,
+    owners: KeyOwners<'a>,
     node: &'a str,
     /// The prefixes of the wanted keys. No prefix begins with another.
     prefixes: Vec<String>,
@@ -48,7 +48,7 @@ impl<'a> UsageCounter<'a> {
         prefixes.extend(typed.strip_prefix('/').map(str::to_owned));
         Self {
             routes,
-            owners: Owners::new(routes),
+            owners: KeyOwners::new(routes),
             node,
             prefixes: disjoint(prefixes),
             below_mirrors: routes.below_mirrors(typed, node),

@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 use straightway_cache::Purge;
 use straightway_proxy::Proxy;
 use straightway_proxy::explain::QUESTION;
-use straightway_proxy::route::Resolved;
+use straightway_proxy::route::ResolvedKey;
 use straightway_proxy::transfer::BUNDLE_CALL;
 
 use super::authorize::{authorize, authorize_purge, requester};
@@ -149,7 +149,7 @@ async fn explain(
 
 /// The 421 that tells a command to repeat its read at another host and target. The node does not serve the other request itself, because a
 /// proxy in front may guard that host or path.
-fn send_again(found: &Resolved) -> Result<Response<Body>, Problem> {
+fn send_again(found: &ResolvedKey) -> Result<Response<Body>, Problem> {
     let mut response = empty(StatusCode::MISDIRECTED_REQUEST);
     for (name, text) in [(AT_HOST, &found.host), (AT_TARGET, &found.target)] {
         let value = HeaderValue::from_str(text).map_err(|_| Problem::not_found())?;

@@ -10,8 +10,8 @@ use http::header::AUTHORIZATION;
 use http::{Method, Uri};
 use serde::Serialize;
 use straightway_caching::remove_hop_by_hop;
-use straightway_proxy::explain::{OwnerFacts, Refusal, StoredFacts};
-use straightway_proxy::route::Resolved;
+use straightway_proxy::explain::{OwnerFacts, StoredFacts, UnstoredResponse};
+use straightway_proxy::route::ResolvedKey;
 use straightway_proxy::{ClientInfo, FROM_MEMBER, Proxy, ProxyRequest, Reason, Served, redacted};
 
 use self::advice::Advice;
@@ -38,7 +38,7 @@ pub(super) struct Explanation {
     summary: String,
     stored: Option<StoredFacts>,
     varies_by: Vec<String>,
-    last: Option<Refusal>,
+    last: Option<UnstoredResponse>,
     owner: Option<OwnerFacts>,
     #[serde(flatten)]
     advice: Advice,
@@ -77,7 +77,7 @@ async fn of_route(
     node: &NodeState,
     proxy: &Arc<Proxy>,
     ExplainRequest { typed, mut fields, .. }: ExplainRequest,
-    Resolved { key, host, target, .. }: Resolved,
+    ResolvedKey { key, host, target, .. }: ResolvedKey,
 ) -> Result<Explanation, Problem> {
     let uri: Uri = target.parse().map_err(|_| bad("this is not a path or URL"))?;
     let route = proxy.routes.load().choose(&host, uri.path()).ok().flatten().cloned();

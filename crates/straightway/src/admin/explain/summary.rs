@@ -1,7 +1,7 @@
 //! Says in a few sentences what a request would get, and why.
 use std::time::Duration;
 
-use straightway_proxy::explain::{Refusal, RequestFinding};
+use straightway_proxy::explain::{RequestFinding, UnstoredResponse};
 use straightway_proxy::{OriginError, Reason, Served};
 
 use crate::config::units::{human_bytes, human_duration};
@@ -9,7 +9,7 @@ use crate::config::units::{human_bytes, human_duration};
 pub(super) fn of(finding: &RequestFinding) -> String {
     let mut sentences = Vec::new();
     let is_repeated =
-        |last: &Refusal| finding.error.is_some() && last.reason == Reason::OriginError;
+        |last: &UnstoredResponse| finding.error.is_some() && last.reason == Reason::OriginError;
     let last = finding.last.as_ref().filter(|last| finding.reason.is_some() && !is_repeated(last));
     match (&finding.error, finding.reason) {
         (Some(error), _) if *error == OriginError::Offline.to_string() => {
@@ -51,7 +51,7 @@ pub(super) fn of(finding: &RequestFinding) -> String {
     sentences.join(" ")
 }
 
-fn refusal(last: &Refusal, max_object: u64) -> String {
+fn refusal(last: &UnstoredResponse, max_object: u64) -> String {
     let why = match (last.reason, last.status, last.len) {
         (Reason::TooLarge, _, Some(len)) if len > max_object => format!(
             "it has {} or more, and the limit for an object is {}",
