@@ -26,7 +26,7 @@ pub(crate) struct Indexes {
     pub(crate) items_by_purge_tag: PairIndex<Text, ItemId>,
     pub(crate) items_by_hold_end: PairIndex<u64, ItemId>,
     pub(crate) own_versions: PairIndex<RepositoryId, ItemId>,
-    /// In the order in which they were recorded.
+    /// The versions with each alias, in the order in which they were recorded.
     pub(crate) versions_by_alias: PairIndex<RepositoryId, (u64, ItemId)>,
     pub(crate) tags_by_key: PairIndex<Text, TagId>,
     pub(crate) tags_by_version: PairIndex<ItemId, TagId>,
@@ -233,7 +233,8 @@ impl Catalog {
         self.state.leases.insert(id, lease);
     }
 
-    /// Files with one blob have one entry in the index, which goes with the first of them.
+    /// Indexes the blobs again that the remaining files of a lease still use. Files with one blob have one entry in the index, which goes
+    /// with the first of them.
     fn restore_shared_blobs(&mut self, id: LeaseId, lease: &Lease, blobs: &BTreeSet<Text>) {
         if blobs.is_empty() {
             return;

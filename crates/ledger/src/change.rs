@@ -12,9 +12,9 @@ use crate::state::{
 /// One change of a ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Who asked for it, and when.
+    /// Who asked for the change, and when.
     pub stamp: Stamp,
-    /// What it does.
+    /// What the change does.
     pub action: Action,
 }
 
@@ -30,16 +30,16 @@ pub struct Stamp {
     /// The address of the operator's client. `None`: the node acts by itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<Text>,
-    /// The member of a cluster that has proposed it.
+    /// The member of a cluster that has proposed the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<u64>,
-    /// `None`: the history passes over the change. So the changes from before there was one give no entries, however many of them a
-    /// member replays.
+    /// Further facts for the history. `None`: the history passes over the change. So the changes from before there was one give no entries,
+    /// however many of them a member replays.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<Box<Note>>,
 }
 
-/// What the [`History`](crate::History) cannot tell from a command itself.
+/// The facts that the [`History`](crate::History) cannot tell from a command itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Note {
@@ -68,13 +68,13 @@ pub enum Action {
     Branch(LedgerId),
 }
 
-/// Something that has all of its effect or none.
+/// An operation on the ledger, which has all of its effect or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
     /// `import`, `warm` and `POST /api/keeps`. The tags of later additions win.
     Add {
-        /// What it adds to each item.
+        /// What the command adds to each item.
         additions: Vec<Addition>,
         /// The position of the ledger before the command read a record.
         as_of: Position,
@@ -88,9 +88,9 @@ pub enum Command {
     Remove(Removal),
     /// Takes files out of all items and leases. The caches purge what it names, even if it is held.
     Purge {
-        /// What it names.
+        /// The keys, prefixes and tags to purge.
         purges: Vec<Purge>,
-        /// The keys that have one of its tags, because the ledger may not know that yet.
+        /// The keys that have one of the purged tags, because the ledger may not know that yet.
         tagged_keys: Vec<Text>,
     },
     /// Notes the tags by which the responses under some keys can be purged now.
@@ -101,7 +101,7 @@ pub enum Command {
     Expire(Vec<Expiry>),
     /// Drops versions whose files were evicted. It spares those that are held or were added again, and those that an own name needs.
     Forget {
-        /// The versions.
+        /// The versions to drop.
         items: Vec<ItemId>,
         /// The position of the ledger before the caches were searched.
         as_of: Position,
@@ -117,7 +117,7 @@ pub enum Command {
 pub struct Addition {
     /// The item, which may be new.
     pub item: ItemId,
-    /// Without any, the addition counts only if the item exists or takes over another one.
+    /// The files to add. Without any, the addition counts only if the item exists or takes over another one.
     pub files: Vec<File>,
     /// The records of a version. Each replaces the one that its index had at `as_of`, so it must [include](straightway_mirrors::record::ArtifactRecord::extend) that.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -125,7 +125,7 @@ pub struct Addition {
     /// The branches and tags that name a version from now on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<NewTag>,
-    /// It replaces the hold of the same owner. `None`: the holds stay as they are.
+    /// The hold to set, which replaces that of the same owner. `None`: the holds stay as they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<NewHold>,
     /// An item that hands its files and holds over, and ends. It was made before the mirror of its version was known.
@@ -136,26 +136,26 @@ pub struct Addition {
 /// A hold that begins with its change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewHold {
-    /// On whose behalf it is set.
+    /// On whose behalf the hold is set.
     pub owner: Owner,
-    /// As in [`Hold`].
+    /// The name of the item, as in [`Hold::name`].
     pub name: Text,
-    /// As in [`Hold`].
+    /// The other names by which the hold is set, as in [`Hold::typed_names`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub typed_names: BTreeSet<Text>,
-    /// `None`: it has no end.
+    /// How long the hold lasts, in milliseconds. `None`: it has no end.
     pub length_ms: Option<u64>,
 }
 
 /// A branch or tag, as in [`TagEntry`](crate::TagEntry).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTag {
-    /// Its name.
+    /// The name of the branch or tag.
     pub name: Text,
-    /// The digest that it names, if that is a signature of the version.
+    /// The digest that the tag names, if that is a signature of the version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<Text>,
-    /// The stems at which clients ask for it.
+    /// The stems at which clients ask for the tag.
     pub keys: BTreeSet<Text>,
 }
 
@@ -193,7 +193,7 @@ pub struct Removal {
     pub is_pruning: bool,
 }
 
-/// Something whose time is over.
+/// A hold or a lease whose time is over.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Expiry {
@@ -204,7 +204,7 @@ pub enum Expiry {
 }
 
 impl Stamp {
-    /// The same with another note.
+    /// This stamp with another note.
     #[must_use]
     pub fn with_note(self, note: Note) -> Self {
         Self { note: Some(Box::new(note)), ..self }
@@ -212,7 +212,7 @@ impl Stamp {
 }
 
 impl Action {
-    /// Whether it removes responses that a client could get before, so that a cache which misses it must not serve them.
+    /// Whether the action removes responses that a client could get before, so that a cache which misses it must not serve them.
     pub fn removes_responses(&self) -> bool {
         matches!(
             self,
@@ -225,7 +225,7 @@ impl Action {
 }
 
 impl Addition {
-    /// One that adds nothing yet.
+    /// An addition that adds nothing yet.
     pub fn to(item: ItemId) -> Self {
         Self {
             item,

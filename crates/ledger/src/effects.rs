@@ -16,9 +16,9 @@ pub struct Effects {
     pub unprotected: BTreeSet<Text>,
     /// The responses that must go.
     pub discards: BTreeSet<Discard>,
-    /// Whether further ones go only when the leases that use them have ended.
+    /// Whether further responses go only when the leases that use them have ended.
     pub has_withheld: bool,
-    /// The items that it has changed, made or ended.
+    /// The items that the change has changed, made or ended.
     pub edited: BTreeSet<ItemId>,
     /// The items that have lost a hold, apart from those whose hold was replaced.
     pub released: BTreeSet<ItemId>,
@@ -26,6 +26,6 @@ pub struct Effects {
     pub ended: BTreeSet<ItemId>,
     /// The items that have lost a file or a hold, each with the tags that led to it then.
     pub reduced: BTreeMap<ItemId, BTreeSet<Text>>,
-    /// The entries that it has added to the history.
+    /// The entries that the change has added to the history.
     pub history: Vec<HistoryEntry>,
 }

@@ -10,18 +10,18 @@ pub enum LedgerError {
     /// The lease has expired, or was committed or ended before.
     #[error("the command has lost its lease, so its files may be gone; repeat it")]
     LeaseEnded,
-    /// With the path of the file.
+    /// A purge has taken the file with this path during the command.
     #[error("{0} was purged while the command ran; repeat it if the file is still wanted")]
     Purged(Text),
-    /// With the path of the file.
+    /// The command's lease does not cover the file with this path.
     #[error("the command has not leased {0}; please report this as a bug")]
     NotLeased(Text),
-    /// With the name of the version.
+    /// Another command has used the version with this name while `prune` was running.
     #[error(
         "nothing is pruned, because another command has used {0} meanwhile; repeat the command"
     )]
     Overtaken(Text),
-    /// A copy cannot be merged.
+    /// A copy cannot be merged, because this name is an own model on one side and has kept versions of its service on the other.
     #[error(
         "{0} is an own model on one side, and has kept versions of its service on the other; remove it on one side, and join again"
     )]
@@ -48,7 +48,7 @@ pub enum LedgerError {
     Limit {
         /// What is counted.
         what: &'static str,
-        /// The most of it.
+        /// The highest number that is allowed.
         limit: usize,
         /// What the operator can do.
         advice: &'static str,

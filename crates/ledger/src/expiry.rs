@@ -16,13 +16,13 @@ const MAX_GRACE: Duration = Duration::from_hours(24);
 /// them, and begins anew with each start.
 #[derive(Debug, Default)]
 pub struct ExpiryWatch {
-    /// The running time at which each was first seen.
+    /// The running time at which each hold or lease was first seen.
     first_seen: BTreeMap<Expiry, Duration>,
 }
 
 impl ExpiryWatch {
-    /// What is due for [`Command::Expire`](crate::Command::Expire). `time_ms` is the time of day since the Unix epoch, and `running_time`
-    /// comes from a monotonic clock.
+    /// The holds and leases that are due for [`Command::Expire`](crate::Command::Expire). `time_ms` is the time of day since the Unix
+    /// epoch, and `running_time` comes from a monotonic clock.
     pub fn due(&mut self, ledger: &Ledger, time_ms: u64, running_time: Duration) -> Vec<Expiry> {
         let mut earlier = std::mem::take(&mut self.first_seen);
         let mut due = Vec::new();

@@ -84,10 +84,10 @@ impl<V: Ord> PairIndex<Text, V> {
     }
 }
 
-/// Something that needs a key.
+/// An item or a lease that needs a key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum KeyUser {
-    /// Shared, because the index has it once for each key.
+    /// An item. Its ID is shared, because the index has it once for each key.
     Item(Arc<ItemId>),
     Lease(LeaseId),
 }
@@ -105,13 +105,13 @@ impl KeyUser {
     }
 }
 
-/// The largest claim on a key sorts first, so that finding it does not depend on the number of users.
+/// One use of a key. The largest claim on a key sorts first, so that finding it does not depend on the number of users.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyUse {
     /// The bytes to protect. `None`: the user is not held.
     claim: Reverse<Option<u64>>,
     pub(crate) user: KeyUser,
-    /// As in [`File`]. A blob has none, because its key names its bytes.
+    /// The [`File::generation`] of the key. A blob has none, because its key names its bytes.
     generation: Option<u32>,
 }
 
@@ -161,7 +161,7 @@ impl KeyUses {
         stems_of(key).flat_map(|stem| self.index.get(&stem.into())).map(|key_use| &key_use.user)
     }
 
-    /// `None`: the key may be evicted.
+    /// The bytes that are protected under a key. `None`: the key may be evicted.
     pub(crate) fn claim(&self, key: &Text) -> Option<u64> {
         self.index.get(key).next()?.claim.0
     }

@@ -16,7 +16,7 @@ use crate::state::{
 
 /// Most commands that run at a time.
 const MAX_LEASES: usize = 1024;
-/// What a site holds. Copies that apply the same changes in the same order are equal.
+/// The versions, tags, holds and leases of a site. Copies that apply the same changes in the same order are equal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ledger {
     catalog: Catalog,
@@ -102,7 +102,7 @@ impl Ledger {
         Ok(self.catalog.finish_change(change.number))
     }
 
-    /// The commands of the earlier ID run elsewhere or have ended, so their leases go.
+    /// Continues under a new ID. The commands of the earlier ID run elsewhere or have ended, so their leases go.
     fn branch(&mut self, id: LedgerId) {
         self.catalog.state.id = id;
         for lease in self.catalog.state.leases.keys().copied().collect::<Vec<_>>() {
@@ -111,19 +111,19 @@ impl Ledger {
     }
 }
 
-/// Questions.
+/// Queries.
 impl Ledger {
-    /// The ID under which it takes changes.
+    /// The ID under which the ledger takes changes.
     pub fn id(&self) -> LedgerId {
         self.catalog.state.id
     }
 
-    /// The number of its last change. Numbers only rise, but not always by one.
+    /// The number of the ledger's last change. Numbers only rise, but not always by one.
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// The changes that it has.
+    /// The changes that the ledger has.
     pub fn position(&self) -> &Position {
         &self.content().position
     }
@@ -192,7 +192,7 @@ impl Ledger {
         &self.catalog.state.leases
     }
 
-    /// The number of its items, and of the pairs of a key and its user.
+    /// The number of the ledger's items, and of the pairs of a key and its user.
     pub fn size(&self) -> usize {
         self.content().items.len() + self.catalog.indexes().keys.index.len()
     }
@@ -284,7 +284,7 @@ impl Ledger {
         latest
     }
 
-    /// Whether a purge may change it.
+    /// Whether a purge may change the ledger.
     pub fn is_touched_by(&self, purge: &Purge) -> bool {
         commands::is_touched(&self.catalog, purge)
     }
@@ -314,7 +314,7 @@ impl Ledger {
         self.catalog.indexes().keys.claims()
     }
 
-    /// Whether it has a version of a mirror, or a file whose key begins as those of the mirror do.
+    /// Whether the ledger has a version of a mirror, or a file whose key begins as those of the mirror do.
     pub fn has_content_at(&self, mirror: &MirrorId) -> bool {
         let first = RepositoryId { mirror: mirror.clone(), name: Text::default() };
         self.versions_from(first).next().is_some()
@@ -338,7 +338,7 @@ impl Ledger {
         route_keys(&mirrors, routes)
     }
 
-    /// Whether it has a lease, or a hold with an end.
+    /// Whether the ledger has a lease, or a hold with an end.
     pub fn has_deadlines(&self) -> bool {
         !self.leases().is_empty() || self.catalog.indexes().items_by_hold_end.len() > 0
     }

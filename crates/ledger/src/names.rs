@@ -26,7 +26,7 @@ pub struct LeaseId(pub u64);
 /// A mirror. It stays the same when the path or the origin of its route changes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MirrorId {
-    /// The name of its preset.
+    /// The name of the mirror's preset.
     pub kind: Text,
     /// The beginning of the keys of its files.
     pub root: Text,
@@ -35,13 +35,13 @@ pub struct MirrorId {
 /// A model, an image or a package at one mirror.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RepositoryId {
-    /// The mirror that serves it.
+    /// The mirror that serves the repository.
     pub mirror: MirrorId,
-    /// Its whole name, in lower case if the service ignores case.
+    /// The repository's whole name, in lower case if the service ignores case.
     pub name: Text,
 }
 
-/// Something that can be held.
+/// The ID of something that can be held: a version, or some paths.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ItemId {
@@ -76,7 +76,7 @@ impl MirrorId {
         Self { kind: kind.into(), root: root.into() }
     }
 
-    /// `None`: a later release has added its kind.
+    /// The mirror's preset. `None`: a later release has added its kind.
     pub fn preset(&self) -> Option<&'static dyn Preset> {
         straightway_mirrors::named(&self.kind)
     }
@@ -92,14 +92,14 @@ impl RepositoryId {
         }
     }
 
-    /// One of its versions.
+    /// One of the repository's versions.
     pub fn version(&self, version: impl Into<Text>) -> ItemId {
         ItemId::Version(self.clone(), version.into())
     }
 }
 
 impl ItemId {
-    /// `None`: it is no version.
+    /// The repository of a version, or `None` for paths.
     pub fn repository(&self) -> Option<&RepositoryId> {
         match self {
             Self::Version(repository, _) => Some(repository),
@@ -167,7 +167,7 @@ impl Serialize for Text {
     }
 }
 
-/// Without a `String` in between, because a start reads millions of texts.
+/// Deserializes without a `String` in between, because a start reads millions of texts.
 impl<'de> Deserialize<'de> for Text {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_str(TextVisitor)

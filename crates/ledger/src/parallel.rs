@@ -2,7 +2,7 @@
 use std::num::NonZero;
 use std::{panic, thread};
 
-/// More threads would wait for memory.
+/// Most threads. More would only wait for memory.
 const MAX_THREADS: usize = 8;
 
 /// The results of `work` for all tasks, in their order. The calling thread does it alone if there is one task, or if no other can start.

@@ -9,7 +9,7 @@ use crate::error::LedgerError;
 use crate::names::{MirrorId, RepositoryId};
 use crate::state::{Address, Content, Discard, Facts, Item, MergeSides, Position, TagHistory};
 
-/// Far beyond any real number of changes, and far from an overflow.
+/// The highest change number that a merge accepts. It is far beyond any real one, and far from an overflow.
 const MAX_NUMBER: u64 = 1 << 62;
 
 pub(super) fn check(catalog: &Catalog, theirs: &Content) -> Result<(), LedgerError> {

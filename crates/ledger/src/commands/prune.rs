@@ -8,11 +8,11 @@ use crate::state::{File, FileRole, Position};
 /// Why no rule may remove a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PruneObstacle {
-    /// A branch or tag leads to it.
+    /// A branch or tag leads to the version.
     Tag,
-    /// A lock file holds it.
+    /// A lock file holds the version.
     Lock,
-    /// Another command has leased it, or has kept or imported it since `prune` began.
+    /// Another command has leased the version, or has kept or imported it since `prune` began.
     Command,
 }
 

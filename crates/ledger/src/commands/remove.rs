@@ -79,7 +79,8 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
     catalog.effects.discards.extend(unspared.chain(removal.discards));
 }
 
-/// The tags of a package lead to its highest version, and a sample has never taken a tag from a whole version.
+/// Whether the removal of a version also removes its tags. The tags of a package lead to its highest version, and a sample has never taken
+/// a tag from a whole version.
 fn takes_its_tags_along(catalog: &Catalog, id: &ItemId) -> bool {
     id.repository().and_then(|repository| repository.mirror.preset()).is_some_and(Preset::has_blobs)
         && !catalog.item(id).is_some_and(Item::is_sample)

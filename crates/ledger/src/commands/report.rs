@@ -11,14 +11,14 @@ use crate::state::{ChangeId, HistoryAction, HistoryEntry, HistoryItem, HoldLengt
 /// The facts about a command that have to be read before it runs.
 pub(crate) struct PendingReport {
     action: HistoryAction,
-    /// By name.
+    /// The items that the command concerns, by name.
     items: BTreeMap<Text, HistoryItem>,
-    /// The version of each tag that the command sets.
+    /// The version to which each tag pointed before the command sets it.
     earlier_versions: BTreeMap<TagId, Text>,
 }
 
 impl PendingReport {
-    /// `None`: the command gets no entry.
+    /// Reads the facts before a command runs. `None`: the command gets no entry.
     pub(crate) fn begin(catalog: &Catalog, command: &Command, stamp: &Stamp) -> Option<Self> {
         stamp.note.as_ref()?;
         let action = match command {

@@ -23,7 +23,7 @@ pub struct Content {
     pub(crate) items: BTreeMap<ItemId, Item>,
     #[serde(with = "as_pairs")]
     pub(crate) tags: BTreeMap<TagId, TagHistory>,
-    /// The latest ones, for the caches that have missed them.
+    /// The latest revocations, for the caches that have missed them.
     pub(crate) revocations: Facts<Revocation>,
     #[serde(default)]
     pub(crate) history: History,
@@ -38,7 +38,7 @@ pub struct Snapshot {
 }
 
 impl Content {
-    /// The changes that it has.
+    /// The changes that this content has.
     pub fn position(&self) -> &Position {
         &self.position
     }
@@ -73,7 +73,7 @@ impl Content {
     }
 }
 
-/// JSON has only texts as the keys of a map.
+/// Serializes a map as a list of pairs, because JSON has only texts as keys.
 mod as_pairs {
     use std::collections::BTreeMap;
 

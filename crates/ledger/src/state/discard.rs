@@ -13,30 +13,30 @@ const SIGNED_LINK: &str = "#link-";
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Discard {
-    /// That with exactly this key. The ledger withholds it while its stem is in use.
+    /// The response with exactly this key. The ledger withholds it while its stem is in use.
     Key(Text),
-    /// All under this stem. The ledger withholds it likewise.
+    /// All responses under this stem. The ledger withholds the discard while the stem is in use.
     Stem(Text),
-    /// Those whose keys begin with this, unless the ledger [uses](crate::Ledger::uses) them.
+    /// The responses whose keys begin with this, unless the ledger [uses](crate::Ledger::uses) them.
     Folder(Text),
-    /// All that a purge covers.
+    /// All responses that a purge covers.
     Purge(Purge),
-    /// Those of a login.
+    /// The responses of a login.
     Login(Revocation),
-    /// Those of the artifacts with a name, unless the ledger uses them.
+    /// The responses of the artifacts with a name, unless the ledger uses them.
     Named(Box<NamedDiscard>),
 }
 
 /// What `rm` removes on the members that it could not ask for their keys. They may apply it before they have routes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NamedDiscard {
-    /// The IDs of those members.
+    /// The IDs of the members that could not be asked.
     pub members: Vec<u64>,
     /// The name of the mirrors' preset.
     pub kind: String,
     /// The name of the repository.
     pub repository: String,
-    /// Whether that is only the beginning of names.
+    /// Whether `repository` is only the beginning of names.
     pub is_beginning: bool,
     /// The versions, commits, tags and digests that go. `None`: all do.
     pub references: Option<BTreeSet<String>>,
@@ -50,18 +50,18 @@ pub struct NamedDiscard {
 pub enum Purge {
     /// The response with this key.
     Key(Text),
-    /// Those whose keys begin with it. An empty one covers all.
+    /// The responses whose keys begin with this prefix. An empty prefix covers all.
     Prefix(Text),
-    /// Those with this tag, as far as [`File::purge_tags`] knows.
+    /// The responses with this tag, as far as [`File::purge_tags`] knows.
     Tag(Text),
 }
 
 /// The responses that the service has refused to a login.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Revocation {
-    /// How their keys begin.
+    /// How the keys of the responses begin.
     pub prefix: Text,
-    /// How they end, which is the hash of the login.
+    /// How the keys end, which is the hash of the login.
     pub suffix: Text,
 }
 
@@ -87,7 +87,7 @@ impl Purge {
 }
 
 impl Revocation {
-    /// Whether it covers the response with this key.
+    /// Whether the revocation covers the response with this key.
     pub fn covers(&self, key: &str) -> bool {
         key.starts_with(&*self.prefix) && key.ends_with(&*self.suffix)
     }

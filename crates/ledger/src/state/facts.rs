@@ -19,7 +19,8 @@ pub(crate) struct MergeSides<'a> {
     pub(crate) theirs: &'a Position,
 }
 
-/// Sorted by value. After a merge, it may have the values of two copies that have each replaced the same one.
+/// A set of values, each with the change that made it, sorted by value. After a merge, it may have the values of two copies that have each
+/// replaced the same one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Facts<T>(Vec<Fact<T>>);
 

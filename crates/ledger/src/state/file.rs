@@ -14,13 +14,13 @@ pub struct File {
     /// The key of its body, if that is stored under its digest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blob: Option<Text>,
-    /// The length of its body. 0: it is not known.
+    /// The length of the body in bytes. 0: it is not known.
     pub bytes: u64,
-    /// Its host and path at the node, by which it is fetched again. The host may be empty.
+    /// The file's host and path at the node, by which it is fetched again. The host may be empty.
     pub url: Text,
-    /// What it means to its item.
+    /// How much the file matters to its item.
     pub role: FileRole,
-    /// What a command has seen stored of it. Only that can be lost.
+    /// The parts of the file that a command has seen stored. Only that can be lost.
     #[serde(default, skip_serializing_if = "FileParts::is_empty")]
     pub stored: FileParts,
     /// Whether its body is long, and has to lie whole on each member that holds it.
@@ -29,8 +29,8 @@ pub struct File {
     /// The tags by which its responses can be purged.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub purge_tags: BTreeSet<Text>,
-    /// Stays the same for as long as any item or lease has the key. So if two copies agree on it, the file was neither removed nor
-    /// purged in between. A command leaves it to the ledger.
+    /// A number that stays the same for as long as any item or lease has the key. So if two copies agree on it, the file was neither
+    /// removed nor purged in between. A command leaves it to the ledger.
     pub generation: Option<u32>,
 }
 
@@ -40,10 +40,10 @@ pub struct File {
 pub enum FileRole {
     /// A list, a description or an index page.
     Document,
-    /// Other versions may have it at the same path, as with the layers of images.
+    /// Other versions may have the file at the same path, as with the layers of images.
     #[default]
     Shared,
-    /// Its path names the item.
+    /// The file's path names the item.
     Distinct,
 }
 
@@ -63,7 +63,7 @@ pub struct FileParts {
 }
 
 impl File {
-    /// Its keys, each with the bytes that are stored under it.
+    /// The file's keys, each with the bytes that are stored under it.
     pub fn keys(&self) -> impl Iterator<Item = (&Text, u64)> {
         let body_key = self.blob.as_ref().unwrap_or(&self.key);
         let name_key = self.blob.as_ref().map(|_| (&self.key, 0));
@@ -92,12 +92,12 @@ impl File {
 }
 
 impl FileParts {
-    /// Whether it has none.
+    /// Whether no part is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Those that `others` lack.
+    /// The parts that `others` lack.
     #[must_use]
     pub fn without(self, others: Self) -> Self {
         Self {

@@ -26,7 +26,7 @@ const FEW_ITEMS: usize = 32;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredHistory", into = "StoredHistory")]
 pub struct History {
-    /// None of them is empty.
+    /// The entries by lane. No lane is empty.
     lanes: BTreeMap<LaneId, Lane>,
     dropped_until_ms: Option<u64>,
 }
@@ -37,7 +37,7 @@ pub struct HistoryEntry {
     pub(crate) change: ChangeId,
     /// The highest time up to this entry. It sorts the entries of unrelated ledgers, and never contradicts the order of one ledger.
     pub(crate) order_ms: u64,
-    /// As in the [`Stamp`](crate::Stamp) of the change.
+    /// The time of the change, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The name of the operator's token.
     pub token: Option<Text>,
@@ -47,7 +47,7 @@ pub struct HistoryEntry {
     pub action: HistoryAction,
     /// What the command has named.
     pub target: Option<HistoryTarget>,
-    /// What it has happened to, by name.
+    /// The affected items, sorted by name.
     pub items: Vec<HistoryItem>,
     /// The number of items for which the entry has no room.
     pub omitted_items: usize,
@@ -57,21 +57,21 @@ pub struct HistoryEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HistoryAction {
-    /// They have got a hold.
+    /// The items have got a hold.
     Kept,
-    /// They have come from a bundle or a folder, perhaps with a hold.
+    /// The items have come from a bundle or a folder, perhaps with a hold.
     Imported,
-    /// Tags that led to another version lead to them.
+    /// Tags that led to another version lead to the items.
     Moved,
     /// A command has ended a hold.
     Released,
     /// The time of a hold was over.
     Expired,
-    /// `rm` has taken them.
+    /// `rm` has taken the items.
     Removed,
-    /// `prune` has taken them.
+    /// `prune` has taken the items.
     Pruned,
-    /// A purge has taken some or all of their files.
+    /// A purge has taken some or all of the items' files.
     Purged,
 }
 
@@ -89,15 +89,15 @@ pub enum HistoryTarget {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HistoryItem {
-    /// As an [`ItemId`](crate::ItemId) is displayed.
+    /// The item's name, as an [`ItemId`](crate::ItemId) is displayed.
     pub name: Text,
-    /// The branches and tags that have led to it.
+    /// The branches and tags that have led to the item.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub tags: BTreeSet<Text>,
-    /// The version from which they have moved.
+    /// The version from which the tags have moved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<Text>,
-    /// The hold that it has got.
+    /// The hold that the item has got.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<HoldLength>,
 }
@@ -106,7 +106,7 @@ pub struct HistoryItem {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HoldLength {
-    /// It has no end.
+    /// The hold has no end.
     Forever,
     /// For this many milliseconds.
     #[serde(untagged)]
@@ -114,19 +114,19 @@ pub enum HoldLength {
 }
 
 impl History {
-    /// Its entries, the oldest first.
+    /// The history's entries, the oldest first.
     pub fn entries(&self) -> Vec<HistoryEntry> {
         let mut entries: Vec<_> = self.unsorted().cloned().collect();
         entries.sort_by_key(HistoryEntry::order);
         entries
     }
 
-    /// The time of the latest entry that it has dropped. `None`: it has dropped none.
+    /// The time of the latest entry that the history has dropped. `None`: it has dropped none.
     pub fn dropped_until_ms(&self) -> Option<u64> {
         self.dropped_until_ms
     }
 
-    /// Its bytes, in units that are about as long as a stored key.
+    /// The history's bytes, in units that are about as long as a stored key.
     pub(crate) fn size(&self) -> usize {
         self.bytes() / ENTRY_BYTES
     }
@@ -254,7 +254,7 @@ impl fmt::Display for HistoryTarget {
     }
 }
 
-/// The text is the name of a token.
+/// Identifies a lane by its action, the name of its token, and its breadth.
 type LaneId = (HistoryAction, Option<Text>, Breadth);
 
 /// How many items an entry has.
@@ -267,13 +267,14 @@ enum Breadth {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Lane {
-    /// The oldest first, each with its bytes.
+    /// The entries, the oldest first, each with its bytes.
     entries: VecDeque<(HistoryEntry, usize)>,
     bytes: usize,
 }
 
 impl Lane {
-    /// The lane with the highest one gives way. Its newest entry does not count, so that a large one does not displace itself.
+    /// The rank of the lane for dropping entries: the highest gives way. Its newest entry does not count, so that a large one does not
+    /// displace itself.
     fn excess(&self) -> Option<(usize, Reverse<(u64, ChangeId)>)> {
         let (newest, bytes) = self.entries.back()?;
         Some((self.bytes - bytes, Reverse((newest.order_ms, newest.change))))

@@ -18,7 +18,7 @@ pub struct Item {
     records: Facts<Record>,
     #[serde(skip_serializing_if = "Facts::is_empty")]
     holds: Facts<Hold>,
-    /// Several only after a merge.
+    /// When the item has arrived. There are several only after a merge.
     #[serde(skip_serializing_if = "Facts::is_empty")]
     arrivals: Facts<Moment>,
 }
@@ -28,21 +28,21 @@ pub struct Item {
 pub struct Moment {
     /// The number of the change.
     pub number: u64,
-    /// In milliseconds since the Unix epoch.
+    /// The time of the change, in milliseconds since the Unix epoch.
     pub time_ms: u64,
 }
 
 /// An [`ArtifactRecord`] as JSON, which takes a tenth of the memory of its values.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Record {
-    /// A version has a record for each index that lists it.
+    /// The package index of the record. A version has a record for each index that lists it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     index: Option<Text>,
-    /// The number of the change that has added it, by which those of one index are sorted.
+    /// The number of the change that has added the record, by which those of one index are sorted.
     number: u64,
     reason: RecordReason,
     is_own: bool,
-    /// As in the JSON, which a start does not parse.
+    /// The aliases of the record, repeated here because a start does not parse the JSON.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<Text>,
     json: Text,
@@ -51,14 +51,14 @@ pub struct Record {
 /// Protects the files of an item from eviction.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Hold {
-    /// On whose behalf it was set.
+    /// On whose behalf the hold was set.
     pub owner: Owner,
     /// The name of its item, as the operator has spelled it.
     pub name: Text,
-    /// The other names by which it was set, such as that of a tag.
+    /// The other names by which the hold was set, such as that of a tag.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub typed_names: BTreeSet<Text>,
-    /// When it may end.
+    /// When the hold may end.
     pub end: HoldEnd,
 }
 
@@ -68,33 +68,33 @@ pub struct Hold {
 pub enum HoldEnd {
     /// The hold lasts until a [change](crate::Expiry) ends it, which is no earlier than this.
     At {
-        /// In milliseconds since the Unix epoch.
+        /// The end of the hold, in milliseconds since the Unix epoch.
         time_ms: u64,
-        /// For how long the hold was set.
+        /// For how long the hold was set, in milliseconds.
         length_ms: u64,
     },
-    /// It lasts until a command ends it.
+    /// The hold lasts until a command ends it.
     Never,
 }
 
 impl Item {
-    /// Its files, by key.
+    /// The item's files, by key.
     pub fn files(&self) -> impl Iterator<Item = &File> {
         let by_key = self.files.facts().chunk_by(|fact, next| fact.value.key == next.value.key);
         by_key.filter_map(|same| Some(&same.iter().max_by_key(|fact| fact.made_by)?.value))
     }
 
-    /// Its holds. After a merge, an owner may have several.
+    /// The item's holds. After a merge, an owner may have several.
     pub fn holds(&self) -> impl Iterator<Item = &Hold> {
         self.holds.values()
     }
 
-    /// The end of its longest hold. `None`: it is not held.
+    /// The end of the item's longest hold. `None`: it is not held.
     pub fn held_until(&self) -> Option<HoldEnd> {
         self.holds().map(|hold| hold.end).max()
     }
 
-    /// Its record for each index that lists it. Parses their JSON.
+    /// The item's record for each index that lists it. Parses their JSON.
     pub fn records(&self) -> impl Iterator<Item = ArtifactRecord> {
         let by_index =
             self.records.facts().chunk_by(|fact, next| fact.value.index == next.value.index);
@@ -109,7 +109,7 @@ impl Item {
         })
     }
 
-    /// The change that has brought it. A repeated import or keep does not renew that.
+    /// The change that has brought the item. A repeated import or keep does not renew that.
     pub fn arrival(&self) -> Option<Moment> {
         self.arrivals.values().next_back().copied()
     }
@@ -120,17 +120,17 @@ impl Item {
         }
     }
 
-    /// Whether it has a record.
+    /// Whether the item has a record.
     pub fn is_recorded(&self) -> bool {
         !self.records.is_empty()
     }
 
-    /// Why the site has it. A later command can only strengthen the reason.
+    /// Why the site has the item. A later command can only strengthen the reason.
     pub fn reason(&self) -> RecordReason {
         self.records.values().map(|record| record.reason).max().unwrap_or(RecordReason::Kept)
     }
 
-    /// Whether it was made from a folder, so that the service has no say about its name.
+    /// Whether the item was made from a folder, so that the service has no say about its name.
     pub fn is_own(&self) -> bool {
         self.records.values().any(|record| record.is_own)
     }
@@ -142,23 +142,23 @@ impl Item {
             .flat_map(|record| record.aliases.iter().map(|alias| (alias, record.number)))
     }
 
-    /// Whether the ledger has a reason to remember it. An own model outlasts its files, because its name must stay closed.
+    /// Whether the ledger has a reason to remember the item. An own model outlasts its files, because its name must stay closed.
     pub(crate) fn lasts(&self) -> bool {
         let is_wanted = self.is_held() || self.reason() != RecordReason::Kept;
         self.is_own() || is_wanted && !self.files.is_empty()
     }
 
-    /// Whether it has a hold.
+    /// Whether the item has a hold.
     pub fn is_held(&self) -> bool {
         !self.holds.is_empty()
     }
 
-    /// Whether `warm` has fetched only some of its files, and nothing holds them.
+    /// Whether `warm` has fetched only some of the item's files, and nothing holds them.
     pub(crate) fn is_sample(&self) -> bool {
         !self.is_held() && self.reason() == RecordReason::Chosen
     }
 
-    /// The number of its files, records and holds.
+    /// The number of the item's files, records and holds.
     pub(crate) fn fact_count(&self) -> usize {
         self.files.facts().len() + self.records.facts().len() + self.holds.facts().len()
     }
@@ -214,7 +214,8 @@ impl Item {
         self.records.add([record], change);
     }
 
-    /// The holds of one command do not replace each other. They hold all that the item has, also if another copy has ended it meanwhile.
+    /// Sets holds in place of those of the same owners. The holds of one command do not replace each other. They hold all that the item
+    /// has, also if another copy has ended it meanwhile.
     pub(crate) fn set_holds(&mut self, mut holds: Vec<Hold>, change: ChangeId) {
         self.holds.remove(|earlier| {
             let replaces =
@@ -270,7 +271,8 @@ impl Item {
 }
 
 impl Record {
-    /// The ledger takes the tags of an artifact from [`Addition::tags`](crate::Addition::tags), and not from its record.
+    /// Serializes the record of an artifact. The ledger takes the tags of an artifact from [`Addition::tags`](crate::Addition::tags), and
+    /// not from its record.
     pub fn new(artifact: &ArtifactRecord, reason: RecordReason) -> Self {
         Self {
             index: artifact.index.as_deref().map(Text::from),

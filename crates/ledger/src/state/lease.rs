@@ -14,51 +14,51 @@ const MAX_PURGED_TAGS: usize = 1024;
 /// The files of a running command. No `rm` frees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// The number of the change that has last renewed it.
+    /// The number of the change that has last renewed the lease.
     pub(crate) renewal: u64,
     pub(crate) phase: LeasePhase,
     pub(crate) member: Option<u64>,
-    /// By key.
+    /// The leased files, by key.
     pub(crate) files: BTreeMap<Text, File>,
     /// The keys of the files that a purge has taken out.
     pub(crate) purged_keys: BTreeSet<Text>,
-    /// What `rm` would have discarded without the lease.
+    /// The responses that `rm` would have discarded without the lease.
     pub(crate) withheld: BTreeSet<Discard>,
-    /// The tags of a file are known only once it is stored, so all purged ones are remembered.
+    /// The tags that were purged during the lease. The tags of a file are known only once it is stored, so all purged ones are remembered.
     purged_tags: BTreeSet<Text>,
     has_too_many_tags: bool,
 }
 
-/// What a command needs for its files besides. A renewal never takes a lease back to an earlier one.
+/// How much protection a lease gives its files. A renewal never takes a lease back to an earlier phase.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LeasePhase {
-    /// Nothing, because it will set no hold.
+    /// The files may be evicted, because the command will set no hold.
     #[default]
     Unprotected,
-    /// Room, and protection from eviction.
+    /// The files have room, and are protected from eviction.
     Storing,
-    /// Their replicas too, because they are stored.
+    /// The files are stored, and also get their replicas.
     Copying,
 }
 
 impl Lease {
-    /// What its command needs.
+    /// How much protection the lease gives its files.
     pub fn phase(&self) -> LeasePhase {
         self.phase
     }
 
-    /// The number of the change that has last renewed it.
+    /// The number of the change that has last renewed the lease.
     pub fn renewal(&self) -> u64 {
         self.renewal
     }
 
-    /// The member at which it was last renewed. `None`: a single node.
+    /// The member at which the lease was last renewed. `None`: a single node.
     pub fn member(&self) -> Option<u64> {
         self.member
     }
 
-    /// Its files, by key.
+    /// The lease's files, by key.
     pub fn files(&self) -> impl Iterator<Item = &File> {
         self.files.values()
     }

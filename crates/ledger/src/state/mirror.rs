@@ -18,28 +18,28 @@ pub struct RouteEnds {
 /// What the keys of a route have in place of its ends. These are its ends at the time of its first keep or import.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteKeys {
-    /// How they begin, as in [`MirrorId::root`](crate::MirrorId::root).
+    /// How the keys begin, as in [`MirrorId::root`](crate::MirrorId::root).
     pub root: Text,
     /// What stands for the route in the keys that no other route may use.
     pub path: Text,
-    /// The other paths that it has had since, the latest first. Documents with links have their path in their keys.
+    /// The other paths that the route has had since, the latest first. Documents with links have their path in their keys.
     pub former_paths: Vec<Text>,
 }
 
 /// A route of a mirror, as the ledger remembers it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Address {
-    /// Where it was.
+    /// The path and the origin that the route had.
     pub ends: RouteEnds,
-    /// As [`RouteKeys::path`]. `None`: an earlier release has not noted that.
+    /// The path in the route's keys, as in [`RouteKeys::path`]. `None`: an earlier release has not noted that.
     pub key_path: Option<Text>,
-    /// As [`RouteKeys::former_paths`].
+    /// The route's earlier paths, as in [`RouteKeys::former_paths`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_paths: Vec<Text>,
 }
 
 impl Address {
-    /// Whether one route may stand for both.
+    /// Whether one route may stand for both addresses.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         self.ends.origin == other.ends.origin || self.ends.path == other.ends.path
     }
@@ -56,7 +56,8 @@ impl Address {
 /// The root of a mirror, with its addresses.
 type Mirror<'a> = (&'a Text, Vec<&'a Address>);
 
-/// No two origins get the same root, and no two routes the same path, because they would serve each other's responses.
+/// Decides how the keys of each route are made. No two origins get the same root, and no two routes the same path, because they would serve
+/// each other's responses.
 pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<RouteKeys> {
     let mut inherited: Vec<(Option<&Text>, Option<&Address>)> = Vec::new();
     for route in routes {

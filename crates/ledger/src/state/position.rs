@@ -9,7 +9,7 @@ use crate::names::LedgerId;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "(u64, LedgerId)", into = "(u64, LedgerId)")]
 pub(crate) struct ChangeId {
-    /// Higher than the number of each change that its ledger had before.
+    /// The change's number, which is higher than that of each change that its ledger had before.
     pub(crate) number: u64,
     pub(crate) ledger: LedgerId,
 }
@@ -47,7 +47,7 @@ impl Position {
 }
 
 impl ChangeId {
-    /// That of the keys which this change brings into the ledger. It need only differ from the earlier ones of the same key.
+    /// The generation of the keys which this change brings into the ledger. It need only differ from the earlier ones of the same key.
     pub(crate) fn generation(self) -> u32 {
         (self.ledger.0.wrapping_add(self.number) & u64::from(u32::MAX))
             .try_into()

@@ -13,7 +13,7 @@ use crate::names::Text;
 pub struct TagEntry {
     /// The version that has brought the tag.
     pub version: Text,
-    /// The digest that it names, if that is a signature of the version.
+    /// The digest that the tag names, if that is a signature of the version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<Text>,
     /// The stems at which clients ask for the tag. A purge of one ends the tag.
@@ -22,7 +22,7 @@ pub struct TagEntry {
     pub time_ms: u64,
 }
 
-/// The oldest entry comes first.
+/// The versions that a branch or tag has named, the oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TagHistory(Vec<Fact<TagEntry>>);
 
@@ -61,7 +61,8 @@ impl TagHistory {
         self.0.retain(|fact| !is_removed(&fact.value));
     }
 
-    /// Both sides keep their order. A new entry of theirs follows only those of ours that they had, so our other entries win over it.
+    /// Merges the entries of another copy. Both sides keep their order. A new entry of theirs follows only those of ours that they had, so
+    /// our other entries win over it.
     pub(crate) fn merge(&mut self, theirs: &Self, sides: MergeSides<'_>) {
         let ours = std::mem::take(&mut self.0);
         let our_places: BTreeMap<_, _> = ours.iter().zip(0..).collect();
