@@ -41,7 +41,7 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// `None`: these are not the digits of such a digest.
+    /// Parses hexadecimal digits. `None`: these are not the digits of such a digest.
     pub fn from_hex(algorithm: Algorithm, digits: &str) -> Option<Self> {
         Self::new(algorithm, HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?)
     }
@@ -63,7 +63,7 @@ impl Digest {
         fits.then(|| Self { algorithm, bytes: bytes.into() })
     }
 
-    /// Its hash function.
+    /// The digest's hash function.
     pub fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
@@ -75,7 +75,7 @@ impl Digest {
         if is_uploaded { Self { algorithm: Algorithm::Sha1, ..self } } else { self }
     }
 
-    /// Its digits, in lower case.
+    /// The digest's digits, in lower case.
     pub fn hex(&self) -> String {
         HEXLOWER.encode(&self.bytes)
     }
@@ -127,7 +127,7 @@ enum State {
     Blake2b256(blake2::Blake2b256),
 }
 
-/// That of `ring`, which is much faster than that of `sha2` wherever the processor has no instructions for the algorithm.
+/// The SHA-2 state of `ring`, which is much faster than that of `sha2` wherever the processor has no instructions for the algorithm.
 #[derive(Clone)]
 struct Sha2(Context);
 

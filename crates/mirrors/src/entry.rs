@@ -8,11 +8,11 @@ use serde_json::{Map, Value};
 
 /// Longest entry that is read.
 const MAX_READ_BYTES: usize = 256 << 10;
-/// Longest one that is made. Earlier releases apply the limit above to the whole record of a package.
+/// Longest entry that is made. Earlier releases apply the limit above to the whole record of a package.
 pub(crate) const MAX_ENTRY_BYTES: usize = 240 << 10;
-/// For the fields of a package's page, which the record of each version repeats.
+/// Most bytes of the fields of a package's page, which the record of each version repeats.
 pub(crate) const MAX_PAGE_FIELDS_BYTES: usize = 2 << 10;
-/// For the entry of a file or a folder.
+/// Most bytes of the entry of a file or a folder.
 pub(crate) const MAX_FILE_ENTRY_BYTES: usize = 16 << 10;
 
 /// Fields that describe the reader, and not the artifact.
@@ -34,7 +34,7 @@ const SECRET_WORDS: [&str; 11] = [
 
 pub(crate) type JsonFields = Map<String, Value>;
 
-/// It stays text, because values take ten to a hundred times the memory.
+/// An object of a service's JSON, with all its fields. It stays text, because values take ten to a hundred times the memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceEntry(Arc<str>);
 
@@ -63,18 +63,18 @@ impl ServiceEntry {
         fitting.collect()
     }
 
-    /// Parses it.
+    /// Parses the entry.
     pub fn fields(&self) -> Map<String, Value> {
         serde_json::from_str(&self.0).unwrap_or_default()
     }
 
-    /// The length of its JSON.
+    /// The length of the entry's JSON in bytes.
     pub fn bytes(&self) -> usize {
         self.0.len()
     }
 }
 
-/// Empty if there is no entry.
+/// The fields of an entry, or none if there is no entry.
 pub(crate) fn fields_of(entry: Option<&ServiceEntry>) -> JsonFields {
     entry.map(ServiceEntry::fields).unwrap_or_default()
 }

@@ -41,14 +41,14 @@ macro_rules! kinds {
             }
         }
 
-        /// Its name in `--mirror`.
+        /// The kind's name in `--mirror`.
         pub fn name(self) -> &'static str {
             match self {
                 $(Self::$kind => $name,)*
             }
         }
 
-        /// How its versions are put together.
+        /// How the kind's versions are put together.
         #[inline]
         pub fn shape(self) -> ArtifactShape {
             match self {

@@ -151,7 +151,7 @@ impl LfsBatch {
         format!(r#"{{"transfer":"basic","objects":[{}]}}"#, objects.collect::<Vec<_>>().join(","))
     }
 
-    /// Each of its objects, with its link if the service has given one.
+    /// Each of the batch's objects, with its link if the service has given one.
     pub fn with_links<'a>(
         &'a self,
         links: Option<&'a LfsLinks>,
@@ -165,14 +165,14 @@ impl LfsBatch {
         self.objects.iter().map(move |object| (object, by_oid.get(&object.oid).copied()))
     }
 
-    /// The number of its objects.
+    /// The number of the batch's objects.
     pub fn count(&self) -> usize {
         self.objects.len()
     }
 }
 
 impl LfsLinks {
-    /// `None`: this is no answer to a batch.
+    /// Parses the body of a response. `None`: this is no answer to a batch.
     pub fn of(body: &[u8]) -> Option<Self> {
         serde_json::from_slice(body).ok()
     }

@@ -13,20 +13,20 @@ const MAX_BEGINNING_BYTES: usize = 16 << 20;
 
 /// A document that may describe a file.
 pub struct Lookup {
-    /// Its path below the mirror's.
+    /// The document's path below the mirror's.
     pub path: String,
-    /// The form in which it is read.
+    /// The form in which the document is read.
     pub resource: Resource,
-    /// Finds the file in it.
+    /// Finds the file in the document.
     pub search: Box<dyn Search>,
 }
 
 /// What an index says about a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Entry {
-    /// The link to it, as the document has it.
+    /// The link to the file, as the document has it.
     pub link: Option<String>,
-    /// Its digest.
+    /// The file's digest.
     pub digest: Option<Digest>,
     /// Whether the link wants the origin's login, also on another host.
     pub needs_login: bool,
@@ -145,10 +145,10 @@ impl<P: FnMut(&[u8]) -> Option<Entry> + Send> Search for InLines<P> {
 
 struct Around<P> {
     text: String,
-    /// Gets the window, and the offset of the text in it.
+    /// The parser, which gets the window, and the offset of the text in it.
     parse: P,
     window: Vec<u8>,
-    /// The text begins at no offset of the window below this one that is still to be tried.
+    /// The offset in the window at which the search goes on.
     searched: usize,
     attempts: usize,
     found: Option<Entry>,
@@ -186,7 +186,7 @@ impl<P: Fn(&[u8], usize) -> Option<Entry> + Send> Search for Around<P> {
 }
 
 struct InBeginning {
-    /// `None`: the search has ended.
+    /// Decodes the file. `None`: the search has ended.
     filter: Option<DocumentFilter>,
     search: Box<dyn Search>,
     left: usize,

@@ -11,7 +11,7 @@ const ATTESTS: &str = "vnd.docker.reference.digest";
 pub struct ImageManifest {
     /// The manifests of an index.
     pub manifests: Option<Vec<ImagePart>>,
-    /// The manifest that it says something about.
+    /// The manifest that this manifest says something about.
     pub subject: Option<ImagePart>,
     /// The configuration of one platform.
     pub config: Option<ImagePart>,
@@ -21,9 +21,9 @@ pub struct ImageManifest {
 /// A manifest, a configuration or a layer that a manifest refers to.
 #[derive(Debug, Deserialize)]
 pub struct ImagePart {
-    /// As the manifest spells it, unchecked.
+    /// The digest as the manifest spells it, unchecked.
     pub digest: String,
-    /// Its length in bytes.
+    /// The part's length in bytes.
     pub size: Option<u64>,
     /// The platform of a manifest.
     pub platform: Option<ImagePlatform>,
@@ -37,16 +37,16 @@ pub struct ImagePart {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct ImagePlatform {
-    /// Such as `linux`.
+    /// The operating system, such as `linux`.
     pub os: String,
-    /// Such as `arm64`.
+    /// The processor architecture, such as `arm64`.
     pub architecture: String,
-    /// Such as `v8`.
+    /// The variant of the architecture, such as `v8`.
     pub variant: Option<String>,
 }
 
 impl ImageManifest {
-    /// Whether it is an index or has blobs. Other JSON is read without an error too.
+    /// Whether this manifest is an index or has blobs. Other JSON is read without an error too.
     pub fn is_known(&self) -> bool {
         self.manifests.is_some() || self.config.is_some() || self.layers.is_some()
     }

@@ -24,9 +24,10 @@ const MAX_NAME_BYTES: usize = 1024;
 pub struct ArtifactName {
     /// The kind of mirror.
     pub kind: &'static dyn Preset,
-    /// As [`Subject::repository`](crate::Subject::repository), but in the case in which it was typed if the service ignores case.
+    /// The repository, as in [`Subject::repository`](crate::Subject::repository), but in the case in which it was typed if the service
+    /// ignores case.
     pub repository: String,
-    /// As [`Subject::version`](crate::Subject::version).
+    /// The version, as in [`Subject::version`](crate::Subject::version).
     pub version: Option<String>,
     /// Whether `repository` is only the beginning of names.
     pub is_beginning: bool,
@@ -35,7 +36,7 @@ pub struct ArtifactName {
 /// Why a text is no name.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NameError {
-    /// It does not begin with a kind of mirror and a colon.
+    /// The text does not begin with a kind of mirror and a colon.
     #[error(
         "this is no name; write huggingface:ORG/MODEL, docker:IMAGE, pypi:PROJECT or npm:PACKAGE"
     )]
@@ -76,7 +77,7 @@ impl ArtifactName {
             .ok_or_else(|| malformed(text, kind))
     }
 
-    /// Whether it stands for this [`Subject::repository`](crate::Subject::repository).
+    /// Whether the name stands for this [`Subject::repository`](crate::Subject::repository).
     pub fn selects(&self, repository: &str) -> bool {
         let wanted = self.repository.as_bytes();
         let is_short = self.is_beginning;

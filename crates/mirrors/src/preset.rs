@@ -14,7 +14,7 @@ use crate::ties::{IndexMember, PathTies};
 /// The facts about a preset.
 #[derive(Debug)]
 pub struct About {
-    /// Its name in `--mirror`.
+    /// The preset's name in `--mirror`.
     pub name: &'static str,
     /// The path of its route unless the operator names one. It begins and ends with a slash.
     pub path: &'static str,
@@ -33,7 +33,7 @@ pub struct About {
 pub enum Service {
     /// There is one public service.
     Public {
-        /// Its URL.
+        /// The service's URL.
         origin: &'static str,
         /// Further hosts that clients may name, unless the operator has given an origin.
         hosts: &'static [&'static str],
@@ -66,9 +66,9 @@ impl About {
 /// The origin of a mirror, as the operator wrote it.
 #[derive(Debug, Clone, Copy)]
 pub struct Origin<'a> {
-    /// Its host, with the port unless that is the scheme's.
+    /// The origin's host, with the port unless that is the scheme's.
     pub host: &'a str,
-    /// Its path, which may be empty.
+    /// The origin's path, which may be empty.
     pub path: &'a str,
 }
 
@@ -92,11 +92,11 @@ pub struct Client<'a> {
     pub path: &'a str,
     /// The path and the query, as the client sent them.
     pub target: &'a str,
-    /// Its `Authorization`, unless that is the node's own token.
+    /// The request's `Authorization`, unless that is the node's own token.
     pub authorization: Option<&'a HeaderValue>,
-    /// Whether it has shown a token of the node.
+    /// Whether the client has shown a token of the node.
     pub has_node_token: bool,
-    /// The scheme and host by which it reaches the node, such as `http://cache:8080`.
+    /// The scheme and host by which the client reaches the node, such as `http://cache:8080`.
     pub node: &'a str,
 }
 
@@ -111,7 +111,7 @@ impl ArtifactShape {
 
 /// One kind of service. All paths are percent-encoded.
 pub trait Preset: fmt::Debug + Sync {
-    /// The facts about it.
+    /// The facts about the preset.
     fn about(&self) -> &'static About;
 
     /// The line that makes a client use the mirror at `url`, which does not end with a slash.
@@ -181,7 +181,7 @@ pub trait Preset: fmt::Debug + Sync {
         forbidden("text/plain; charset=utf-8", format!("{why}\n"))
     }
 
-    /// The 404 for a path, in the same form.
+    /// The 404 for a path, in the same form as [`Self::refusal`].
     fn absence(&self, path: &str, why: &str) -> Response<String> {
         let mut response = self.refusal(path, why);
         *response.status_mut() = StatusCode::NOT_FOUND;

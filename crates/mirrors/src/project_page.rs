@@ -6,7 +6,7 @@ use crate::document::elements::JsonElements;
 use crate::document::html::{HtmlPiece, HtmlScanner, attribute};
 use crate::preset::{decoded, file_name};
 
-/// One link of such a page.
+/// One link on the page of a Python project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProjectFile {
     /// The decoded name of the file.
@@ -17,7 +17,7 @@ pub struct ProjectFile {
     pub len: Option<u64>,
     /// The SHA-256 that the page states.
     pub digest: Option<Digest>,
-    /// Whether installers take it only if its version is named (PEP 592).
+    /// Whether installers take the file only if its version is named (PEP 592).
     pub is_yanked: bool,
     /// Whether installers read `LINK.metadata` first (PEP 658).
     pub has_metadata: bool,

@@ -5,9 +5,9 @@ use crate::document::Rewrite;
 /// How long a response is used. It overrules `Cache-Control` of the origin and of the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
-    /// It is never asked for again.
+    /// The response is never asked for again.
     Immutable,
-    /// It is revalidated after the origin's `max-age`, or else the route's `ttl`.
+    /// The response is revalidated after the origin's `max-age`, or else the route's `ttl`.
     Revalidate,
 }
 
@@ -19,16 +19,16 @@ pub enum Form {
     /// Unchanged, and under its SHA-256 if the service names one, so that all its URLs share it. Only for a service that computes
     /// digests itself: otherwise a publisher could claim the digest of private content.
     Blob,
-    /// It may travel compressed, and is stored decoded and rewritten. Ranges are ignored.
+    /// The body may travel compressed, and is stored decoded and rewritten. Ranges are ignored.
     Document(Option<Rewrite>),
 }
 
 /// Something that a mirror caches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resource {
-    /// How long it is used.
+    /// How long the response is used.
     pub class: Class,
-    /// How it is fetched.
+    /// How the body is fetched.
     pub form: Form,
     /// The `Accept` for the origin: one of a few values, so that all clients share a response.
     pub accept: &'static str,
@@ -73,7 +73,7 @@ impl Resource {
         Self::new(Class::Revalidate, Form::Document(rewrite))
     }
 
-    /// How its body is rewritten.
+    /// How the resource's body is rewritten.
     pub fn rewrite(&self) -> Option<Rewrite> {
         match self.form {
             Form::Document(rewrite) => rewrite,

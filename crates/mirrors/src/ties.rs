@@ -3,31 +3,31 @@
 /// How a path depends on others. A *family* is any text that an index and its files have in common, such as the name of their project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PathTies {
-    /// The families whose files it describes.
+    /// The families whose files the path describes.
     pub describes: Vec<String>,
-    /// The families whose indexes may describe it.
+    /// The families whose indexes may describe the path.
     pub belongs_to: Vec<String>,
-    /// What else the node does with it.
+    /// What else the node does with the path.
     pub duty: Option<NodeDuty>,
 }
 
 /// What the node does with a path, besides keeping it at the version of its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeDuty {
-    /// A new version of it brings the new versions of its stored [members](crate::Preset::members).
+    /// A new version of the path brings the new versions of its stored [members](crate::Preset::members).
     RenewMembers,
-    /// It is [computed](crate::Preset::checksum) from the index that the client has just got.
+    /// The response is [computed](crate::Preset::checksum) from the index that the client has just got.
     ComputeChecksum,
-    /// It [tells clients](crate::Preset::with_login) whether to log in, which the node decides.
+    /// The response [tells clients](crate::Preset::with_login) whether to log in, which the node decides.
     StateLogin,
 }
 
 /// A file that changes together with the index that lists it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IndexMember {
-    /// Its path below the mirror's.
+    /// The file's path below the mirror's.
     pub path: String,
-    /// The path that names this version of it.
+    /// The path that names this version of the file.
     pub by_hash: String,
 }
 

@@ -42,7 +42,7 @@ pub enum EntryStep {
     More,
     /// A file of this length. The caller reads or skips its bytes itself.
     File(EntryName, u64),
-    /// Nothing.
+    /// The archive has ended.
     End,
 }
 
@@ -53,7 +53,7 @@ pub struct EntryReader {
     /// The bytes that fill the block of the last entry.
     padding: usize,
     headers: usize,
-    /// What extensions have said about the next entry.
+    /// The path that an extension header has given the next entry.
     path: Option<Vec<u8>>,
     len: Option<u64>,
 }
@@ -201,7 +201,7 @@ impl EntryName {
     }
 }
 
-/// It has no time and no owner, so that the same content gives the same bytes.
+/// One tar header. It has no time and no owner, so that the same content gives the same bytes.
 fn header_block(kind: EntryType, path: &str, len: u64) -> [u8; BLOCK] {
     let mut header = Header::new_gnu();
     for (place, byte) in header.as_old_mut().name.iter_mut().zip(path.bytes()) {
@@ -229,7 +229,7 @@ impl fmt::Display for EntryName {
     }
 }
 
-/// The bytes behind a file of this length.
+/// The padding behind a file of this length.
 pub fn padding(len: u64) -> &'static [u8] {
     let rest = len.wrapping_neg() % BLOCK as u64;
     &END_OF_ARCHIVE[..usize::try_from(rest).unwrap_or_default()]

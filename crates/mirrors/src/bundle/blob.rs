@@ -15,7 +15,7 @@ const SHA512_DIGITS: usize = 128;
 pub struct BundleBlob {
     /// The digits of its SHA-256, or of its SHA-512 if an image names it by that.
     pub hex: String,
-    /// Its length.
+    /// The blob's length in bytes.
     pub len: u64,
 }
 
@@ -25,12 +25,12 @@ impl BundleBlob {
         Self { hex: HEXLOWER.encode(&Sha256::digest(bytes)), len: bytes.len() as u64 }
     }
 
-    /// `None`: its digits are not valid.
+    /// The blob's digest. `None`: its digits are not valid.
     pub fn digest(&self) -> Option<Digest> {
         self.digest_text().parse().ok()
     }
 
-    /// Its digest as a descriptor spells it.
+    /// The blob's digest as a descriptor spells it.
     pub fn digest_text(&self) -> String {
         digest_text(&self.hex)
     }

@@ -13,23 +13,23 @@ pub(super) const EARLIER_TYPE: &str = "application/vnd.straightway.earlier.v1+js
 /// A file of an earlier bundle.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EarlierFile {
-    /// As [`BundleBlob::hex`].
+    /// The digits of the file's blob, as in [`BundleBlob::hex`].
     pub blob: String,
     /// The name and version of its artifact, for messages.
     pub artifact: String,
     /// The kind of its mirror.
     pub kind: RecordKind,
-    /// As [`ArtifactRecord::mirror`].
+    /// The path of the file's mirror, as in [`ArtifactRecord::mirror`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<String>,
-    /// As [`ArtifactRecord::path_of`].
+    /// The file's path below the mirror's, from [`ArtifactRecord::path_of`].
     pub path: String,
     /// The digest by which its service knows it.
     pub digest: String,
     /// The [digest](super::BundleContents::digest) of its bundle, by which a node can tell whether it has imported that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<String>,
-    /// As [`ArtifactRecord::locks`].
+    /// The digests of the lock files that need the file, as in [`ArtifactRecord::locks`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub locks: BTreeSet<String>,
 }
@@ -37,17 +37,18 @@ pub struct EarlierFile {
 /// A blob that an update needs but does not contain.
 #[derive(Debug)]
 pub struct ReusedBlob {
-    /// Its digest and length.
+    /// The blob's digest and length.
     pub blob: BundleBlob,
     /// The files with these bytes. The importing node needs one of them.
     pub files: Vec<EarlierFile>,
 }
 
-/// A document of an update.
+/// The document in which an update lists the files of earlier bundles.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct EarlierList {
-    /// A program that knows no updates reads the list as a manifest, and refuses the bundle because of this type.
+    /// The media type of the list. A program that knows no updates reads the list as a manifest, and refuses the bundle because of this
+    /// type.
     pub(super) media_type: String,
     pub(super) files: Vec<EarlierFile>,
 }

@@ -12,13 +12,13 @@ pub enum BundleError {
     /// A header of the archive is wrong.
     #[error("the bundle is damaged or no tar archive: {0}")]
     Archive(&'static str),
-    /// It ends too early.
+    /// The bundle ends too early.
     #[error("the bundle is cut off; copy it again")]
     Cut,
     /// An entry is not allowed.
     #[error("the entry {0:?} of the bundle {1}")]
     Entry(String, &'static str),
-    /// It lacks an entry that it refers to.
+    /// The bundle lacks an entry that it refers to.
     #[error("the bundle lacks {0}; it is cut off or no OCI image layout")]
     Missing(String),
     /// An entry is not as long as its descriptor says.
@@ -38,15 +38,15 @@ pub enum BundleError {
         "the image {0} has no full name in the bundle; write it with one, as in oci-archive:FILE:IMAGE:TAG"
     )]
     Unnamed(String),
-    /// It has no manifests of a registry, so its images have no digests.
+    /// The bundle has no manifests of a registry, so its images have no digests.
     #[error(
         "the archive is in Docker's older format, not in the OCI image layout; write it with `podman save --format oci-archive` or Docker 25 or later, or convert it with `skopeo copy docker-archive:FILE oci-archive:NEW_FILE:IMAGE:TAG`"
     )]
     DockerArchive,
-    /// A later version has written it.
+    /// A later version has written the bundle.
     #[error("the bundle has {0:?}, which this version does not know; upgrade the program")]
     Unknown(String),
-    /// It is beyond a limit.
+    /// The bundle is beyond a limit.
     #[error("the bundle has {0}; export fewer artifacts at a time")]
     Limit(&'static str),
     /// One artifact is beyond a limit.

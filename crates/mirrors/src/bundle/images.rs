@@ -58,7 +58,7 @@ pub(super) fn attach<E>(
     Ok(whole)
 }
 
-/// A referrer with a tag of its own is an artifact by itself.
+/// The digest of the manifest that a signature or referrer is about. A referrer with a tag of its own is an artifact by itself.
 fn subject_of(record: &ArtifactRecord) -> Option<String> {
     match record.tags.first().filter(|_| record.kind.shape() == ArtifactShape::Image) {
         Some(tag) => subject_of_tag(tag),

@@ -20,7 +20,7 @@ use crate::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, Ref
 
 /// Longest index, manifest or configuration.
 pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
-/// Of all of them together. That is enough for 50,000 versions of npm with 10 KiB each.
+/// Most bytes of all documents together. That is enough for 50,000 versions of npm with 10 KiB each.
 const MAX_TOTAL_BYTES: u64 = 512 << 20;
 /// Most files, folders and tags of all artifacts. A manifest counts each time that it is referred to.
 const MAX_FILES: usize = 200_000;
@@ -32,15 +32,15 @@ const MANIFEST_TYPES: [&str; 4] =
 /// How the media types of this program begin.
 const OWN_TYPES: &str = "application/vnd.straightway.";
 pub(super) const CONFIG_TYPE: &str = "application/vnd.straightway.config.v1+json";
-/// That of an own model. A version that does not know these would ask the service for the name, so it has to refuse the bundle.
+/// The media type of an own model. A version that does not know these would ask the service for the name, so it has to refuse the bundle.
 pub(super) const OWN_MODEL_TYPE: &str = "application/vnd.straightway.own-model.v1+json";
 /// On an image in the index: the digests of the blobs that were left out, with commas between them.
 pub(super) const ABSENT: &str = "vnd.straightway.absent";
-/// Likewise, those among them that belong to other platforms than the chosen ones.
+/// On an image in the index: the digests among [`ABSENT`] that belong to other platforms than the chosen ones.
 pub(super) const OMITTED: &str = "vnd.straightway.omitted";
 /// Where `docker save` and containerd put the full name of an image.
 pub(super) const FULL_NAME: &str = "io.containerd.image.name";
-/// They give a signature no name, but this annotation with the digest of the signed manifest.
+/// `docker save` and containerd give a signature no name, but this annotation with the digest of the signed manifest.
 const SUBJECT: &str = "io.containerd.manifest.subject";
 
 /// What an import stores.
@@ -55,7 +55,7 @@ pub enum ImportMode {
 /// All that a bundle says before its blobs.
 #[derive(Debug)]
 pub struct BundleContents {
-    /// Its artifacts, whose names have been checked.
+    /// The bundle's artifacts, whose names have been checked.
     pub artifacts: Vec<ArtifactRecord>,
     /// The blobs that follow the documents.
     pub blobs: Vec<BundleBlob>,
@@ -69,7 +69,7 @@ pub struct BundleContents {
 /// What a manifest or an index refers to.
 #[derive(Debug)]
 pub struct ImageParts {
-    /// The media type that it has or implies.
+    /// The media type that the manifest has or implies.
     pub media_type: &'static str,
     /// The manifests of an index.
     pub manifests: Vec<BundleBlob>,
@@ -85,7 +85,7 @@ pub struct ImageParts {
 pub(super) struct LayoutReader {
     index: Vec<u8>,
     roots: Vec<Descriptor>,
-    /// Each is an [`EarlierList`].
+    /// The blobs that each hold an [`EarlierList`].
     lists: Vec<BundleBlob>,
     /// The lengths of the documents that are yet to come, and whether each is a manifest.
     wanted: BTreeMap<String, (u64, bool)>,
@@ -124,7 +124,7 @@ impl BundleContents {
         Ok(layout.finish(mode)?)
     }
 
-    /// The same for each export of the same versions with the same files. It owns the holds of an import.
+    /// The bundle's digest, which is the same for each export of the same versions with the same files. It owns the holds of an import.
     pub fn digest(&self) -> String {
         let names = self.artifacts.iter().map(ArtifactRecord::name);
         let texts: BTreeSet<_> =
@@ -262,7 +262,7 @@ impl LayoutReader {
         Ok(())
     }
 
-    /// Takes a document that it [wants](Self::wants).
+    /// Takes a document that the reader [wants](Self::wants).
     pub(super) fn add(&mut self, hex: &str, bytes: Vec<u8>) -> Result<(), BundleError> {
         let Some((len, is_manifest)) = self.wanted.remove(hex) else { return Ok(()) };
         if bytes.len() as u64 != len {
@@ -287,7 +287,7 @@ impl LayoutReader {
         Ok(())
     }
 
-    /// To be called when no further document will come.
+    /// Makes the contents of the bundle, once no further document will come.
     pub(super) fn finish(self, mode: ImportMode) -> Result<BundleContents, BundleError> {
         let mut artifacts = Vec::new();
         let mut budget = MAX_FILES;
@@ -400,7 +400,7 @@ impl LayoutReader {
         }
     }
 
-    /// A model or a package.
+    /// The record of a model or a package.
     fn described(
         &self,
         parts: &ImageParts,
@@ -528,7 +528,7 @@ fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {
     Ok(())
 }
 
-/// The list of a model has an entry for each folder, and one name can have hundreds of them.
+/// Charges a model's folders to the budget. The list of a model has an entry for each folder, and one name can have hundreds of them.
 fn spend_on_folders(budget: &mut usize, model: &ArtifactRecord) -> Result<(), BundleError> {
     let mut seen = BTreeSet::new();
     let folders = model.files.iter().flat_map(RecordedFile::folders);

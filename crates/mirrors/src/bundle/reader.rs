@@ -11,11 +11,11 @@ const OUT_OF_ORDER: &str = "is there twice, belongs to no artifact, or is out of
 /// What follows the bytes that a [`BundleReader`] has been given.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BundleStep {
-    /// More for the reader.
+    /// More bytes for the reader.
     More,
     /// The bytes of this blob. The caller reads and verifies them itself.
     Blob(BundleBlob),
-    /// Nothing. All blobs have come.
+    /// The archive has ended. All blobs have come.
     End,
 }
 
@@ -35,7 +35,7 @@ enum ReadPhase {
     Marker,
     Index,
     Documents(Box<LayoutReader>),
-    /// With the lengths of those that are yet to come.
+    /// The reader is among the blobs, and has the lengths of those that are yet to come.
     Blobs(BTreeMap<String, u64>),
 }
 

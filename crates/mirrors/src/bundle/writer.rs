@@ -27,7 +27,7 @@ const FILES_IN_LIST: usize = 2000;
 /// Collects artifacts. The result does not depend on their order.
 #[derive(Debug, Default)]
 pub struct LayoutWriter {
-    /// By their names and indexes.
+    /// The entries of the bundle's index, by the name and the package index of their artifacts.
     roots: BTreeMap<String, Descriptor>,
     documents: BTreeMap<String, Vec<u8>>,
 }
@@ -35,9 +35,9 @@ pub struct LayoutWriter {
 /// The digests of the blobs of an image's manifests that a bundle lacks.
 #[derive(Debug, Default)]
 pub struct LeftOut {
-    /// All of them.
+    /// All blobs that the bundle lacks.
     pub absent: Vec<String>,
-    /// Those that the chosen platforms do not need.
+    /// The absent blobs that the chosen platforms do not need.
     pub omitted: Vec<String>,
 }
 
@@ -101,7 +101,7 @@ impl LayoutWriter {
         self.roots.insert(name, descriptor(media_type, root, annotations));
     }
 
-    /// Reads its own result, so that no bundle is written which an import would refuse.
+    /// Makes the contents of the bundle. Reads its own result, so that no bundle is written which an import would refuse.
     pub fn finish(mut self) -> Result<BundleContents, BundleError> {
         self.take_contents()
     }
@@ -157,7 +157,7 @@ fn descriptor(
     descriptor
 }
 
-/// With sorted keys, because annotations have no order of their own.
+/// Serializes a document with sorted keys, because annotations have no order of their own.
 fn json(document: &impl Serialize) -> Result<Vec<u8>, BundleError> {
     let value = serde_json::to_value(document);
     let mut value = value.map_err(|error| BundleError::malformed("a manifest", error))?;

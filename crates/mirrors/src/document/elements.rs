@@ -5,7 +5,7 @@ const MAX_ELEMENT_BYTES: usize = 32 * 1024;
 /// The nesting inside an element: the document, the array, the element.
 const DEPTH: usize = 3;
 
-/// The place in a document.
+/// Finds the elements of arrays in a stream of JSON.
 #[derive(Debug, Default)]
 pub(crate) struct JsonElements {
     /// The element so far.

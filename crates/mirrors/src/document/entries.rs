@@ -6,7 +6,7 @@ use super::json::JsonScanner;
 /// Longest entry that is read, in bytes. A longer one is changed.
 const MAX_ENTRY_BYTES: usize = 64 * 1024;
 
-/// The place in a list whose entries are objects with a `size`.
+/// Scans a stream of JSON that is a list of objects with a `size`.
 #[derive(Debug)]
 pub(super) struct EntryScanner {
     pub(super) members: JsonScanner,

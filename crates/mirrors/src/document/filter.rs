@@ -8,7 +8,7 @@ use super::rewrite::Rewriter;
 
 /// Longest document in bytes, before and after each step.
 const MAX_BYTES: u64 = 1 << 30;
-/// The same for one that is rewritten. The longest known ones have 40 MB.
+/// Longest document that is rewritten, in bytes. The longest known ones have 40 MB.
 const MAX_REWRITTEN_BYTES: u64 = 256 << 20;
 /// Beyond this many bytes, a document may be at most [`MAX_GROWTH`] times as long as it was on the wire. Real ones reach 30.
 const FREE_BYTES: u64 = 64 << 20;
@@ -21,13 +21,13 @@ const STEP_BYTES: usize = 32 * 1024;
 /// Why a document is refused.
 #[derive(Debug, Error)]
 pub enum DocumentError {
-    /// It is longer than this many bytes, or never ends.
+    /// The document is longer than this many bytes, or never ends.
     #[error("the document is longer than {} MiB", .0 >> 20)]
     TooLong(u64),
-    /// It grows more than any real document.
+    /// The document grows more than any real document.
     #[error("the document grows to more than {MAX_GROWTH} times its size")]
     TooCompressed,
-    /// It is not valid gzip.
+    /// The document is not valid gzip.
     #[error("the document cannot be decompressed: {0}")]
     Undecodable(#[from] io::Error),
 }

@@ -12,7 +12,7 @@ pub(crate) enum HtmlPiece<'a> {
     Text(&'a [u8]),
 }
 
-/// The place in a page.
+/// Splits a stream of HTML into tags and text.
 #[derive(Debug, Default)]
 pub(crate) struct HtmlScanner {
     /// The tag so far. Empty between tags.

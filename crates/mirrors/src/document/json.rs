@@ -3,16 +3,16 @@
 /// Longest value that is changed, in bytes.
 const MAX_VALUE_BYTES: usize = 8 * 1024;
 
-/// What happens to the members.
+/// How the JSON members with the wanted name are changed.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum MemberEdit {
     /// A string value is mapped.
     Value,
-    /// They get this name.
+    /// The members get this name.
     Name(&'static str),
 }
 
-/// The place in a document.
+/// Finds and changes the members with one name in a stream of JSON.
 #[derive(Debug)]
 pub(super) struct JsonScanner {
     name: &'static str,

@@ -18,13 +18,13 @@ use crate::preset::decoded;
 /// The name of a Xet hash that clients are not to use, as in [`HIDE_XET`](crate::HIDE_XET).
 const HIDDEN_HASH: &str = "unusedHash";
 const MAX_PAGES: usize = 100;
-/// Of all pages, and of the answer.
+/// Most bytes of all pages together, and of the answer.
 const MAX_LIST_BYTES: usize = 8 << 20;
 
 /// Why a list answers nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ListError {
-    /// It is beyond a limit.
+    /// The list is beyond a limit.
     #[error("the list of files is too long")]
     TooLong,
     /// A page is no array of entries.
@@ -61,7 +61,7 @@ pub(crate) struct ListEntry {
     pub(crate) path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     lfs: Option<LargeFile>,
-    /// Only a file that needs Xet has it, and `HfFileSystem` cannot download such a file without it.
+    /// The file's Xet hash. Only a file that needs Xet has it, and `HfFileSystem` cannot download such a file without it.
     #[serde(rename = "xetHash", skip_serializing_if = "Option::is_none")]
     xet_hash: Option<String>,
     #[serde(flatten)]
@@ -81,11 +81,11 @@ struct LargeFile {
 /// A file in the list of a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedFile {
-    /// Its path in the repository.
+    /// The file's path in the repository.
     pub path: String,
-    /// Its length in bytes.
+    /// The file's length in bytes.
     pub len: u64,
-    /// `None`: the hub hides it, as it does in the public list of a gated model.
+    /// The file's digest. `None`: the hub hides it, as it does in the public list of a gated model.
     pub digest: Option<Digest>,
 }
 
@@ -260,7 +260,7 @@ impl ListEntry {
         Self { kind: "directory".into(), oid: "0".repeat(40), path: path.into(), ..Self::default() }
     }
 
-    /// All that follows from the digest of a file.
+    /// The entry of a file, with all that follows from its digest.
     pub(crate) fn file(path: &str, size: u64, digest: &Digest) -> Self {
         let oid = digest.hex();
         let mut entry = Self {
@@ -297,7 +297,7 @@ impl ListEntry {
         fields
     }
 
-    /// Adds such fields, unless they would make it describe other bytes.
+    /// Adds the fields of a recorded entry, unless they would make it describe other bytes.
     pub(crate) fn with(self, entry: Option<&ServiceEntry>) -> Self {
         let Some(entry) = entry else { return self };
         let mut fields = self.fields();
@@ -342,7 +342,7 @@ impl ListEntry {
         self.kind == "file"
     }
 
-    /// Its form in the description of a repository.
+    /// The entry's form in the description of a repository.
     fn sibling(&self, stated: Option<Value>, has_blobs: bool) -> String {
         let mut sibling = stated.unwrap_or_else(|| json!({ "rfilename": self.path }));
         if has_blobs {

@@ -23,11 +23,11 @@ pub struct HubRepository {
 /// A request that the list of a commit's files can answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HubRequest {
-    /// The repository that it is about.
+    /// The repository that the request is about.
     pub repository: HubRepository,
     /// A commit, a branch or a tag, percent-encoded.
     pub revision: String,
-    /// What it asks for.
+    /// What the request asks for.
     pub question: HubQuestion,
 }
 
@@ -38,16 +38,16 @@ pub enum HubQuestion {
     File(String),
     /// The description of the repository.
     Info {
-        /// Whether it has to state the sizes and digests of the files.
+        /// Whether the description has to state the sizes and digests of the files.
         has_blobs: bool,
     },
     /// The branches.
     Refs,
     /// The entries of a folder.
     Tree {
-        /// Its path, which is empty for the root.
+        /// The folder's path, which is empty for the root.
         folder: String,
-        /// Whether those of its folders count too.
+        /// Whether the entries of subfolders count too.
         is_recursive: bool,
     },
     /// The entries with these paths.
@@ -57,7 +57,7 @@ pub enum HubQuestion {
 impl HubRequest {
     /// The default branch.
     pub const MAIN: &str = "main";
-    /// Another name of that branch, which [`Self::of`] replaces.
+    /// Another name of the default branch, which [`Self::of`] replaces.
     pub const HEAD: &str = "HEAD";
 
     /// Reads the target of a request that the preset caches, or takes for a query.
@@ -187,7 +187,7 @@ fn parameters<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str
 }
 
 impl HubRepository {
-    /// `None`: the hub has no such kind.
+    /// The repository of a kind with this name. `None`: the hub has no such kind.
     pub(crate) fn new(kind: &str, name: String) -> Option<Self> {
         KINDS.into_iter().find(|known| *known == kind).map(|kind| Self { kind, name })
     }
@@ -216,12 +216,12 @@ impl HubRepository {
             .filter(|name| is_repository(name))
     }
 
-    /// The beginning of the paths that describe it.
+    /// The beginning of the paths that describe the repository.
     pub fn api_path(&self) -> String {
         format!("api/{}/{}", self.kind, self.name)
     }
 
-    /// The beginning of the paths of its files, up to the revision.
+    /// The beginning of the paths of the repository's files, up to the revision.
     pub fn files_path(&self) -> String {
         let kind = if self.kind == KINDS[0] { String::new() } else { format!("{}/", self.kind) };
         format!("{kind}{}/resolve/", self.name)

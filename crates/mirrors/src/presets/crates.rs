@@ -12,7 +12,7 @@ use crate::subject::Subject;
 use crate::ties::{NodeDuty, PathTies};
 
 const CONFIG: &str = "config.json";
-/// cargo appends `/NAME/VERSION/download`.
+/// The path of downloads. cargo appends `/NAME/VERSION/download`.
 const DOWNLOADS: &str = "-/crates";
 /// Longest name or version, and longest `dl`, in bytes. The length of a link grows with their product.
 const MAX_WORD_BYTES: usize = 256;

@@ -17,7 +17,7 @@ use crate::subject::Subject;
 const HUB: &str = "registry-1.docker.io";
 /// The names by which clients mean the default registry.
 const DEFAULT_NAMES: [&str; 3] = ["docker.io", "index.docker.io", HUB];
-/// All types, whatever the client accepts: registries answer by this field without saying so in `Vary`.
+/// The `Accept` for manifests. It has all types, whatever the client accepts: registries answer by this field without saying so in `Vary`.
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 pub(crate) const OLLAMA: &str = "registry.ollama.ai";

@@ -262,7 +262,7 @@ fn at_commit(path: &str, commit: &str) -> Option<String> {
     (revision_of_file(&moved) == Some(commit)).then_some(moved)
 }
 
-/// The hub's router may ignore case.
+/// Whether a path begins with an endpoint that describes no content. The hub's router may ignore case.
 fn is_endpoint(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     let first = text.split('/').next().unwrap_or_default();

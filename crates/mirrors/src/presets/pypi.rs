@@ -14,7 +14,7 @@ use crate::ties::PathTies;
 const HTML: &str = "text/html";
 const JSON_TYPES: [&str; 2] =
     ["application/vnd.pypi.simple.v1+json", "application/vnd.pypi.simple.latest+json"];
-/// Clients that ask for JSON take HTML too, which is all that some indexes have.
+/// The `Accept` for a page in JSON. Clients that ask for JSON take HTML too, which is all that some indexes have.
 const JSON: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
 const ARCHIVES: [&str; 7] = [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".egg"];
 /// The ending of the file that has the metadata of an archive (PEP 658).
@@ -261,7 +261,7 @@ fn normal_name(name: &str) -> Option<String> {
 /// Finds the link to a file in a rewritten page.
 struct InPage {
     wanted: WantedFile,
-    /// Known from the first character.
+    /// Whether the page is JSON or HTML, which its first character tells.
     syntax: Option<Syntax>,
     found: Option<Entry>,
 }

@@ -15,16 +15,16 @@ pub(crate) const MAX_ALIASES: usize = 16;
 /// One version of a model, an image or a package. Except for an image, its JSON is the configuration of its manifest in a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArtifactRecord {
-    /// The kind of its mirror.
+    /// The kind of the artifact's mirror.
     pub kind: RecordKind,
     /// The name of the model, image or package.
     pub repository: String,
-    /// Its commit, digest or version.
+    /// The artifact's commit, digest or version.
     pub version: String,
-    /// The branches and tags that point to it.
+    /// The branches and tags that point to this version.
     #[serde(default)]
     pub tags: BTreeSet<String>,
-    /// All of its files, also those whose bytes the bundle lacks.
+    /// All of the artifact's files, also those whose bytes the bundle lacks.
     pub files: Vec<RecordedFile>,
     /// For npm: its entry in the document of its package.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -41,10 +41,10 @@ pub struct ArtifactRecord {
     /// For a model: its other names at the hub, in lower case.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub aliases: BTreeSet<String>,
-    /// For npm: when it was published.
+    /// For npm: when this version was published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
-    /// The path of the mirror that it has come through. A bundle leaves out the usual one.
+    /// The path of the mirror that this version has come through. A bundle leaves out the usual one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<String>,
     /// Whether its node has another mirror of its kind, which clients use unless they name this one.
@@ -53,7 +53,7 @@ pub struct ArtifactRecord {
     /// For a model: whether it was made from a folder, so that its service has no say about its name.
     #[serde(default, rename = "own", skip_serializing_if = "std::ops::Not::not")]
     pub is_own: bool,
-    /// For pypi: the folder of the index that lists it, unless that is `simple/`.
+    /// For pypi: the folder of the index that lists this version, unless that is `simple/`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<String>,
     /// For an image: the tags of its signatures and attestations, with their digests. Their manifests and layers are among `files`.
@@ -70,7 +70,7 @@ pub struct ArtifactRecord {
 /// A manifest that says something about another one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Referrer {
-    /// The digest of the other one.
+    /// The digest of the manifest that the referrer is about.
     pub subject: String,
     /// Its entry in the list of referrers.
     pub descriptor: Value,
@@ -80,23 +80,23 @@ pub struct Referrer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RecordedFile {
-    /// Its name in the artifact. For an image, `manifests/DIGEST` or `blobs/DIGEST`.
+    /// The file's name in the artifact. For an image, `manifests/DIGEST` or `blobs/DIGEST`.
     pub name: String,
-    /// Its length.
+    /// The file's length in bytes.
     pub size: u64,
     /// The digest by which its service knows it.
     #[serde(with = "as_text")]
     pub digest: Digest,
-    /// For pypi: the percent-encoded folder below the mirror's path in which it lies, with a slash at its end.
+    /// For pypi: the percent-encoded folder below the mirror's path in which the file lies, with a slash at its end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
-    /// For pypi: the versions of Python that it is for.
+    /// For pypi: the versions of Python that the file is for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requires_python: Option<String>,
-    /// For pypi: why it was withdrawn, which may be empty.
+    /// For pypi: why the file was withdrawn, which may be empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub yanked: Option<String>,
-    /// For pypi: when it was published.
+    /// For pypi: when the file was published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upload_time: Option<String>,
     /// Those fields of its entry in a hub's list or a Python page that do not follow from the ones above.
@@ -105,16 +105,16 @@ pub struct RecordedFile {
     /// For pypi: likewise, the attributes of its link in HTML.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attributes: Option<ServiceEntry>,
-    /// The path below the mirror's that lock files have for it, unless that is [`ArtifactRecord::path_of`].
+    /// The path below the mirror's that lock files have for the file, unless that is [`ArtifactRecord::path_of`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// Whether the operator has chosen to go without it.
+    /// Whether the operator has chosen to go without the file.
     #[serde(default, rename = "omitted", skip_serializing_if = "std::ops::Not::not")]
     pub is_omitted: bool,
     /// The digits of the blob with its bytes. `None`: the bundle lacks them.
     #[serde(skip)]
     pub blob: Option<String>,
-    /// Set for the manifest of an image.
+    /// The media type, if the file is the manifest of an image.
     #[serde(skip)]
     pub media_type: Option<&'static str>,
 }
@@ -170,7 +170,7 @@ impl ArtifactRecord {
         }
     }
 
-    /// Its name in commands, with its version.
+    /// The artifact's name in commands, with its version.
     pub fn name(&self) -> String {
         format!("{}:{}@{}", self.kind.name(), self.repository, self.version)
     }
@@ -185,7 +185,7 @@ impl ArtifactRecord {
         file.path.iter().cloned().chain([self.path_of(file)]).collect()
     }
 
-    /// The files that make it complete.
+    /// The files that make this version complete.
     pub fn chosen_files(&self) -> impl Iterator<Item = &RecordedFile> {
         self.files.iter().filter(|file| !file.is_omitted)
     }
@@ -262,7 +262,7 @@ impl ArtifactRecord {
         }
     }
 
-    /// The length of all the service's entries in it.
+    /// The length of all the service's entries in the record.
     pub fn entry_bytes(&self) -> usize {
         let of_files = self.files.iter().flat_map(|file| [&file.entry, &file.attributes]);
         let entries = of_files.chain([&self.document, &self.description, &self.meta]).flatten();

@@ -8,13 +8,13 @@ use thiserror::Error;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, ServiceEntry};
 
 const MAX_DEPTH: usize = 32;
-/// For all values, with the copies that anchors and aliases make.
+/// Most bytes of all values, with the copies that anchors and aliases make.
 const MAX_BYTES: usize = 16 << 20;
-/// What a value takes besides its text.
+/// The bytes that a value takes besides its text.
 const VALUE_BYTES: usize = 128;
 /// The fields of a card that a description repeats.
 const REPEATED: [&str; 4] = ["library_name", "mask_token", "model-index", "pipeline_tag"];
-/// Those that become tags, each with the prefix that it gets.
+/// The fields that become tags, each with the prefix that it gets.
 const TAGGED: [(&str, &str); 8] = [
     ("library_name", ""),
     ("tags", ""),
@@ -30,13 +30,13 @@ const TAGGED: [(&str, &str); 8] = [
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum CardError {
-    /// With the message of the parser.
+    /// The YAML is malformed. The text is the parser's message.
     #[error("its metadata is not valid YAML: {0}")]
     Syntax(String),
-    /// It is a list or a text, or has such a key.
+    /// The card's metadata is a list or a text, or has such a key.
     #[error("its metadata does not consist of names and values")]
     Shape,
-    /// It is beyond a limit.
+    /// The card's metadata is beyond a limit.
     #[error("its metadata is too long, or nested too deeply")]
     TooLarge,
 }
@@ -100,7 +100,7 @@ fn metadata_in(readme: &str) -> Option<String> {
     None
 }
 
-/// A field may have one word or a list.
+/// The words of a field, which may have one word or a list.
 fn words(value: &Value) -> Vec<String> {
     match value {
         Value::Array(items) => items.iter().filter_map(word).collect(),
@@ -123,7 +123,7 @@ struct YamlReader<'a> {
 }
 
 impl YamlReader<'_> {
-    /// `None`: the list, mapping or document has ended.
+    /// Reads the next value. `None`: the list, mapping or document has ended.
     fn value(&mut self, depth: usize) -> Result<Option<Value>, CardError> {
         let (value, anchor) = loop {
             let Some(next) = self.parser.next() else { return Ok(None) };

@@ -10,7 +10,7 @@ use crate::hub::{HubQuestion, HubRepository, HubRequest, ListEntry, ListSearch};
 use crate::preset::Place;
 use crate::presets::named;
 
-/// For the entries of all files and folders of a commit. That is enough for the Xet hashes of 50,000 files.
+/// Most bytes of the entries of all files and folders of a commit. That is enough for the Xet hashes of 50,000 files.
 const MAX_LIST_BYTES: usize = 4 << 20;
 /// The fields of a sibling that follow from the list.
 const LISTED: [&str; 3] = ["blobId", "lfs", "size"];
@@ -42,7 +42,8 @@ pub fn description_in(document: &[u8], commit: &str) -> Option<ServiceEntry> {
     Some(ServiceEntry::carried(others, MAX_ENTRY_BYTES))
 }
 
-/// `pages` are stored documents with their paths. Those that `expand` has made add their fields to the usual ones.
+/// Adds the hub's description and entries to a model's record. `pages` are stored documents with their paths. Those that `expand` has made
+/// add their fields to the usual ones.
 pub(super) fn add_entries(model: &mut ArtifactRecord, pages: &[(String, Vec<u8>)]) {
     let mut pages: Vec<_> =
         pages.iter().filter(|(_, page)| page.len() <= ListSearch::MAX_PAGE_BYTES).collect();

@@ -80,7 +80,7 @@ pub fn referrers_tag(digest: &str) -> String {
     digest.replace(':', "-")
 }
 
-/// The digest of the manifest that such a tag is about.
+/// The digest of the manifest that a tag of referrers or signatures is about.
 pub fn subject_of_tag(tag: &str) -> Option<String> {
     let hex = tag.strip_prefix("sha256-")?.split('.').next()?;
     is_lower_hex(hex, 64).then(|| format!("sha256:{hex}"))
@@ -102,7 +102,7 @@ pub fn tag_list(name: &str, tags: &BTreeSet<String>, path: &str, query: &str) ->
     response
 }
 
-/// The tags in such an answer.
+/// The tags in an answer to `tags/list`.
 pub fn tags_in(list: &[u8]) -> Vec<String> {
     members(list, "tags").iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }

@@ -34,7 +34,7 @@ pub use rules::{KindRules, PackagePage, PageEdit};
 pub use stored::{RecordReason, StoredRecord, TagTarget};
 
 impl RecordKind {
-    /// What tells it from the other kinds.
+    /// The rules for this kind's names, paths and documents.
     pub fn rules(self) -> &'static dyn KindRules {
         match self {
             Self::HuggingFace => &hub::ModelRules,

@@ -36,7 +36,7 @@ struct PackageDocument {
     /// Whether the service's document was read.
     #[serde(skip)]
     is_read: bool,
-    /// Otherwise the highest recorded version describes the package.
+    /// The highest recorded version with its description, which describes the package if the service's document was not read.
     #[serde(skip)]
     described_by: Option<(String, ServiceEntry)>,
 }
@@ -270,7 +270,7 @@ impl PackagePage for PackageDocument {
 }
 
 impl PackageDocument {
-    /// A tag only moves forward, so the order of two imports does not matter. Returns whether it has moved.
+    /// Moves a tag to a version. A tag only moves forward, so the order of two imports does not matter. Returns whether it has moved.
     fn advance(&mut self, tag: &str, version: &str) -> bool {
         let is_newer = self.tags.get(tag).and_then(Value::as_str).map(rank) < Some(rank(version));
         if is_newer {

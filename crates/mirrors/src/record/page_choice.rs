@@ -9,21 +9,21 @@ use crate::presets::named;
 /// One form of a page, a list or a description.
 #[derive(Debug)]
 pub struct StoredPage {
-    /// Its path and query below the mirror's.
+    /// The page's path and query below the mirror's.
     pub path: String,
-    /// Its body.
+    /// The page's body.
     pub bytes: Vec<u8>,
-    /// Whether a client without a login is known to get it.
+    /// Whether a client without a login is known to get the page.
     pub is_anonymous: bool,
 }
 
-/// The pages of one topic would be merged.
+/// What a stored page is about. The pages of one topic would be merged.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
     ModelDescription,
     ModelList,
     NpmVersion,
-    /// With the path of its page.
+    /// A Python index, with the path of its page.
     PythonIndex(String),
 }
 

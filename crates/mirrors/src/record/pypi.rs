@@ -25,11 +25,11 @@ pub(super) struct PypiRules;
 struct ProjectPage {
     project: String,
     index: String,
-    /// By the names of the files.
+    /// The links, by the name of the file.
     links: BTreeMap<String, PageLink>,
     head: PageHead,
     head_source: HeadSource,
-    /// As the service lists them. `None`: they follow from the links.
+    /// The versions as the service lists them. `None`: they follow from the links.
     versions: Option<Vec<Value>>,
 }
 

@@ -18,7 +18,7 @@ const IN_BOTH_FORMS: [(&str, &[&str], bool); 4] = [
     ("pypi:tracks", &["meta", "tracks"], true),
 ];
 
-/// A form that is empty follows from the other one.
+/// The metadata of a project's page, in JSON and in HTML. A form that is empty follows from the other one.
 #[derive(Default)]
 pub(super) struct PageHead {
     pub(super) fields: JsonFields,
@@ -54,7 +54,7 @@ impl PageHead {
         }
     }
 
-    /// An object.
+    /// The head as a JSON object.
     pub(super) fn json(&self) -> Value {
         let mut page = Value::Object(self.fields.clone());
         for (name, path, is_list) in IN_BOTH_FORMS {

@@ -11,7 +11,8 @@ use crate::preset::{decoded, file_name};
 /// The names under which a link offers the metadata of its wheel as a file (PEP 658 and 714), without `data-`.
 const METADATA: [&str; 2] = ["core-metadata", "dist-info-metadata"];
 
-/// Each form is the service's own if it has sent that, and otherwise follows from the other one.
+/// A file on a project's page, in JSON and in HTML. Each form is the service's own if it has sent that, and otherwise follows from the
+/// other one.
 #[derive(Debug)]
 pub(super) struct PageLink {
     pub(super) filename: String,
@@ -109,7 +110,7 @@ impl PageLink {
         decoded(without_query(&self.url)) == decoded(path)
     }
 
-    /// Whether it states this SHA-256 or none.
+    /// Whether the link states this SHA-256 or none.
     pub(super) fn allows(&self, sha256: &str) -> bool {
         self.json()
             .get("hashes")
@@ -125,7 +126,7 @@ impl PageLink {
         }
     }
 
-    /// Takes back its offer of metadata unless that file is wanted.
+    /// Takes back the link's offer of metadata unless that file is wanted.
     pub(super) fn retain_metadata(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool) {
         let link = format!("{}.metadata", without_query(&self.url));
         for entry in self.json.iter_mut().chain(&mut self.html) {
@@ -176,7 +177,7 @@ fn recorded_fields(file: &RecordedFile) -> JsonFields {
         .collect()
 }
 
-/// The attribute `data-NAME` is the field `NAME`.
+/// Turns the attributes of a link into JSON fields. The attribute `data-NAME` is the field `NAME`.
 fn as_json(attributes: &JsonFields) -> JsonFields {
     let hashes = |text: &str| text.split_once('=').map(|(name, hex)| json!({ name: hex }));
     let field = |(name, value): (&String, &Value)| {

@@ -11,10 +11,10 @@ pub trait KindRules: Sync {
     /// Whether a bundle may have this repository.
     fn is_repository(&self, name: &str) -> bool;
 
-    /// Whether it may have this version.
+    /// Whether a bundle may have this version.
     fn is_version(&self, version: &str) -> bool;
 
-    /// Whether it may have this branch or tag.
+    /// Whether a bundle may have this branch or tag.
     fn is_tag(&self, tag: &str) -> bool;
 
     /// Whether no client could take a file for that of another artifact.
@@ -64,7 +64,7 @@ pub enum PageEdit {
 
 /// The document by which clients choose among the versions of a package.
 pub trait PackagePage: Send {
-    /// Whether a record belongs on it.
+    /// Whether a record belongs on this page.
     fn lists(&self, record: &ArtifactRecord) -> bool;
 
     /// Adds a page of the service in any of its forms. `base` completes its relative links. `false`: it is no such page.

@@ -8,15 +8,15 @@ use super::artifact::ArtifactRecord;
 /// The record of one version at one mirror. It does not say which files are present or who may read them: only the cache does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredRecord {
-    /// Without its tags and signatures, which are in `tags`.
+    /// The record, without its tags and signatures, which are in `tags`.
     pub artifact: ArtifactRecord,
     /// How the keys of its mirror begin.
     pub root: String,
-    /// The strongest one so far.
+    /// Why the node has this record. A later command can only strengthen the reason.
     pub reason: RecordReason,
     /// Whether its version is kept.
     pub is_kept: bool,
-    /// The branches and tags that have named it or its signatures. They may have moved on.
+    /// The branches and tags that have named the version or its signatures. They may have moved on.
     pub tags: BTreeMap<String, TagTarget>,
 }
 
@@ -24,11 +24,11 @@ pub struct StoredRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecordReason {
-    /// It ends with its keep.
+    /// The version is kept. The record ends with the keep.
     Kept,
-    /// Some of its files were warmed. It lasts as long as one of them does.
+    /// Some files of the version were warmed. The record lasts as long as one of them does.
     Chosen,
-    /// It lasts likewise, and all readers of its mirror may see it.
+    /// The version was imported. The record lasts as long as one of its files, and all readers of its mirror may see it.
     Imported,
 }
 
@@ -37,6 +37,7 @@ pub enum RecordReason {
 pub struct TagTarget {
     /// The commit, digest or version.
     pub version: String,
-    /// When that was recorded. It rises with each later target of the tag, also if a clock was wrong.
+    /// When the target was recorded, in milliseconds since the Unix epoch. It rises with each later target of the tag, also if a clock was
+    /// wrong.
     pub since_ms: u64,
 }

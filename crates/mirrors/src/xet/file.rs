@@ -9,9 +9,9 @@ use crate::hub::HubRequest;
 use crate::hub_path::{bound, revision_of_file};
 use crate::preset::{Client, header, is_hex};
 
-/// The Python client refuses to fetch a longer file without Xet.
+/// The length in bytes above which a file needs Xet. The Python client refuses to fetch a longer file without Xet.
 pub const XET_FROM: u64 = 50_000_000_000;
-/// With a Xet hash in a list, a client skips the `HEAD` that would tell it to do without Xet.
+/// Hides the Xet hashes in a list. With a Xet hash in a list, a client skips the `HEAD` that would tell it to do without Xet.
 pub const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
 const HASH: &str = "x-xet-hash";
 
@@ -20,9 +20,9 @@ const HASH: &str = "x-xet-hash";
 pub struct XetFile {
     /// The path and query below the mirror's that stay with its commit.
     pub target: String,
-    /// Its `ETag`.
+    /// The file's `ETag`.
     pub tag: String,
-    /// Its terms.
+    /// How the file is cut into terms.
     pub layout: TermLayout,
     /// The hub's Xet hash, or else the digits of the tag.
     hash: String,
@@ -39,7 +39,7 @@ impl XetFile {
         Some(Self { target, tag: tag.to_owned(), layout, hash })
     }
 
-    /// Whether this is its Xet hash or its SHA-256.
+    /// Whether this is the file's Xet hash or its SHA-256.
     pub fn has_hash(&self, hash: &str) -> bool {
         [&*self.hash, self.tag.trim_matches('"')]
             .iter()

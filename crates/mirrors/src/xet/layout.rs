@@ -5,12 +5,12 @@ use std::ops::Range;
 /// The longest chunk that clients take.
 pub const XET_CHUNK_BYTES: u64 = 128 << 10;
 const HEADER_BYTES: u64 = 8;
-/// A client holds each term in memory. The hub's own have at most this length.
+/// Longest term in bytes. A client holds each term in memory. The hub's own have at most this length.
 const MAX_TERM_BYTES: u64 = 64 << 20;
 const MIN_TERM_BYTES: u64 = 2 << 20;
 /// Terms grow so that a file has about this many.
 const WANTED_TERMS: u64 = 256;
-/// Eight times the hub's limit. It bounds the list of terms.
+/// Longest file in bytes, which is eight times the hub's limit. It bounds the list of terms.
 const MAX_FILE_BYTES: u64 = 4 << 40;
 
 /// The terms of a file. Each is a xorb of its own, with chunks that are not compressed.
@@ -21,7 +21,7 @@ pub struct TermLayout {
 }
 
 impl TermLayout {
-    /// `None`: the file is empty, or longer than any real one.
+    /// The layout for a file of this length. `None`: the file is empty, or longer than any real one.
     pub fn of(file_bytes: u64) -> Option<Self> {
         let term_bytes =
             (file_bytes / WANTED_TERMS).next_power_of_two().clamp(MIN_TERM_BYTES, MAX_TERM_BYTES);

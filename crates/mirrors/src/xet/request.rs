@@ -17,13 +17,13 @@ const IN_PATH: &AsciiSet =
 /// A `GET` that the node answers itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum XetRequest<'a> {
-    /// For the token of the file with this target below the mirror's.
+    /// Asks for the token of the file with this target below the mirror's.
     FileToken(String),
-    /// For the token of all files of a revision, by a client that has a hash from their list.
+    /// Asks for the token of all files of a revision, by a client that has a hash from their list.
     RevisionToken(XetRevision),
-    /// For the terms of the file with this hash. `None`: in a later version of the protocol, which a client gives up after a 404.
+    /// Asks for the terms of the file with this hash. `None`: in a later version of the protocol, which a client gives up after a 404.
     Reconstruction(Option<&'a str>),
-    /// For the term with this number, and the token in its URL.
+    /// Asks for the term with this number, and the token in its URL.
     Term(u64, &'a str),
 }
 
@@ -64,7 +64,7 @@ impl<'a> XetRequest<'a> {
 /// A revision whose files share one token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct XetRevision {
-    /// The repository that has it.
+    /// The repository that has the revision.
     pub repository: HubRepository,
     /// A commit, a branch or a tag, percent-encoded.
     pub name: String,
