@@ -11,31 +11,31 @@ use crate::cluster::LogError;
 /// Why a command has failed.
 #[derive(Debug, Error)]
 pub enum KeepError {
-    /// Status 400.
+    /// The request is invalid. Status 400.
     #[error("{0}")]
     Invalid(String),
-    /// Status 404.
+    /// Nothing matches the name. Status 404.
     #[error("{0}")]
     NotFound(String),
-    /// Status 409.
+    /// The request conflicts with what is stored. Status 409.
     #[error("{0}")]
     Conflict(String),
-    /// Status 507. The message names the `--size` that would do.
+    /// The files do not fit. Status 507. The message names the `--size` that would do.
     #[error("{0}")]
     NoRoom(String),
     /// The cache of this node has failed.
     #[error(transparent)]
     Cache(#[from] CacheError),
-    /// The members cannot do it now.
+    /// The cluster cannot carry out the command now.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// Status 503.
+    /// The command cannot run now, for the given reason. Status 503.
     #[error("{0}")]
     Busy(&'static str),
     /// A member or a disk that the command needs does not answer. Status 503.
     #[error("{0}")]
     MemberAway(String),
-    /// Status 503.
+    /// The caches cannot be listed. Status 503.
     #[error(transparent)]
     Inventory(#[from] InventoryError),
     /// The files of a bundle cannot be read. The error has its status.
@@ -47,10 +47,10 @@ pub enum KeepError {
     /// The ledger has refused a change. Status 507 at a limit, and otherwise 409.
     #[error(transparent)]
     Ledger(#[from] LedgerError),
-    /// The node cannot start.
+    /// The node cannot start, because a later release has written its ledger.
     #[error("a later release has written the ledger in the cache; start that release")]
     NewerLedger,
-    /// A member cannot start.
+    /// A member cannot start, because its cache is not the one that has kept its files.
     #[error(
         "the cache is not the one that has kept files for this member, and no other member has sent the ledger. Mount its disk, or start another member first. If all their disks are gone for good, see docs/guides/disks.md#start-empty"
     )]

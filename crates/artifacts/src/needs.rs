@@ -15,9 +15,9 @@ const MAX_SHOWN_CHARS: usize = 200;
 /// Something outside a model, without which clients cannot load it.
 #[derive(Debug, Clone)]
 pub(crate) struct ModelDependency {
-    /// With its revision. `None`: no repository can have that name, as with a local path.
+    /// The needed repository, with its revision. `None`: no repository can have that name, as with a local path.
     pub(crate) name: Option<ArtifactName>,
-    /// Says which model needs it, and what for.
+    /// A message that says which model has this dependency, and what for.
     pub(crate) text: String,
 }
 
@@ -92,7 +92,7 @@ impl<'a> ModelNeeds<'a> {
         self.by_reference.into_values().collect()
     }
 
-    /// A class in another repository is written `REPOSITORY--MODULE.CLASS`.
+    /// Adds the repositories that have the code of these classes. A class in another repository is written `REPOSITORY--MODULE.CLASS`.
     fn add_code(&mut self, file: &str, classes: BTreeSet<&str>) {
         for (repository, _) in classes.into_iter().filter_map(|class| class.rsplit_once("--")) {
             // Clients take the code of the model's repository from the model's revision.
@@ -143,7 +143,7 @@ fn strict_json(bytes: &[u8]) -> String {
     json
 }
 
-/// The parser has limited the depth.
+/// All strings in a JSON value. The parser has limited the depth.
 fn strings_in(value: &Value) -> BTreeSet<&str> {
     match value {
         Value::Array(values) => values.iter().flat_map(strings_in).collect(),

@@ -16,15 +16,15 @@ const COLLECTION_CHECK: Duration = Duration::from_millis(100);
 /// The cache of a node.
 #[derive(Debug, Clone)]
 pub struct KeepStorage {
-    /// Its files and devices.
+    /// The cache's files and devices.
     pub disks: Disks,
-    /// Notices that one of them has stopped answering.
+    /// Notices that one of the disks has stopped answering.
     pub watch: DiskWatch,
-    /// How long a change waits for such a disk.
+    /// How long a change waits for a disk that does not answer.
     pub timeout: Duration,
-    /// The responses on them.
+    /// The responses on the disks.
     pub responses: ResponseStore,
-    /// Where the node notes when it has read each kept object back from them.
+    /// Where the node notes when it has read each kept object back from the disks.
     pub checks_file: PathBuf,
 }
 
@@ -50,7 +50,7 @@ impl KeepStorage {
         })
     }
 
-    /// Waits while the keys are being collected after a crash.
+    /// Lists keys with a prefix, in order. Waits while the keys are being collected after a crash.
     pub(crate) async fn sorted_keys(
         &self,
         prefix: &str,

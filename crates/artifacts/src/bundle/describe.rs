@@ -35,12 +35,12 @@ pub(crate) struct ArtifactReader {
 
 /// A stored response.
 pub(super) struct SourceFile {
-    /// Below the mirror's.
+    /// The path, relative to the mirror's path.
     pub(super) path: String,
     len: Option<u64>,
-    /// The one that its service states.
+    /// The digest that the service states for the body.
     digest: Option<Digest>,
-    /// Where the inventory has found its body.
+    /// The cache key under which the inventory has found the body.
     key: Option<String>,
 }
 
@@ -54,7 +54,7 @@ impl ArtifactReader {
         }
     }
 
-    /// The records of a version. That of an image is what an import of it would find.
+    /// The records of a version. For an image, they are the records that an import of it would find.
     pub(crate) async fn records(
         &mut self,
         stored: &Artifact,
@@ -130,7 +130,7 @@ impl ArtifactReader {
         Ok((Arc::new(self.proxy.site(&named, kind, None)?), record))
     }
 
-    /// A model or a package. `has_blobs`: its files are to travel, so each needs a SHA-256.
+    /// The records of a model or a package. `has_blobs`: its files are to travel, so each needs a SHA-256.
     async fn describe(
         &mut self,
         site: &Arc<MirrorSite>,
@@ -200,7 +200,8 @@ impl ArtifactReader {
         Ok(pages)
     }
 
-    /// A key does not show whose it is, so this reads as a client without a login would. `left`: the room for further pages.
+    /// Marks the pages that a client without a login gets. A key does not show its login, so this reads as such a client would. `left`: the
+    /// bytes that further pages may take.
     async fn mark_anonymous(&self, site: &MirrorSite, pages: &mut Vec<StoredPage>, mut left: u64) {
         let places: BTreeSet<_> = pages
             .iter()
@@ -317,7 +318,7 @@ impl ArtifactReader {
         Ok(())
     }
 
-    /// A blob lies under its digest, and all other bodies beside their URL.
+    /// Opens the stored body of a file. A blob lies under its digest, and all other bodies beside their URL.
     pub(super) async fn open(
         &self,
         site: &MirrorSite,

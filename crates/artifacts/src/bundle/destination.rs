@@ -12,7 +12,7 @@ use straightway_proxy::transfer::{
 
 use crate::keep::Keeps;
 
-/// What a file takes in the cache besides its bytes, with its name.
+/// The bytes that a file and its name take in the cache besides the body.
 const OVERHEAD_BYTES: u64 = 8 * 1024;
 /// Files without a keep go to their owners if these have room for this many times their share.
 const OWNER_MARGIN: u64 = 2;
@@ -30,7 +30,7 @@ impl ImportDestination {
         self.site.request(&self.path, &self.form)
     }
 
-    /// Asks whether it is stored. A use keeps it from being evicted next.
+    /// The call that asks whether the response is stored. With `is_use` it counts as a use, so the response is not evicted next.
     pub(super) fn check(&self, is_use: bool) -> HolderCall {
         let file = match &self.form {
             ResponseForm::Bytes(digest, len) => Some(WantedFile {
@@ -43,7 +43,7 @@ impl ImportDestination {
         HolderCall::Check { file, is_use }
     }
 
-    /// The length of its body.
+    /// The length of the response's body.
     pub(super) fn len(&self) -> u64 {
         if let ResponseForm::Bytes(_, len) = self.form { len } else { 0 }
     }

@@ -53,12 +53,12 @@ impl BundleExport {
         self.contents.archive_len()
     }
 
-    /// The number of its artifacts.
+    /// The number of the bundle's artifacts.
     pub fn artifacts(&self) -> usize {
         self.contents.artifacts.len()
     }
 
-    /// The records of its artifacts.
+    /// The records of the bundle's artifacts.
     pub fn records(&self) -> &[ArtifactRecord] {
         &self.contents.artifacts
     }

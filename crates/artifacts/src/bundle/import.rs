@@ -31,21 +31,21 @@ use crate::keep::Keeps;
 
 /// Names that are stored at a time, and responses that are checked at a time.
 const AT_ONCE: usize = 16;
-/// A document that is longer is parsed on another thread.
+/// A document of more bytes than this is parsed on another thread.
 const SHORT_BYTES: usize = 64 * 1024;
 
 /// What an import has stored.
 #[derive(Debug, Serialize)]
 pub struct ImportReport {
-    /// Empty if it has made no names.
+    /// The imported artifacts. Empty if only blobs were imported.
     pub artifacts: Vec<ImportedArtifact>,
     /// The number of different files.
     pub files: usize,
-    /// Their bytes.
+    /// The total length of the files in bytes.
     pub bytes: u64,
     /// For an update: the number of those files that earlier bundles have brought.
     pub reused_files: usize,
-    /// Their bytes.
+    /// The total length of the reused files in bytes.
     pub reused_bytes: u64,
     /// For an update: the versions that need earlier bundles, and that the node does not have.
     pub skipped: BTreeSet<String>,
@@ -80,9 +80,9 @@ pub struct ImportedArtifact {
 struct Import {
     holders: ResponseHolders,
     keeps: Arc<Keeps>,
-    /// The keys of the bodies that were kept or imported before it.
+    /// The keys of the bodies that were kept or imported before this import.
     known_keys: HashSet<String>,
-    /// Whether no other route may serve it.
+    /// Whether no other route may serve the bundle.
     is_for_one_route: bool,
     /// Where the bytes of each blob go.
     bodies: BTreeMap<String, Vec<ImportDestination>>,
@@ -91,13 +91,13 @@ struct Import {
 /// A bundle whose artifacts are known, and whose files are yet to be stored.
 pub(crate) struct OpenBundle<'a> {
     pub(crate) artifacts: Vec<SitedRecord>,
-    /// As [`BundleContents::digest`].
+    /// The digest of the bundle, from [`BundleContents::digest`].
     pub(crate) digest: String,
     skipped: BTreeSet<String>,
     import: Import,
     mode: ImportMode,
     input: BundleInput<'a>,
-    /// With its next step.
+    /// The reader of the bundle, with its next step.
     reader: Option<(BundleReader, BundleStep)>,
     documents: Vec<(String, Vec<u8>)>,
     /// The files that an update has left out, each with a place that has it.
@@ -226,7 +226,7 @@ fn with_sites(
 }
 
 impl Import {
-    /// To be called before the lease, which brings all of them into the ledger.
+    /// Fills `known_keys`. Call this before the lease, which brings all keys of the bundle into the ledger.
     async fn note_known_keys(&mut self, artifacts: &[SitedRecord], mode: ImportMode) {
         for (_, destination, _) in
             artifacts.iter().flat_map(|record| body_destinations(record, mode))
@@ -394,7 +394,7 @@ impl Import {
         Ok(destination)
     }
 
-    /// Fails unless all of these are still stored.
+    /// Fails unless all of these responses are still stored.
     async fn confirm(&self, destinations: &[ImportDestination]) -> Result<(), TransferError> {
         for some in destinations.chunks(AT_ONCE) {
             let checks: Vec<_> =
@@ -423,7 +423,7 @@ impl Import {
         }
     }
 
-    /// Whether any member has it. Its holder changes when a member returns, and when it gets a keep.
+    /// Whether any member has the response. Its holder changes when a member returns, and when it gets a keep.
     async fn is_stored(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
         let at_holder = self.holds(destination, false).await;
         if !matches!(at_holder, Ok(true)) {
@@ -497,7 +497,7 @@ fn in_memory(bytes: Bytes) -> (u64, TransferStream<'static>) {
 }
 
 impl ImportedArtifact {
-    /// What a bundle has of an artifact.
+    /// Summarises the part of an artifact that a bundle has.
     pub fn of(artifact: &ArtifactRecord) -> Self {
         let present = || artifact.files.iter().filter(|file| file.blob.is_some());
         Self {

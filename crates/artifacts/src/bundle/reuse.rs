@@ -26,7 +26,7 @@ pub(super) struct ReuseSource {
     len: u64,
 }
 
-/// By the digits of their blobs.
+/// The source of each reused blob, by the blob's hexadecimal digest.
 pub(super) type ReuseSources = BTreeMap<String, ReuseSource>;
 
 /// The mirror at the path that it had at the other site, or else the first of its kind.
@@ -120,7 +120,7 @@ pub(super) fn lack_of<'a>(files: impl IntoIterator<Item = &'a EarlierFile>) -> T
 }
 
 impl ReuseSource {
-    /// Its bytes, from any member that has them.
+    /// Reads the blob from any member that has it. `None`: no member does.
     pub(super) async fn open(
         &self,
         holders: &ResponseHolders,
@@ -128,7 +128,7 @@ impl ReuseSource {
         self.ask(holders, HolderCall::ReadAny { file: Some(self.wanted()), skip: 0 }).await
     }
 
-    /// The check reads no bytes, but only asks the owner, which may have changed since the earlier import.
+    /// Whether any member has the blob. The check reads no bytes, but only asks the owner, which may have changed since the earlier import.
     async fn is_stored(&self, holders: &ResponseHolders) -> Result<bool, TransferError> {
         let check = HolderCall::Check { file: Some(self.wanted()), is_use: true };
         let is_at_owner = self.ask(holders, check).await?.is_some();

@@ -16,7 +16,7 @@ use super::reuse::{ReuseSources, SitedRecord, image_name};
 #[derive(Default)]
 struct EarlierListing<'a> {
     locks: BTreeSet<&'a String>,
-    /// Whether the ledger shows that this site has imported a bundle that lists it.
+    /// Whether the ledger shows that this site has imported a bundle that lists the version.
     has_arrived: bool,
 }
 
@@ -96,7 +96,7 @@ fn has_new_versions(
         })
 }
 
-/// By the names of the versions.
+/// The listing of each version in the earlier bundles, by the version's name.
 fn earlier_listings<'a>(
     ledger: &Ledger,
     digest: &str,
@@ -119,19 +119,19 @@ fn earlier_listings<'a>(
     listings
 }
 
-/// An import never moves the tag of a package back, so that does not count.
+/// Whether a model or an image has a tag. Packages do not count, because an import never moves their tags back.
 fn is_tagged(record: &ArtifactRecord) -> bool {
     !record.tags.is_empty() && record.kind.shape() != ArtifactShape::Package
 }
 
-/// Whether its tags went with it, as those of a numbered release do. The default tag is always needed.
+/// Whether the tags of a version were removed with it, as those of a numbered release do. The default tag is always needed.
 fn are_tags_removed(ledger: &Ledger, repository: &RepositoryId, record: &ArtifactRecord) -> bool {
     let default = repository.mirror.preset().and_then(Preset::default_version);
     let mut tags = record.tags.iter().map(String::as_str);
     tags.all(|tag| Some(tag) != default && ledger.tag(repository, tag).next().is_none())
 }
 
-/// Without the manifests and the empty files, which every update carries.
+/// The blobs of a record, without the manifests and the empty files, which every update carries.
 fn blobs_of(record: &ArtifactRecord) -> impl Iterator<Item = &String> {
     let files = record.files.iter().filter(|file| file.size > 0 && file.media_type.is_none());
     files.filter_map(|file| file.blob.as_ref())

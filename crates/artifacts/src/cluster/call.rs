@@ -21,25 +21,25 @@ pub enum MemberCall {
         /// The keeps that must be wholly in force afterwards.
         names: Vec<String>,
     },
-    /// Has it wait for the responses that are being stored.
+    /// Has the member wait for the responses that are being stored.
     Stores,
-    /// Asks what it has under some stems.
+    /// Asks what the member has under some stems.
     Content {
         /// The stems, in the order of the answer.
         stems: Vec<String>,
     },
-    /// Asks for the kept files that it owns and lacks.
+    /// Asks for the kept files that the member owns and lacks.
     Losses,
-    /// Asks for the next of its kept keys that have a tag.
+    /// Asks for the next of the member's kept keys that have a tag.
     Tagged {
         /// The tag.
         tag: String,
         /// 0, or the cursor of the last answer.
         cursor: u64,
     },
-    /// Gives it the caller's secrets of keys, and asks how much it may keep.
+    /// Gives the member the caller's secrets of keys, and asks how much it may keep.
     Offer(Vec<KeySecret>),
-    /// Has it make a pass over its replicas, and waits a while for the report.
+    /// Has the member make a pass over its replicas, and waits a while for the report.
     Pass {
         /// Identifies the pass, so that a repeated call begins no other one.
         number: u64,
@@ -48,34 +48,34 @@ pub enum MemberCall {
         /// A member that is to get no replicas, because it is being removed.
         leaving: Option<u64>,
     },
-    /// Has it write all that it holds to the medium.
+    /// Has the member write all that it holds to the medium.
     Flush,
     /// Asks for the keeps that lack replicas.
     Shortages,
-    /// Asks for its replicas under some stems.
+    /// Asks for the member's replicas under some stems.
     Holdings(Vec<String>),
     /// Asks for the bytes of one object of a replica.
     Object(ReplicaObject),
-    /// Has it read its objects under a stem back from its disks for a few seconds, and drop the damaged ones.
+    /// Has the member read its objects under a stem back from its disks for a few seconds, and drop the damaged ones.
     ReadBack {
         /// The stem.
         stem: String,
         /// `None`, or where the last answer has ended.
         from: Option<ReadBackCursor>,
     },
-    /// Asks when it has last read the files under some stems back.
+    /// Asks when the member has last read the files under some stems back.
     LastChecks(Vec<String>),
-    /// Has it hash one object of a replica.
+    /// Has the member hash one object of a replica.
     Fingerprint(ReplicaObject),
-    /// Has it remove these parts of a replica, which have wrong bytes.
+    /// Has the member remove these parts of a replica, which have wrong bytes.
     DropWrong(Box<Replica>, Vec<u64>),
-    /// Has it remove the slices under some stems that will never get a head.
+    /// Has the member remove the slices under some stems that will never get a head.
     DropStrays(Vec<String>),
-    /// Asks what it has of models, images and packages.
+    /// Asks what the member has of models, images and packages.
     Inventory(CacheQuestion),
-    /// Asks how far its copy of the ledger has come.
+    /// Asks how far the member's copy of the ledger has come.
     LedgerStatus,
-    /// Asks for that copy, if it is current.
+    /// Asks for the member's copy of the ledger, if that is current.
     LedgerCopy,
     /// A call from one proxy to the other.
     Proxy(ProxyCall),
@@ -87,52 +87,52 @@ pub enum MemberCall {
 pub enum MemberAnswer {
     /// The member has followed the log as far as it could.
     Follow {
-        /// Why its cache cannot keep one of the named keeps.
+        /// Why the member's cache cannot keep one of the named keeps.
         refusal: Option<String>,
     },
     /// The responses are stored, or the member has waited long enough.
     Stores,
-    /// What it has under each stem.
+    /// The member's content under each stem.
     Content(Vec<StemContent>),
-    /// What its keeps lack.
+    /// The kept files that the member owns and lacks, for each keep.
     Losses(Vec<KeepLoss>),
-    /// Some of its kept keys with the tag.
+    /// Some of the member's kept keys with the tag.
     Tagged {
         /// The keys.
         keys: Vec<String>,
         /// Where further keys begin. `None`: there are no more.
         cursor: Option<u64>,
     },
-    /// Its room and its secrets.
+    /// The member's room for kept files, and its secrets of keys.
     Offer(MemberOffer),
     /// The report of the pass. `None`: the pass goes on.
     Pass(Option<PassReport>),
-    /// Whether all that it holds is on the medium.
+    /// Whether all that the member holds is on the medium.
     Flush(bool),
     /// The shortages by the names of their keeps.
     Shortages(BTreeMap<String, ReplicaShortage>),
-    /// What it holds under each stem.
+    /// The member's replicas under each stem.
     Holdings(Vec<StemHolding>),
     /// The object, whose bytes are not JSON.
     #[serde(skip)]
     Object(ReplicaObjectStream),
-    /// How far it has come.
+    /// How far the member has come with reading back.
     ReadBack(ReadBackReport),
-    /// For each stem, the oldest check of its copy.
+    /// For each stem, the oldest check of the member's copy.
     LastChecks(Vec<LastCheck>),
-    /// The hash of the bytes that it could read. `None`: it lacks the object.
+    /// The hash of the bytes that the member could read. `None`: it lacks the object.
     Fingerprint(Option<Fingerprint>),
-    /// It has tried to remove them.
+    /// The member has tried to remove the wrong parts.
     DropWrong,
-    /// It has tried to remove them.
+    /// The member has tried to remove the stray slices.
     DropStrays,
-    /// Its part of the inventory.
+    /// The member's part of the inventory.
     Inventory(CacheAnswer),
-    /// How far its copy has come.
+    /// How far the member's copy of the ledger has come.
     LedgerStatus(LedgerStatus),
-    /// Its copy.
+    /// The member's copy of the ledger.
     LedgerCopy(Box<LedgerTransfer>),
-    /// The answer of its proxy.
+    /// The answer of the member's proxy.
     Proxy(Value),
 }
 
@@ -144,9 +144,9 @@ pub enum Standing {
     Unswitched,
     /// Another member's copy has become the cluster's ledger, which has had no change since.
     Switching,
-    /// It has missed changes.
+    /// The copy has missed changes.
     Behind,
-    /// It follows the log.
+    /// The copy follows the log.
     Current,
 }
 
@@ -154,7 +154,7 @@ pub enum Standing {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct LedgerStatus {
     pub(crate) standing: Standing,
-    /// If no member is current, the copy with the highest one becomes the cluster's ledger. 0: this one must not.
+    /// If no member is current, the copy with the highest rank becomes the cluster's ledger. 0: this one must not.
     pub(crate) rank: u64,
     /// Whether the cache has the copy.
     pub(crate) is_stored: bool,
@@ -165,7 +165,7 @@ pub struct LedgerStatus {
 /// The ledger of a current member.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LedgerTransfer {
-    /// It has the changes of the log up to this entry.
+    /// The index of the last log entry that the copy includes.
     pub(crate) index: u64,
     pub(crate) snapshot: Snapshot,
 }
@@ -182,24 +182,24 @@ impl fmt::Debug for ReplicaObjectStream {
 /// What a node has read back under a stem.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct ReadBackReport {
-    /// Those that were sound.
+    /// The bytes that were read and found sound.
     pub(crate) bytes: u64,
-    /// The number of objects that it has dropped.
+    /// The number of objects that the node has dropped.
     #[serde(default)]
     pub(crate) damaged: u64,
-    /// `None`: it has read all.
+    /// Where the next call goes on. `None`: the node has read everything.
     pub(crate) next: Option<ReadBackCursor>,
 }
 
-/// When a node has last read a file back from its disks. The least one stands for several copies.
+/// When a node has last read a file back from its disks. For several copies, the minimum counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LastCheck {
-    /// It has not read all of its copy yet.
+    /// The node has not read all of its copy yet.
     Never,
-    /// In seconds since the Unix epoch.
+    /// The time of the check, in seconds since the Unix epoch.
     At(u32),
-    /// It has no copy.
+    /// The node has no copy.
     Absent,
 }
 
@@ -222,9 +222,9 @@ pub struct ReadBackCursor {
 /// What a voter offers for the replicas of kept files.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct MemberOffer {
-    /// `None`: it has no routes yet.
+    /// How much the voter may keep. `None`: it has no routes yet.
     pub(crate) capacity: Option<KeepCapacity>,
-    /// The bytes that it can store beside its kept files. `None`: a member of the previous release does not tell.
+    /// The bytes that the voter can store beside its kept files. `None`: a member of the previous release does not tell.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unkept_capacity: Option<u64>,
     pub(crate) copies: usize,
@@ -243,24 +243,24 @@ pub struct KeepCapacity {
 pub struct StemHolding {
     /// For each extent, whether the member's own placement gives it that one. Read before `replicas`.
     pub(crate) duties: Vec<bool>,
-    /// Whether its cache protects them.
+    /// Whether the member's cache protects these replicas from eviction.
     pub(crate) is_kept: bool,
     pub(crate) replicas: Vec<Replica>,
-    /// Whether it runs an import that is storing a body under the stem. `None`: a member of the previous release does not tell.
+    /// Whether the member runs an import that is storing a body under the stem. `None`: a member of the previous release does not tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) is_importing: Option<bool>,
 }
 
-/// What a pass has found.
+/// The result of one member's pass over its replicas.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct PassReport {
-    /// Whether it has fetched or given up anything.
+    /// Whether the pass has fetched or given up anything.
     pub(crate) has_changed: bool,
-    /// Whether a later one may achieve more.
+    /// Whether a later pass may achieve more.
     pub(crate) is_unsettled: bool,
-    /// Whether it has left stems uncounted, or could not make its replicas durable.
+    /// Whether the pass has left stems uncounted, or could not make its replicas durable.
     pub(crate) has_failed: bool,
-    /// The stems that would lose a part with the member that is leaving.
+    /// The number of stems that would lose a part with the member that is leaving.
     pub(crate) at_stake: u64,
 }
 
@@ -273,14 +273,14 @@ impl PassReport {
     }
 }
 
-/// The replicas of the worst-off file of a keep. The worst shortage is the least.
+/// The replicas of the worst-off file of a keep. The worst shortage sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReplicaShortage {
-    /// Those on voters that answer.
+    /// The number of replicas on voters that answer.
     pub replicas: usize,
     /// `--copies`, or the number of voters if that is less.
     pub wanted: usize,
-    /// Whether the voters are too full for that many.
+    /// Whether the voters are too full for `wanted` replicas.
     pub lacks_room: bool,
 }
 
@@ -291,7 +291,7 @@ impl fmt::Display for ReplicaShortage {
 }
 
 impl ReplicaShortage {
-    /// That of several files together.
+    /// The worst of several shortages. It lacks room if any of them does.
     pub(crate) fn worst(each: impl Iterator<Item = Self>) -> Option<Self> {
         each.reduce(|merged, other| Self {
             lacks_room: merged.lacks_room || other.lacks_room,
@@ -299,7 +299,7 @@ impl ReplicaShortage {
         })
     }
 
-    /// Why there are no more, and what to do.
+    /// Why there are no more replicas, and what to do.
     pub fn advice(&self) -> &'static str {
         if self.lacks_room {
             "the voters have no room for more; raise --size, add voters, or release keeps"
@@ -309,14 +309,14 @@ impl ReplicaShortage {
     }
 }
 
-/// What a keep lacks.
+/// The files that a keep has lost.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct KeepLoss {
     /// The name of the keep.
     pub name: String,
     /// The number of missing files.
     pub files: u64,
-    /// The size of the missing files.
+    /// The size of the missing files in bytes.
     pub bytes: u64,
     /// Whether no route leads to some of its files. They count in `files`, although they may be stored.
     pub is_unrouted: bool,

@@ -119,7 +119,7 @@ pub struct ReplicationSettings {
 /// The members among which [`ClusterLink::keeper`] chooses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeeperChoice {
-    /// All that answer.
+    /// All members that answer.
     AnyMember,
     /// The [lasting](ClusterLink::is_lasting) ones, if any of them answers.
     LastingFirst,
@@ -151,9 +151,9 @@ impl RecordEntry {
 /// A record that is to be written.
 #[derive(Debug, Clone)]
 pub struct NewLogRecord {
-    /// Its content.
+    /// The record's content.
     pub body: Vec<u8>,
-    /// As [`RecordEntry::expires_ms`].
+    /// When the record expires, as in [`RecordEntry::expires_ms`].
     pub expires_ms: Option<u64>,
 }
 
@@ -163,7 +163,7 @@ pub enum LogError {
     /// This member's cache has failed.
     #[error(transparent)]
     Cache(#[from] CacheError),
-    /// The members cannot do it now.
+    /// The cluster cannot read or write the record now.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// The body did not arrive.

@@ -8,7 +8,8 @@ use tokio::time::sleep_until;
 use super::link::ClusterLink;
 
 const TICK: Duration = Duration::from_millis(250);
-/// A member that was suspended has no lease and no heartbeats either, but reaches the leader within this time.
+/// How long a probe waits for the leader. A member that was suspended has no lease and no heartbeats either, but reaches the leader within
+/// this time.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]

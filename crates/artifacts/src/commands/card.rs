@@ -20,7 +20,7 @@ const README: &str = "README.md";
 const MAX_BYTES: u64 = 4 << 20;
 /// Most descriptions that are read, and most files whose names are looked up.
 const MAX_TRIES: usize = 4;
-/// Where a value is cut.
+/// Most characters of a value. Longer values are cut.
 const MAX_CHARS: usize = 200;
 
 /// What the publisher says about a model.
@@ -32,7 +32,8 @@ pub struct ModelCard {
 }
 
 impl ModelCard {
-    /// Asks no origin. Only an admin gets what a login has fetched. `None`: the reader may see nothing of this model.
+    /// Reads the card of a stored model. Asks no origin. Only an admin gets what a login has fetched. `None`: the reader may see nothing of
+    /// this model.
     pub async fn read(
         proxy: &Arc<Proxy>,
         operator: &BundleOperator,
@@ -115,7 +116,8 @@ async fn is_public(holders: &ResponseHolders, site: &MirrorSite, model: &Artifac
     false
 }
 
-/// Whether such a client gets this very card by a branch or tag. Other files prove nothing there, because it may have seen an earlier commit.
+/// Whether a client without a login gets this very card by a branch or tag. Other files prove nothing there, because it may have seen an
+/// earlier commit.
 async fn has_public_readme(holders: &ResponseHolders, site: &MirrorSite, model: &Artifact) -> bool {
     let readme = model.files.iter().find(|file| file.name == README);
     let Some(digest) = readme.and_then(|file| file.digest.as_ref()) else { return false };
@@ -131,7 +133,7 @@ async fn has_public_readme(holders: &ResponseHolders, site: &MirrorSite, model: 
     false
 }
 
-/// What the stored descriptions of this commit say. `None`: there is none for this reader.
+/// The card according to the stored descriptions of this commit. `None`: there is none for this reader.
 async fn described(
     holders: &ResponseHolders,
     site: &MirrorSite,
@@ -172,7 +174,7 @@ fn is_description(path: &str, repository: &str) -> bool {
     rest.is_some_and(|rest| !rest.starts_with('/') || rest.starts_with("/revision/"))
 }
 
-/// A field may have one word or a list.
+/// The strings of a field, which may have one string or a list.
 fn words(value: Option<&Value>) -> impl Iterator<Item = &str> {
     let items = value.and_then(Value::as_array).into_iter().flatten();
     items.chain(value).filter_map(Value::as_str)

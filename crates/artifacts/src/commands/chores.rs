@@ -25,9 +25,9 @@ const CHORE: &str = "records";
 const TIDY_INTERVAL: Duration = Duration::from_hours(1);
 /// How often a member looks whether the chores have become its own.
 const CHORE_TICK: Duration = Duration::from_secs(5);
-/// How often it looks whether all members are back, so that it can free blobs.
+/// How often a member looks whether all members are back, so that it can free blobs.
 const REMOVAL_TICK: Duration = Duration::from_secs(1);
-/// How often it looks for holds and leases that are over.
+/// How often the node looks for holds and leases that are over.
 const EXPIRY_TICK: Duration = Duration::from_millis(250);
 
 impl Artifacts {
@@ -162,7 +162,8 @@ impl Artifacts {
         }
     }
 
-    /// A keep lacks a record if its files were stored later, or if it is older than records.
+    /// Gives a record to each kept version that lacks one. A keep lacks a record if its files were stored later, or if it is older than
+    /// records.
     async fn record_keeps(&self) -> Result<(), KeepError> {
         let ledger = &self.keeps.ledger;
         let has_records = |name: &ArtifactName| {
@@ -200,7 +201,8 @@ impl Artifacts {
         self.commit_additions(additions, &Requester::default()).await
     }
 
-    /// A version stays while it is held, while a member is away, and while no route leads to its origin.
+    /// Removes the records of the versions of which nothing is stored. A version stays while it is held, while a member is away, and while
+    /// no route leads to its origin.
     pub(super) async fn forget_evicted_versions(&self) -> Result<(), KeepError> {
         let ledger = &self.keeps.ledger;
         for kind in self.keeps.routes().kinds() {

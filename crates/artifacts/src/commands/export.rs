@@ -60,7 +60,7 @@ pub struct PreparedExport {
     pub left_out: Vec<String>,
     /// The ids of the members that have not answered.
     pub missing_members: BTreeSet<u64>,
-    /// What the other site will need besides.
+    /// Warnings about things that the other site will need besides the bundle.
     pub warnings: Vec<String>,
 }
 
@@ -230,7 +230,7 @@ fn check_size(sources: &[Artifact]) -> Result<(), KeepError> {
     Ok(())
 }
 
-/// Looks at the keys once for each kind, because a lock may have thousands of packages.
+/// Chooses the packages of the request's lock files. Looks at the keys once for each kind, because a lock may have thousands of packages.
 async fn choose_locked(
     artifacts: &Artifacts,
     request: &ExportRequest,
@@ -290,7 +290,8 @@ fn unanswered(MissingMember { id, name, reason }: &MissingMember, has_nothing: b
     ))
 }
 
-/// Without its list or its manifests, the other site would take a part for the whole. The page of a package is made anew there.
+/// Whether enough of an artifact is stored for a partial export. Without its list or its manifests, the other site would take a part for
+/// the whole. The page of a package is made anew there.
 fn can_travel(artifact: &Artifact) -> bool {
     let is_package = artifact.name.kind.has_index_pages();
     let has_file = artifact.files.iter().any(|file| file.missing.is_none());

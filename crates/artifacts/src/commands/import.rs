@@ -24,13 +24,13 @@ use crate::warm::KeepTime;
 /// How a bundle is imported.
 #[derive(Debug, Clone, Copy)]
 pub struct ImportRequest<'a> {
-    /// For the requests to the mirrors.
+    /// The operator on whose behalf the mirrors are asked.
     pub operator: &'a BundleOperator,
-    /// Who has asked for it.
+    /// Who has asked for the import.
     pub requester: &'a Requester,
-    /// Whether it makes names.
+    /// Whether the import stores whole artifacts, or only their blobs.
     pub mode: ImportMode,
-    /// `None`: its files may be evicted, and have one copy.
+    /// How long the files are kept. `None`: they may be evicted, and have one copy.
     pub keep: Option<KeepTime>,
     /// Whether an update goes without the versions for which the node lacks files of earlier bundles.
     pub skips_missing: bool,
@@ -75,7 +75,7 @@ impl Artifacts {
             .map_or(Ok(imported), |error| Err(error.after("the bundle is imported, but not kept")))
     }
 
-    /// Also returns the refusal, if the files are to be kept and do not fit.
+    /// Begins the lease for the files of a bundle. Also returns the refusal, if the files are to be kept and do not fit.
     async fn lease_bundle(
         &self,
         wanted: &[WantedPaths],
@@ -203,7 +203,7 @@ fn lock_holds(
     owners.filter(|owner| !holds_longer(owner)).map(addition).collect()
 }
 
-/// It has the names that `warm --keep` would give it, so `warm --keep 0` releases it.
+/// The hold for an imported version. It has the names that `warm --keep` would give it, so `warm --keep 0` releases it.
 fn hold_of(record: &ArtifactRecord, owner: Owner, time: KeepTime) -> NewHold {
     let tag = record
         .tags

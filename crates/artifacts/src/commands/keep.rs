@@ -106,7 +106,7 @@ impl Artifacts {
         kept
     }
 
-    /// Also returns the keys of the files whose bodies the command has had.
+    /// The additions to the ledger that make these holds. Also returns the keys of the files whose bodies the command has had.
     async fn additions_for(
         &self,
         operator: &BundleOperator,
@@ -212,7 +212,7 @@ fn is_imported_model(ledger: &Ledger, name: &str) -> bool {
         })
 }
 
-/// Names are listed and logged, and that of a path may hold a signature.
+/// The hold for a requested keep. Its names are redacted, because they are listed and logged, and a path may hold a signature.
 fn hold_of(keep: &WantedKeep) -> NewHold {
     let name = redacted(&keep.name);
     let typed_name = keep.typed_name.as_deref().map(redacted).filter(|typed| *typed != name);

@@ -14,10 +14,10 @@ const MAX_NAMES: usize = 100;
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeptNames {
-    /// The first names.
+    /// The first names, at most 100.
     #[serde(rename = "kept", skip_serializing_if = "BTreeSet::is_empty")]
     pub names: BTreeSet<String>,
-    /// The number of all.
+    /// The number of artifacts, including those that `names` leaves out.
     #[serde(rename = "kept_total", skip_serializing_if = "is_default")]
     pub total: usize,
 }
@@ -58,7 +58,7 @@ impl KeptNames {
         self.total.saturating_sub(self.names.len())
     }
 
-    /// Adds those of another purge. An unnamed artifact that both take counts twice.
+    /// Adds the artifacts of another purge. An unnamed artifact that both take counts twice.
     pub fn merge(&mut self, other: Self) {
         let unnamed = self.unnamed().saturating_add(other.unnamed());
         self.names.extend(other.names);

@@ -7,11 +7,11 @@ use crate::error::KeepError;
 use crate::inventory::{AliasSearch, Artifact, MissingMember};
 use crate::service::Artifacts;
 
-/// The digits of a short commit or digest. Git takes as few.
+/// How many digits a short commit or digest has. The minimum is that of git.
 const SHORT_DIGITS: std::ops::Range<usize> = 7..40;
 
 impl Artifacts {
-    /// The name that a text is, if the node has a mirror of its kind. Otherwise it is the key of one of the node's own objects.
+    /// Parses a text as an artifact's name, if the node has a mirror of its kind. Otherwise it is the key of one of the node's own objects.
     ///
     /// # Errors
     /// [`KeepError::Invalid`] if the name is malformed.

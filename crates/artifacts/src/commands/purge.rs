@@ -124,7 +124,8 @@ impl Artifacts {
         !tagged_keys.is_empty() || purges.iter().any(|purge| ledger.is_touched_by(purge))
     }
 
-    /// No command leases a file between the change of the ledger and the purge of the cache. The future must not be dropped.
+    /// Purges on a node outside a cluster. No command leases a file between the change of the ledger and the purge of the cache. The future
+    /// must not be dropped.
     async fn purge_alone(
         &self,
         forms: Vec<Purge>,
@@ -163,7 +164,7 @@ impl Artifacts {
         purged.and_then(|purged| written.map(|_| purged))
     }
 
-    /// Leaves the ledger as it is.
+    /// Carries out purges in the caches, and leaves the ledger as it is.
     pub(super) async fn purge_each(&self, purges: &[Purge]) -> Result<Purged, KeepError> {
         let mut total = Purged { objects: 0, complete: true };
         for what in purges {

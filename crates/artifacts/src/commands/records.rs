@@ -29,7 +29,7 @@ pub(crate) type RoutedRecord = (Arc<Route>, ArtifactRecord);
 pub(crate) struct LedgerAdditions {
     pub(crate) all: Vec<Addition>,
     addresses: BTreeSet<(MirrorId, Address)>,
-    /// That of the ledger when the first earlier record was read.
+    /// The position of the ledger when the first earlier record was read.
     as_of: Option<Position>,
 }
 
@@ -60,7 +60,7 @@ impl Artifacts {
         self.commit_additions(additions, requester).await
     }
 
-    /// For additions that set no hold.
+    /// Commits additions that set no hold, and so need no lease.
     pub(crate) async fn commit_additions(
         &self,
         additions: LedgerAdditions,
@@ -220,7 +220,8 @@ impl LedgerAdditions {
     }
 }
 
-/// Clients may have pulled files of a model besides the wanted ones. Their eviction must not make the keep incomplete.
+/// Marks the files of a model that are neither wanted nor kept as left out. Clients may have pulled files of a model besides the wanted
+/// ones. Their eviction must not make the keep incomplete.
 fn omit_pulled_files(
     record: &mut ArtifactRecord,
     stored: &Artifact,

@@ -27,7 +27,7 @@ const TOGETHER: usize = 32;
 pub struct ArtifactRemoval {
     /// The name of each version.
     pub removed: Vec<String>,
-    /// The objects: names, documents and bodies.
+    /// The number of purged objects: names, documents and bodies.
     pub purged: usize,
     /// The members for which the removal has to be repeated. Other absent ones follow it when they return.
     pub missing_members: Vec<MissingMember>,
@@ -179,7 +179,7 @@ impl Artifacts {
         self.keeps.ledger.commit(stamp, Action::Commit(None, command)).await.map(drop)
     }
 
-    /// For a cluster that has no ledger yet.
+    /// Purges the discards that the ledger does not use. Only for a cluster that has no ledger yet.
     async fn purge_unused(&self, discards: &[Discard]) -> Result<(), KeepError> {
         let is_used = |what: &Purge| {
             ledger_purge(what)
@@ -192,7 +192,8 @@ impl Artifacts {
     }
 }
 
-/// The plan may be outdated by the time of the change, so the ledger decides which of its keys are free.
+/// Turns a plan into a removal from the ledger. The plan may be outdated by the time of the change, so the ledger decides which of its keys
+/// are free.
 fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Removal {
     let mut removal = Removal::default();
     for records in &plan.records {

@@ -19,12 +19,12 @@ use crate::service::Artifacts;
 /// Stems that are checked at a time, so that the disks read while others are hashed.
 const AT_ONCE: usize = 4;
 
-/// The bytes of one replica of each file. The total rises if files have to be checked again.
+/// The progress of `verify`, in bytes of one replica of each file. The total rises if files have to be checked again.
 #[derive(Debug, Default)]
 pub struct VerifyProgress {
-    /// Those that are checked.
+    /// The bytes that have been checked.
     pub done_bytes: AtomicU64,
-    /// All of them.
+    /// The bytes to check in total.
     pub total_bytes: AtomicU64,
 }
 
@@ -34,12 +34,12 @@ pub struct Verification {
     artifacts: Arc<Artifacts>,
     names: Vec<String>,
     kept: KeptVersions,
-    /// As they were before the checks.
+    /// The chosen versions, as they were before the checks.
     chosen: Versions,
     histories: HashMap<String, StemHistory>,
 }
 
-/// By the name of each version and of its mirror.
+/// Artifacts by the name of their version and of their mirror.
 type Versions = BTreeMap<(String, Arc<str>), Artifact>;
 
 impl Artifacts {
@@ -82,7 +82,7 @@ impl Artifacts {
 }
 
 impl Verification {
-    /// Takes as long as the disks need to read all replicas twice.
+    /// Checks and mends the chosen artifacts. Takes as long as the disks need to read all replicas twice.
     ///
     /// # Errors
     /// The caches cannot be listed after the checks.
@@ -184,7 +184,7 @@ impl Verification {
         }
     }
 
-    /// Fetches only the damaged files, because no client may ever have wanted the missing ones.
+    /// Fetches files without a keep again. Fetches only the damaged files, because no client may ever have wanted the missing ones.
     async fn refetch_unkept(&self, artifact: &Artifact) {
         let Some(proxy) = self.artifacts.keeps.proxy() else { return };
         let files = artifact.files.iter().filter_map(|file| Some((file.stem()?, &file.path)));
@@ -207,7 +207,8 @@ impl Verification {
         self.histories.get(file.stem()?)
     }
 
-    /// Clients often pull only some files. That is no fault of a version which only the beginning of a name has selected.
+    /// Whether a missing file counts as a fault of this version. Clients often pull only some files. That is no fault of a version which
+    /// only the beginning of a name has selected.
     fn must_be_complete(&self, artifact: &Artifact) -> bool {
         let mut whole_names =
             self.names.iter().filter_map(|typed| typed.parse::<ArtifactName>().ok());
@@ -219,7 +220,7 @@ impl Verification {
             })
     }
 
-    /// `after` is `None` if nothing of the version is left.
+    /// The verdict on one version. `after` is `None` if nothing of the version is left.
     fn judge(
         &self,
         before: &Artifact,
@@ -303,7 +304,7 @@ impl Verification {
     }
 }
 
-/// An image with several tags counts once, by its worst row.
+/// Adds listed artifacts to `versions`. An image with several tags counts once, by its worst row.
 fn add_versions(versions: &mut Versions, found: Vec<Artifact>) {
     for artifact in found {
         let id = (artifact.versioned_name().to_string(), artifact.route.name().clone());

@@ -11,16 +11,16 @@ use crate::keep::StemCheck;
 pub struct VerifyReport {
     /// Whether all artifacts are sound now.
     pub sound: bool,
-    /// In the order of their names.
+    /// The checked versions, in the order of their names.
     pub artifacts: Vec<VerifiedArtifact>,
     /// The members that do not answer. Their replicas are not checked.
     pub missing_members: Vec<MissingMember>,
 }
 
-/// One version.
+/// The result of `verify` for one version.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct VerifiedArtifact {
-    /// With its commit, digest or version.
+    /// The name, with its commit, digest or version.
     pub name: String,
     /// The worst state of its files, lists and manifests.
     pub state: CheckState,
@@ -35,7 +35,7 @@ pub struct VerifiedArtifact {
 pub struct VerifiedFile {
     /// Its path in the repository, or the digest of a layer.
     pub name: String,
-    /// Its length.
+    /// The length of the file in bytes.
     pub bytes: Option<u64>,
     /// The digest that its service states.
     pub digest: Option<String>,
@@ -45,21 +45,21 @@ pub struct VerifiedFile {
     pub damaged_on: BTreeSet<u64>,
 }
 
-/// From the best to the worst.
+/// The state of a file or a version after `verify`, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckState {
     /// All replicas were sound.
     Sound,
-    /// Some were damaged or missing, and all are sound now.
+    /// Some replicas were damaged or missing, and all are sound now.
     Mended,
     /// A replica could not be read.
     Unchecked,
     /// A replica could not be made again.
     Degraded,
-    /// It lacks its digest, and nothing tells which of its slices are wrong.
+    /// The file does not match its digest, and nothing tells which of its slices are wrong.
     Damaged,
-    /// No member that answers has all of it.
+    /// No member that answers has all of the file.
     Missing,
 }
 
@@ -77,7 +77,7 @@ impl CheckState {
         self <= Self::Mended
     }
 
-    /// Its word in the JSON.
+    /// The state's word in the JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Sound => "sound",
@@ -100,7 +100,7 @@ impl CheckState {
 }
 
 impl StemHistory {
-    /// A gap is left to the inventory, because another response may stand in.
+    /// The state that follows from the checks. A gap is left to the inventory, because another response may stand in.
     pub(super) fn state(&self) -> CheckState {
         let is_flawed = |check: &StemCheck| !check.damaged.is_empty() || check.lacks_replicas;
         match () {

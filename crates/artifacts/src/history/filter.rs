@@ -18,7 +18,8 @@ pub(super) enum HistoryFilter {
 }
 
 impl HistoryFilter {
-    /// A name is only read as a beginning if no entry has that repository, so `org/model` does not bring `org/model-large` along.
+    /// Parses the text that `history` was given. A name is only read as a beginning if no entry has that repository, so `org/model` does
+    /// not bring `org/model-large` along.
     pub(super) fn read(
         typed: &str,
         is_exact: bool,
@@ -118,7 +119,8 @@ fn purged_text(entry: &HistoryEntry) -> Option<&str> {
     }
 }
 
-/// The ledger does not know the artifacts that clients have merely pulled, so the key or the prefix of a purge has to tell.
+/// Whether a purged key or prefix lies within a name. The ledger does not know the artifacts that clients have merely pulled, so the key or
+/// the prefix of a purge has to tell.
 fn is_within(purged: &str, name: &ArtifactName, routes: &Routes) -> bool {
     let path = format!("{purged}/").to_lowercase();
     is_key_of(purged, name, routes)

@@ -30,15 +30,15 @@ pub struct HistoryRequest {
 /// The answer of `/api/changes`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ChangeList {
-    /// The newest first.
+    /// The matching changes, the newest first.
     pub changes: Vec<ListedChange>,
-    /// Their number without the limit.
+    /// The number of matching changes, without the limit.
     pub total: usize,
-    /// The latest purge that covers the name and is not among them. Nothing tells whether it has taken pulled files of that name.
+    /// The latest purge that covers the name and is not among `changes`. Nothing tells whether it has taken pulled files of that name.
     pub wider_purge: Option<ListedChange>,
     /// The time of the latest entry that the history has dropped.
     pub dropped_until_ms: Option<u64>,
-    /// As in the request.
+    /// The value of [`HistoryRequest::shows_clients`].
     pub shows_clients: bool,
     /// `false`: this member may lack the latest changes of its cluster.
     pub is_current: bool,
@@ -49,7 +49,7 @@ pub struct ChangeList {
 pub struct ListedChange {
     /// The number of the change in the ledger.
     pub number: u64,
-    /// In milliseconds since the Unix epoch.
+    /// The time of the change, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// What has happened.
     pub action: HistoryAction,
@@ -59,9 +59,9 @@ pub struct ListedChange {
     pub client: Option<String>,
     /// What a removal or a purge has named.
     pub target: Option<String>,
-    /// Those of its versions and held paths that the request selects.
+    /// The change's versions and held paths that the request selects.
     pub artifacts: Vec<HistoryItem>,
-    /// The number of those for which the entry had no room.
+    /// The number of artifacts for which the entry had no room.
     pub more_artifacts: usize,
 }
 

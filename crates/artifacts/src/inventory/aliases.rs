@@ -27,7 +27,7 @@ pub(crate) struct AliasSearch {
 pub(crate) struct FoundAliases(BTreeMap<(Option<String>, String), BTreeSet<String>>);
 
 impl AliasSearch {
-    /// `None`: none of these comes from a hub.
+    /// The search for these artifacts. `None`: none of them comes from a hub.
     pub(crate) fn of(artifacts: &[Artifact]) -> Option<Self> {
         let models = || artifacts.iter().filter(|artifact| is_of_hub(artifact));
         let prefixes: BTreeSet<_> =
@@ -84,7 +84,7 @@ fn is_of_hub(artifact: &Artifact) -> bool {
     artifact.name.kind.is_hub() && !artifact.is_own_model()
 }
 
-/// Prefers the description that the node itself renews.
+/// The key of a repository's stored description. Prefers the description that the node itself renews.
 fn description_key(repository: &StoredRepository) -> Option<String> {
     let descriptions = repository.keys.iter().filter(|key| {
         let request = HubRequest::of(repository.preset, &key.place());
@@ -94,7 +94,7 @@ fn description_key(repository: &StoredRepository) -> Option<String> {
     Some(descriptions.max_by_key(|key| key.target().ends_with("/revision/main"))?.key.clone())
 }
 
-/// `None`: it still has this name.
+/// The new name that a description gives a model. `None`: it still has this name, or the description is unreadable.
 fn present_name(name: &str, description: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct Description {

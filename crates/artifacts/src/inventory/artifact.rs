@@ -17,19 +17,19 @@ const MIN_COMMIT_DIGITS: usize = 7;
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Artifact {
-    /// Only that of an image has a version: its tag, or else its digest.
+    /// The artifact's name. Only an image's name has a version: its tag, or else its digest.
     pub name: ArtifactName,
-    /// The mirror that has it.
+    /// The mirror that has the artifact.
     pub route: Arc<Route>,
     /// The commit, the digest of the manifest, or the version of a package. `None`: the node has only layers of the image.
     pub revision: Option<String>,
-    /// The branches and tags that lead to it.
+    /// The branches and tags that lead to this version.
     pub pointers: Vec<String>,
-    /// Those that lead to it only without the service, because their present version is incomplete.
+    /// The branches and tags that lead here only without the service, because their present version is incomplete.
     pub fallback_for: Vec<String>,
     /// The signatures and referrers of an image. The files and manifests of the complete ones count as its own.
     pub attachments: Vec<Attachment>,
-    /// Whether it is such an attachment of another version, and is only shown if it is named.
+    /// Whether this is a signature or referrer of another version, and is only shown if it is named.
     pub(super) is_attached: bool,
     /// Its stored records, one for each index.
     pub(crate) records: Vec<ArtifactRecord>,
@@ -45,7 +45,7 @@ pub struct Artifact {
     pub has_lost_lists: bool,
     /// Whether only its tag leads to the manifest of an image. Docker and containerd go on to the URL with its digest, and fail there.
     pub lacks_digest_url: bool,
-    /// In the order of their names. Those of an image are its layers and configurations.
+    /// The files, in the order of their names. Those of an image are its layers and configurations.
     pub files: Vec<ArtifactFile>,
     /// The stored lists, descriptions, manifests and index pages. A manifest stands before those that it refers to.
     pub documents: Vec<ArtifactDocument>,
@@ -64,9 +64,9 @@ pub struct Artifact {
 /// A manifest that says something about an image.
 #[derive(Debug, Clone)]
 pub struct Attachment {
-    /// That of the manifest.
+    /// The digest of the manifest.
     pub digest: String,
-    /// `None`: clients find it among the referrers.
+    /// The tag of the manifest. `None`: clients find it among the referrers.
     pub tag: Option<String>,
     /// Whether all its layers are stored.
     pub is_complete: bool,
@@ -79,7 +79,7 @@ pub struct Attachment {
 pub struct ArtifactFile {
     /// Its path in the repository, or the digest of a layer.
     pub name: String,
-    /// A path below the mirror's that leads to it. If its body lies beside a name, it is the path of that name.
+    /// A path below the mirror's that leads to the file. If its body lies beside a name, it is the path of that name.
     pub path: String,
     /// Its length in bytes.
     pub len: Option<u64>,
@@ -87,13 +87,13 @@ pub struct ArtifactFile {
     pub digest: Option<Digest>,
     /// The bytes that a client would get without the service.
     pub stored_bytes: u64,
-    /// `None`: it is stored whole.
+    /// Why the file is missing. `None`: it is stored whole.
     pub missing: Option<MissingReason>,
     /// Whether the keep of its version covers it.
     pub is_kept: bool,
     /// The key of its body. That of a blob is known even if it is not stored.
     pub body_key: Option<String>,
-    /// Whether the repository has a name for it.
+    /// Whether the repository has a name for the file.
     pub(super) is_named: bool,
     /// Whether a cache has its body, with or without a name.
     pub(super) has_body: bool,
@@ -114,15 +114,15 @@ pub struct ArtifactDocument {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingReason {
-    /// No client has fetched all of it, or that is so long ago that the node has no trace of it.
+    /// No client has fetched all of the file, or that is so long ago that the node has no trace of it.
     NeverFetched,
-    /// It has made room for other objects.
+    /// The file was evicted to make room for other objects.
     Evicted,
-    /// It is longer than the largest object.
+    /// The file is longer than the largest object.
     TooLarge,
-    /// It is kept, and was damaged or lies on a disk or member that is away.
+    /// The file is kept, and was damaged or lies on a disk or member that is away.
     Lost,
-    /// `--include` or `--exclude` has left it out, so its artifact is complete without it.
+    /// `--include` or `--exclude` has left the file out, so its artifact is complete without it.
     NotChosen,
 }
 
@@ -140,12 +140,12 @@ impl MissingReason {
 }
 
 impl ArtifactFile {
-    /// The stem under which its body lies.
+    /// The stem under which the file's body lies.
     pub fn stem(&self) -> Option<&str> {
         Some(ResponseKey::parse(self.body_key.as_ref()?).kept_stem())
     }
 
-    /// Why it keeps its artifact from being complete.
+    /// Why the file keeps its artifact from being complete. `None`: it is stored, or was not chosen.
     pub fn fault(&self) -> Option<MissingReason> {
         self.missing.filter(|why| *why != MissingReason::NotChosen)
     }
@@ -157,14 +157,14 @@ impl Artifact {
         ArtifactName { version: self.revision.clone(), ..self.name.clone() }
     }
 
-    /// The ID that it has in the ledger, or would have. `None`: it is no version of a kind with records.
+    /// The ID that this version has in the ledger, or would have. `None`: it is no version of a kind with records.
     pub(crate) fn item_id(&self) -> Option<ItemId> {
         let kind = RecordKind::of(self.name.kind.about().name)?;
         let mirror = MirrorId::new(kind.name(), &self.route.root()?);
         Some(RepositoryId::new(mirror, &self.name.repository).version(self.revision.as_deref()?))
     }
 
-    /// Whether a name with this version, or with none, stands for it.
+    /// Whether a name with this version, or with none, stands for this artifact.
     pub fn has_version(&self, version: Option<&str>) -> bool {
         let Some(version) = version else { return true };
         let is_short = self.name.kind.is_hub() && version.len() >= MIN_COMMIT_DIGITS;
@@ -174,22 +174,22 @@ impl Artifact {
             || self.pointers.iter().any(|pointer| pointer == version)
     }
 
-    /// Whether it was imported from a folder, so that no service has it.
+    /// Whether the model was imported from a folder, so that no service has it.
     pub fn is_own_model(&self) -> bool {
         self.records.iter().any(|record| record.is_own)
     }
 
-    /// Whether clients get it if they name no version.
+    /// Whether clients get this version if they name no version.
     pub fn is_default(&self) -> bool {
         self.name.kind.default_version().is_some_and(|default| self.has_version(Some(default)))
     }
 
-    /// Whether each client can pull it without the service. `ls`, `stat` and health go by this.
+    /// Whether each client can pull the artifact without the service. `ls`, `stat` and health go by this.
     pub fn is_complete(&self) -> bool {
         self.has_all_parts() && !self.lacks_digest_url
     }
 
-    /// Whether its lists and files are all stored. That is enough for an export, and for its tag to stay with it.
+    /// Whether the artifact's lists and files are all stored. That is enough for an export, and for its tag to stay with it.
     pub(crate) fn has_all_parts(&self) -> bool {
         self.is_listed
             && !self.has_lost_lists

@@ -1,4 +1,4 @@
-//! [`SiteCaches`]: those that the inventory asks.
+//! [`SiteCaches`]: the caches that the inventory asks.
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,9 +23,9 @@ pub(crate) struct SiteCaches {
 /// A member of the cluster whose answer is missing, as clients are shown it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingMember {
-    /// Its number.
+    /// The member's number.
     pub id: u64,
-    /// Its name.
+    /// The member's name.
     pub name: String,
     /// Why its answer is missing.
     pub reason: String,

@@ -12,12 +12,12 @@ const MAX_PLACES: usize = 32;
 /// A file whose body has to be looked for.
 pub(super) struct UnmeasuredFile<'a> {
     pub(super) name: String,
-    /// Below the mirror's.
+    /// The path, relative to the mirror's path.
     pub(super) path: String,
     pub(super) content: FileContent,
     /// How the URLs of its service begin.
     pub(super) root: &'a str,
-    /// Whether a name opens it.
+    /// Whether a stored name leads to the file.
     pub(super) is_named: bool,
     /// The names beside which its body may lie.
     pub(super) places: Vec<&'a StoredKey>,
@@ -30,7 +30,7 @@ pub(super) struct UnmeasuredFile<'a> {
 pub(super) struct FileContent {
     pub(super) len: Option<u64>,
     pub(super) digest: Option<Digest>,
-    /// Only if it is not made from the digest.
+    /// The file's `ETag`, unless that is made from the digest.
     pub(super) etag: Option<String>,
 }
 

@@ -17,15 +17,15 @@ use super::tags;
 /// The keys of an image, sorted out.
 #[derive(Default)]
 struct ImageKeys<'a> {
-    /// By the digest of the layer.
+    /// The keys of layers, by digest.
     blobs: BTreeMap<String, Vec<&'a StoredKey>>,
-    /// Those of manifests, by tag or digest.
+    /// The keys of manifests, by tag or digest.
     references: BTreeMap<String, Vec<&'a StoredKey>>,
-    /// Those of the lists of referrers, by the digest of their subject.
+    /// The keys of the lists of referrers, by the digest of their subject.
     referrers: BTreeMap<String, Vec<&'a StoredKey>>,
     /// The digest of each tag.
     tags: BTreeMap<String, String>,
-    /// When the registry has last spoken of each.
+    /// When the registry last answered for each tag, in milliseconds since the Unix epoch.
     sent_ms: HashMap<String, u64>,
     /// When each manifest was first stored, by its digest.
     stored_ms: HashMap<String, u64>,
@@ -38,7 +38,7 @@ struct ImageKeys<'a> {
 
 struct NamedManifest {
     document: ArtifactDocument,
-    /// `None`: its body is not stored.
+    /// The parsed manifest. `None`: its body is not stored.
     parsed: Option<ImageManifest>,
 }
 
@@ -137,7 +137,7 @@ impl ImageKeys<'_> {
         }
     }
 
-    /// Also returns the digests of its stored manifests.
+    /// The artifact for one tag or digest. Also returns the digests of its stored manifests.
     async fn version(
         &self,
         repository: &StoredRepository,

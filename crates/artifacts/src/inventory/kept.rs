@@ -14,7 +14,7 @@ pub trait Holdings {
     /// At least the keeps of the repositories that a name selects.
     fn keeps(&self, name: &ArtifactName) -> Vec<KeptVersion>;
 
-    /// Those of them that have records.
+    /// The repositories that a name selects and that have records.
     fn recorded(&self, name: &ArtifactName) -> Vec<String>;
 
     /// The records of one repository.
@@ -24,7 +24,7 @@ pub trait Holdings {
 /// The keep of one version.
 #[derive(Debug)]
 pub struct KeptVersion {
-    /// With its commit, digest or version.
+    /// The name, with its commit, digest or version.
     pub name: ArtifactName,
     /// Its files and documents.
     pub responses: Vec<KeptResponse>,
@@ -35,22 +35,22 @@ pub struct KeptVersion {
 pub struct KeptResponse {
     /// The URL with which its keys begin.
     pub stem: String,
-    /// At the node.
+    /// The path by which clients ask the node.
     pub path: String,
     /// The key of its body, if that lies under its digest.
     pub blob: Option<String>,
     /// The length of its body.
     pub bytes: u64,
-    /// Whether it was there when the keep was made. Only then can it be lost.
+    /// Whether the response was stored when the keep was made. Only then can it be lost.
     pub was_stored: bool,
 }
 
 /// The part of a keep that lies in one repository of one mirror.
 pub(super) struct RepositoryKeep {
     pub(super) route: Arc<Route>,
-    /// As [`Subject::repository`].
+    /// The name of the repository, as in [`Subject::repository`].
     pub(super) repository: String,
-    /// The same as it was typed.
+    /// The name of the repository as it was typed.
     pub(super) spelled: String,
     pub(super) version: String,
     pub(super) places: Vec<KeptPlace>,
@@ -65,7 +65,7 @@ pub(super) struct KeptPlace {
 }
 
 impl KeptVersion {
-    /// Sorts its paths by their mirrors.
+    /// Sorts the keep's paths by their mirrors.
     pub(super) fn split(self, routes: &Routes, owners: &mut KeyOwners<'_>) -> Vec<RepositoryKeep> {
         let name = self.name;
         let mut parts = BTreeMap::<_, Vec<_>>::new();
@@ -114,7 +114,7 @@ impl RepositoryKeep {
         self.places.iter().filter(|place| place.response.was_stored)
     }
 
-    /// The branches and tags by which it was kept. They may have moved since.
+    /// The branches and tags by which the version was kept. They may have moved since.
     pub(super) fn pointers(&self, preset: &dyn Preset) -> BTreeSet<&str> {
         let versioned = self.stored().filter(|place| place.subject.version.is_some());
         versioned.filter_map(|place| pointer_in(preset, &place.subject)).collect()

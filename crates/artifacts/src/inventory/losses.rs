@@ -19,7 +19,8 @@ struct LossSearch<'a> {
     is_image: bool,
 }
 
-/// `targets` says where the branches of a model point, also if nothing of that commit is stored.
+/// Adds the lost versions, files and tags to `versions`. `targets` says where the branches of a model point, also if nothing of that commit
+/// is stored.
 pub(super) async fn add(
     repository: &StoredRepository,
     batch: &ProbeBatch,

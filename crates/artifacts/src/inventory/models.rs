@@ -21,9 +21,9 @@ const DELIMITERS: &AsciiSet = &CONTROLS.add(b'%').add(b';').add(b'\\');
 /// A name of a file, or its body, in one revision.
 struct FileKey<'a> {
     key: &'a StoredKey,
-    /// As the client has named it.
+    /// The commit, branch or tag, as the client has named it.
     revision: String,
-    /// `None`: it opens nothing, or another name of the file stands for it.
+    /// The commit that the name belongs to. `None`: it leads to no file, or another name of the file stands for it.
     commit: Option<String>,
     content: FileContent,
 }
@@ -41,20 +41,20 @@ struct CommitList<'a> {
 /// The keys of a repository, sorted out.
 #[derive(Default)]
 struct ModelKeys<'a> {
-    /// By the path of the file.
+    /// The keys of files, by the path of the file.
     files: BTreeMap<String, Vec<FileKey<'a>>>,
-    /// Each with the revision that it is about.
+    /// The keys of documents, each with the revision that it is about.
     documents: Vec<(&'a StoredKey, String)>,
     lists: BTreeMap<String, CommitList<'a>>,
     /// The newest word on where each branch or tag points: its time, and the commit.
     pointers: BTreeMap<String, (u64, String)>,
-    /// Where the service has said that they point.
+    /// Where the service has said that branches and tags point.
     sightings: TagSightings,
     /// When the first list or name of each commit was stored.
     stored_ms: BTreeMap<String, u64>,
 }
 
-/// Also returns the commit of each branch and tag, and their earlier ones.
+/// The versions of a repository. Also returns the commit of each branch and tag, and their earlier ones.
 pub(super) async fn versions(
     repository: &StoredRepository,
     batch: &ProbeBatch,
@@ -157,7 +157,8 @@ impl<'a> ModelKeys<'a> {
         }
     }
 
-    /// The path of most names tells their commit, and its list their digest. Only the other heads are read.
+    /// Finds the commit and the content of each stored name. The path of most names tells their commit, and its list their digest. Only the
+    /// other heads are read.
     async fn read_names(&mut self, batch: &ProbeBatch) {
         let mut unread = Vec::new();
         let mut branches = HashSet::new();
@@ -344,7 +345,7 @@ fn is_page_of_list(key: &StoredKey, commit: &str) -> bool {
         && query.split('&').any(|parameter| parameter.eq_ignore_ascii_case("recursive=true"))
 }
 
-/// Empty for the first page.
+/// The `cursor` parameter of a list's URL. Empty for the first page.
 fn cursor_in(target: &str) -> String {
     let cursor = target.split(['?', '&']).find_map(|parameter| parameter.strip_prefix("cursor="));
     percent_decode_str(cursor.unwrap_or_default()).decode_utf8_lossy().into_owned()

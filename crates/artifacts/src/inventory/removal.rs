@@ -15,12 +15,12 @@ use super::kept::{is_commit, pointer_in};
 use super::repository::StoredRepository;
 use super::service::Inventory;
 
-/// What has to be purged.
+/// The purges and the changes of the ledger that remove some artifacts.
 #[derive(Debug, Default)]
 pub struct RemovalPlan {
     /// The artifacts that go.
     pub artifacts: Vec<Artifact>,
-    /// Their names and documents, and the bodies that lie beside those.
+    /// The purges of the artifacts' names and documents, and the bodies that lie beside those.
     pub names: Vec<Purge>,
     /// The number of objects that these purges cover.
     pub objects: usize,
@@ -34,9 +34,9 @@ pub struct RemovalPlan {
     pub(crate) spared_stems: HashSet<String>,
     /// If the name has a version: the revisions, tags and digests that go, by which a member that is away finds its responses.
     pub(crate) references: BTreeSet<String>,
-    /// The same for each model or image that `prune` takes versions from, with the name of one of those.
+    /// As `references`, for each model or image that `prune` takes versions from, with the name of one of those.
     pub(crate) pruned_references: Vec<(ArtifactName, BTreeSet<String>)>,
-    /// What goes from the ledger.
+    /// The versions and tags to remove from the ledger.
     pub records: Vec<RecordRemoval>,
 }
 
@@ -48,12 +48,12 @@ pub struct RecordRemoval {
     /// The versions that go.
     pub versions: BTreeSet<String>,
     pub(crate) repository: RepositoryId,
-    /// They go wholly, or they would lead to an earlier version.
+    /// The tags to remove. Their earlier targets go too, or the tags would lead to an earlier version.
     pub(crate) tags: BTreeSet<String>,
 }
 
 impl RecordRemoval {
-    /// `None`: it would take nothing.
+    /// The removal of these versions and tags. `None`: it would take nothing.
     fn of(
         stored: &StoredRepository,
         versions: BTreeSet<String>,
@@ -79,14 +79,14 @@ impl RecordRemoval {
 
 struct RemovalPlanner<'a> {
     name: &'a ArtifactName,
-    /// A member that is away may have other versions.
+    /// Whether a member is away, which may have other versions.
     lacks_member: bool,
     /// For `prune`: the revisions that go from the present repository. Nothing else goes then.
     chosen: Option<HashSet<String>>,
     plan: RemovalPlan,
     /// The blobs that other names have.
     shared: HashSet<String>,
-    /// The purges that one for their folder can replace.
+    /// By folder, the purges that one purge of the whole folder can replace.
     folders: BTreeMap<String, Vec<Purge>>,
 }
 
@@ -322,7 +322,8 @@ impl RemovalPlanner<'_> {
         self.plan.artifacts.extend(going);
     }
 
-    /// A record also leads to the files of a version whose list or manifest is gone. Returns their URLs.
+    /// Plans the removal of the going versions' records. A record also leads to the files of a version whose list or manifest is gone.
+    /// Returns their URLs.
     fn add_records(
         &mut self,
         repository: &StoredRepository,

@@ -14,13 +14,13 @@ use super::kept::RepositoryKeep;
 pub(super) struct StoredRepository {
     pub(super) route: Arc<Route>,
     pub(super) preset: &'static dyn Preset,
-    /// As [`Subject::repository`].
+    /// The name of the repository, as in [`Subject::repository`].
     pub(super) name: String,
-    /// In their order.
+    /// The repository's stored keys, sorted.
     pub(super) keys: Vec<StoredKey>,
     pub(super) keeps: Vec<RepositoryKeep>,
     pub(super) records: Vec<StoredRecord>,
-    /// By version.
+    /// The pulls by clients, by version.
     pub(super) pulls: HashMap<String, PullCount>,
     /// The length of the largest file that the mirror stores.
     pub(super) max_len: u64,

@@ -23,7 +23,7 @@ use super::{images, losses, models, packages, tags};
 /// Repositories whose lists are in memory at a time.
 const TOGETHER: usize = 128;
 
-/// In milliseconds since the Unix epoch, by repository and version.
+/// The times of the last pulls in milliseconds since the Unix epoch, by repository and version.
 pub(crate) type LastPulls = HashMap<(String, String), u64>;
 
 /// The artifacts in the caches of a node or a cluster. All its methods block, and count no object as used.
@@ -40,9 +40,9 @@ pub struct Inventory<'a> {
 /// The file that a name stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileState {
-    /// Its length in bytes.
+    /// The file's length in bytes.
     pub len: u64,
-    /// How many of them are stored.
+    /// The number of the file's bytes that are stored.
     pub stored_bytes: u64,
 }
 
@@ -79,7 +79,7 @@ impl<'a> Inventory<'a> {
     /// As [`Self::each`], for some repositories of a kind.
     ///
     /// # Errors
-    /// The same.
+    /// The errors of [`Self::each`].
     pub fn each_among(
         &self,
         kind: &'static dyn Preset,
@@ -189,8 +189,7 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// Those of the selected repositories that have a name which is not kept. Of a package, each response counts as a name. It reads
-    /// only keys.
+    /// The selected repositories that have a name which is not kept. Of a package, each response counts as a name. It reads only keys.
     ///
     /// # Errors
     /// A cache cannot be read, or has too many keys below the name.

@@ -18,7 +18,7 @@ impl TagSightings {
         *last_ms = sent_ms.max(*last_ms);
     }
 
-    /// When the service has last spoken of each.
+    /// When the service last answered for each tag, in milliseconds since the Unix epoch.
     pub(super) fn last_ms(&self) -> HashMap<String, u64> {
         self.0
             .iter()

@@ -22,7 +22,7 @@ impl Keeps {
         cluster.members().into_iter().filter(|member| cluster.answers(*member)).collect()
     }
 
-    /// Calls one of them. `timeout` holds only for the others, because each wait of this node has its own limit.
+    /// Calls this node or another member. `timeout` holds only for the others, because each wait of this node has its own limit.
     pub(super) async fn call(
         &self,
         member: u64,

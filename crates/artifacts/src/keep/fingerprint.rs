@@ -8,7 +8,7 @@ use crate::cluster::Fingerprint;
 
 #[derive(Debug, Default)]
 pub(super) struct PartHasher {
-    /// Has had all parts so far. `None`: no digest is wanted.
+    /// The hasher of the whole body, which has had all parts so far. `None`: no digest is wanted.
     pub(super) body: Option<Hasher>,
 }
 

@@ -25,7 +25,7 @@ pub(super) struct LocalLeases {
     running: Mutex<BTreeSet<LeaseId>>,
 }
 
-/// It is given up when it is dropped.
+/// The lease of one running command. Dropping it ends the lease.
 #[derive(Debug)]
 pub(crate) struct CommandLease {
     leases: Arc<LocalLeases>,
@@ -64,7 +64,8 @@ impl LocalLeases {
         }
     }
 
-    /// Those of this node that no command has: it has left or was killed, or its end did not reach the log. No lease may begin meanwhile.
+    /// This node's leases without a command: the command has left or was killed, or its end did not reach the log. No lease may begin
+    /// meanwhile.
     pub(super) fn abandoned(&self) -> Vec<Expiry> {
         let ledger = self.ledger.copy.read();
         let mut running = self.running.lock();
@@ -79,7 +80,7 @@ impl LocalLeases {
 }
 
 impl CommandLease {
-    /// Leaves it to a client, which has to renew or end it.
+    /// Leaves the lease to a client, which has to renew or end it.
     pub(super) fn handed_over(mut self) -> Self {
         self.is_over = true;
         self
@@ -97,7 +98,7 @@ impl CommandLease {
             .phase())
     }
 
-    /// Those of these files that it lacks.
+    /// The files among these that the lease does not cover yet.
     pub(super) fn lacking<'a>(&self, files: impl Iterator<Item = &'a File>) -> Vec<File> {
         let ledger = self.leases.ledger.copy.read();
         let lease = ledger.leases().get(&self.id);
@@ -112,7 +113,7 @@ impl CommandLease {
             .map(drop)
     }
 
-    /// Renews it for as long as some work takes. The commit reports a failure that lasts.
+    /// Renews the lease for as long as some work takes. The commit reports a failure that lasts.
     pub(crate) async fn during<T>(&self, work: impl Future<Output = T>) -> T {
         let renewing = async {
             loop {
@@ -139,7 +140,7 @@ impl CommandLease {
         Ok(())
     }
 
-    /// Gives it up, unless it was committed. If that fails, it counts as [abandoned](LocalLeases::abandoned).
+    /// Ends the lease, unless it was committed. If that fails, it counts as [abandoned](LocalLeases::abandoned).
     pub(crate) async fn end(mut self) {
         if let Some(ending) = self.begin_end() {
             drop(timeout(END_TIMEOUT, ending).await);

@@ -17,9 +17,9 @@ use crate::placement::{Placement, at_offset};
 /// What becomes of a body that lacks slices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IncompleteBodies {
-    /// An import brings all slices anyway.
+    /// Drop the body, because an import brings all slices anyway.
     Drop,
-    /// A download fetches only the missing ones.
+    /// Move the body to its holders, because a download fetches only the missing slices.
     Move,
 }
 

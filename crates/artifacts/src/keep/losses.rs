@@ -9,13 +9,13 @@ use super::messages::KeepLoss;
 /// The results of the last censuses.
 #[derive(Debug, Default)]
 pub(super) struct KnownLosses {
-    /// `None` until the first census has ended.
+    /// The losses that this node has found. `None` until the first census has ended.
     pub(super) local: watch::Sender<Option<Vec<KeepLoss>>>,
     pub(super) of_others: Mutex<Vec<KeepLoss>>,
 }
 
 impl KnownLosses {
-    /// Those of all members together, by name.
+    /// The losses of all members together, by name.
     pub(super) fn all(&self) -> Vec<KeepLoss> {
         let mut all = BTreeMap::<String, KeepLoss>::new();
         for loss in self.local.borrow().iter().flatten().chain(&*self.of_others.lock()) {

@@ -41,7 +41,7 @@ const PROBE: &str = "\u{1}room";
 pub(super) struct KeepMembers {
     pub(super) ledger: Arc<SiteLedger>,
     pub(super) storage: KeepStorage,
-    /// Set once the node has routes.
+    /// The node's proxy, set once the node has routes.
     pub(super) proxy: OnceLock<Arc<Proxy>>,
     pub(super) losses: KnownLosses,
     /// For each import that runs at this node, the stem of the body that it is storing.
@@ -79,7 +79,7 @@ impl KeepMembers {
         drop(timeout(ABSENCE_TIMEOUT, join_all(self.others().into_iter().map(until_known))).await);
     }
 
-    /// What any member has under each stem. The answers do not say which slices of a striped body each one has.
+    /// The merged content of all members under each stem. The answers do not say which slices of a striped body each one has.
     pub(super) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
         let mut all = Vec::new();
         for stems in batches(stems) {
@@ -137,7 +137,7 @@ impl KeepMembers {
         join_all(members.map(of_member)).await.concat()
     }
 
-    /// `None` stands for this node.
+    /// Asks one member for a page of its kept keys with a tag. A `member` of `None` stands for this node.
     async fn tagged_at(&self, member: Option<u64>, tag: &str, cursor: u64) -> Option<MemberAnswer> {
         match self.ledger.cluster().map(Arc::as_ref).zip(member) {
             Some((cluster, member)) => {
@@ -192,7 +192,7 @@ impl KeepMembers {
         }
     }
 
-    /// The error of a change, with such a message.
+    /// The error of a change, with the message of [`Self::refusal`] if there is one.
     pub(super) fn explained(&self, error: KeepError) -> KeepError {
         let KeepError::Cache(cause) = &error else { return error };
         self.refusal(cause).map_or(error, KeepError::NoRoom)

@@ -21,7 +21,7 @@ pub struct KeepRequest {
     /// The `Host` with which the files are fetched from the node. Routes for one host need it, and so do documents with links.
     #[serde(default)]
     pub host: String,
-    /// What is to be kept.
+    /// The versions and paths to keep.
     pub keeps: Vec<WantedKeep>,
     /// The lease under which the files were fetched. The request is then refused unless all files with `bytes` are stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,7 +32,7 @@ pub struct KeepRequest {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LeaseRequest {
-    /// As in [`KeepRequest::host`].
+    /// The `Host` of the requests, as in [`KeepRequest::host`].
     #[serde(default)]
     pub host: String,
     /// The lease to renew. If it has ended, a request with files begins another one.
@@ -46,7 +46,7 @@ pub struct LeaseRequest {
 /// A lease that is in force.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct LeaseAnswer {
-    /// Its number.
+    /// The lease's number.
     pub lease: u64,
 }
 
@@ -60,15 +60,15 @@ pub struct WantedKeep {
     /// The name as it was typed, such as `docker:team/app:3`. It releases the keep too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub typed_name: Option<String>,
-    /// For how long from now. Give either this or `forever`.
+    /// How long the keep lasts from now, in milliseconds. Give either this or `forever`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_ms: Option<u64>,
-    /// Whether it has no end.
+    /// Whether the keep has no end.
     #[serde(default)]
     pub forever: bool,
     /// All paths that clients need: files by commit or digest and by branch or tag, descriptions, lists, manifests and index pages.
     pub files: Vec<WantedFile>,
-    /// The digest of the lock file that asks for it.
+    /// The digest of the lock file that asks for the keep.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<String>,
 }
@@ -77,7 +77,7 @@ pub struct WantedKeep {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WantedFile {
-    /// With its query, and percent-encoded as in a request.
+    /// The path with its query, percent-encoded as in a request.
     pub path: String,
     /// `sha256:HEX`, for a file that a hub or registry stores under its digest. Others are ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -94,24 +94,24 @@ pub struct WantedFile {
 /// be none.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct KeepList {
-    /// By name.
+    /// The keeps, sorted by name.
     pub keeps: Vec<KeepSummary>,
 }
 
 /// One keep.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct KeepSummary {
-    /// As in the request.
+    /// The name of the version or path, as in [`WantedKeep::name`].
     pub name: String,
-    /// The names by which it was kept.
+    /// The names that were typed to make the keep.
     pub typed_names: Vec<String>,
-    /// `None`: forever.
+    /// The end of the keep, in milliseconds since the Unix epoch. `None`: forever.
     pub kept_until_ms: Option<u64>,
     /// The number of its paths.
     pub paths: usize,
-    /// Those of its files.
+    /// The total length of the keep's files in bytes.
     pub bytes: u64,
-    /// Set if some of them have too few replicas.
+    /// Set if some of the keep's files have too few replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortage: Option<ReplicaShortage>,
 }
@@ -119,16 +119,16 @@ pub struct KeepSummary {
 /// One hold of a version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct HoldSummary {
-    /// That of its owner: `exact`, `name`, `lock`, `bundle` or `unknown`.
+    /// The kind of the hold's owner: `exact`, `name`, `lock`, `bundle` or `unknown`.
     pub kind: &'static str,
     /// The name, or the digest of the lock file or bundle.
     pub owner: Option<String>,
-    /// `None`: forever.
+    /// The end of the hold, in milliseconds since the Unix epoch. `None`: forever.
     pub until_ms: Option<u64>,
 }
 
 impl KeepSummary {
-    /// The warning for the operator who has just made it.
+    /// The warning about too few replicas, for the operator who has just made the keep.
     pub fn warning(&self) -> Option<String> {
         self.shortage.map(|shortage| {
             format!("{} has only {shortage}, because {}", self.name, shortage.advice())
@@ -140,7 +140,7 @@ impl KeepSummary {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ChoiceRequest {
-    /// As in [`KeepRequest::host`].
+    /// The `Host` of the requests, as in [`KeepRequest::host`].
     #[serde(default)]
     pub host: String,
     /// Commits of models, of which just the wanted files are stored.

@@ -94,7 +94,7 @@ pub(crate) fn add_removed(
     }
 }
 
-/// An image has a row for each tag, and its other tags keep their holds.
+/// The holds that end with the removal of one listed artifact. An image has a row for each tag, and its other tags keep their holds.
 fn holds_of_row(
     id: &ItemId,
     item: &Item,
@@ -123,7 +123,7 @@ pub(super) fn is_same_repository(one: &ArtifactName, other: &ArtifactName) -> bo
     one.kind == other.kind && (one.selects(&other.repository) || other.selects(&one.repository))
 }
 
-/// A name without a version stands for the default branch or tag, as it does for `warm`.
+/// Whether two names mean the same version. A name without a version stands for the default branch or tag, as it does for `warm`.
 fn is_same_name(kept: &str, asked: &str) -> bool {
     let (Ok(kept), Ok(asked)) = (kept.parse::<ArtifactName>(), asked.parse::<ArtifactName>())
     else {

@@ -10,7 +10,7 @@ use straightway_proxy::RepositoryRecords;
 use super::views::RepositoryItems;
 use crate::ledger::SiteLedger;
 
-/// Memory for all of them.
+/// Bytes of memory for all parsed records together.
 const RECENT_BYTES: u64 = 64 << 20;
 /// Estimates of the memory for a version, for each of its files, and for each byte of JSON that it holds as values.
 const VERSION_BYTES: usize = 1024;

@@ -21,17 +21,17 @@ pub(crate) struct WantedPaths {
     pub(crate) name: String,
     /// The `Host` of their requests.
     pub(crate) host: String,
-    /// The mirror that has them, if the command has chosen one.
+    /// The mirror that has the paths, if the command has chosen one.
     pub(crate) route: Option<Arc<Route>>,
     pub(crate) files: Vec<WantedFile>,
 }
 
-/// What they stand for.
+/// The files of the ledger that the paths of one keep stand for.
 #[derive(Debug, Default)]
 pub(crate) struct ResolvedPaths {
-    /// By key.
+    /// The files, by key.
     pub(crate) files: BTreeMap<Text, File>,
-    /// The keys of those whose lengths the command has given, because it has their bodies.
+    /// The keys of the files whose lengths the command has given, because it has their bodies.
     pub(crate) with_bodies: BTreeSet<Text>,
     /// The places of the given paths.
     pub(crate) places: Vec<KeepablePath>,
@@ -39,12 +39,12 @@ pub(crate) struct ResolvedPaths {
 
 /// Asks the members about each stem once.
 struct Contents<'a> {
-    /// `None`: all counts as not stored.
+    /// The way to ask the members. `None`: everything counts as not stored.
     keeps: Option<&'a Keeps>,
     known: HashMap<String, StemContent>,
 }
 
-/// Leaves out the paths whose responses no route stores. With `keeps`, it reads what is stored.
+/// Turns the paths of each keep into files. Leaves out the paths whose responses no route stores. With `keeps`, it reads what is stored.
 pub(crate) async fn resolve(
     keeps: Option<&Keeps>,
     routes: &Routes,

@@ -29,12 +29,12 @@ use crate::error::KeepError;
 use crate::ledger::{ItemSelection, Requester, SiteLedger};
 use crate::storage::KeepStorage;
 
-/// What the ledger takes in the cache for a command, and for each of its files.
+/// The bytes that the ledger takes in the cache for a command, and for each of its files.
 const COMMAND_BYTES: u64 = 32 << 10;
 const FILE_BYTES: u64 = 1536;
 /// How long a start waits for the first survey.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
-/// With a larger ledger, the survey would not end in that time.
+/// The largest ledger for whose first survey a start waits. A larger one would exceed [`SURVEY_TIMEOUT`].
 const MAX_AWAITED_SIZE: usize = 50_000;
 
 /// The kept files of a node or its cluster.
@@ -43,7 +43,7 @@ pub struct Keeps {
     pub(crate) ledger: Arc<SiteLedger>,
     pub(crate) records: RecentRecords,
     pub(super) members: Arc<KeepMembers>,
-    /// Only in a cluster.
+    /// Copies kept files between members. `None`: the node is in no cluster.
     pub(super) replicas: Option<Arc<Replicator>>,
     pub(super) scrubber: Scrubber,
     /// Held by a command from its check of the room until its lease claims that.
@@ -184,6 +184,8 @@ impl Keeps {
 
 /// The steps of a command that adds files.
 impl Keeps {
+    /// Begins the lease of a command for its files.
+    ///
     /// # Errors
     /// [`KeepError::NoRoom`] if the files are to be protected, and do not fit.
     pub(crate) async fn begin_lease(
@@ -301,7 +303,7 @@ impl Keeps {
         Ok(())
     }
 
-    /// Judges the files together, so that a refusal names a size for all of them.
+    /// Fails unless the files fit. Judges the files together, so that a refusal names a size for all of them.
     async fn check_room(&self, phase: LeasePhase, files: &[File]) -> Result<(), KeepError> {
         let ledger_bytes = COMMAND_BYTES + files.len() as u64 * FILE_BYTES;
         let refusal = match &self.replicas {
@@ -335,15 +337,15 @@ impl Keeps {
     }
 }
 
-/// The node.
+/// Access to the node and its cluster.
 impl Keeps {
-    /// Called once the node has routes.
+    /// Sets the proxy, once the node has routes.
     pub(crate) fn use_proxy(&self, proxy: &Arc<Proxy>) {
         self.members.proxy.get_or_init(|| proxy.clone());
         self.ledger.use_proxy(proxy);
     }
 
-    /// `None`: the node has no routes.
+    /// The node's proxy. `None`: the node has no routes.
     pub(crate) fn proxy(&self) -> Option<&Arc<Proxy>> {
         self.members.proxy.get()
     }
@@ -352,7 +354,7 @@ impl Keeps {
         self.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default()
     }
 
-    /// `None`: the node is in no cluster.
+    /// The link to the cluster. `None`: the node is in no cluster.
     pub(crate) fn cluster(&self) -> Option<&Arc<dyn ClusterLink>> {
         self.ledger.cluster()
     }
@@ -361,7 +363,7 @@ impl Keeps {
         &self.members.storage
     }
 
-    /// What the members that answer have together under each stem.
+    /// The combined content of the members that answer, under each stem.
     pub(crate) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
         let mut contents = self.members.contents(stems).await;
         let Some(replicas) = &self.replicas else { return contents };
@@ -376,7 +378,7 @@ impl Keeps {
         contents
     }
 
-    /// Those of the stems that all members together lack.
+    /// The stems that all members together lack.
     pub(super) async fn lost_everywhere<'a>(
         &self,
         mut stems: Vec<StoredStem<'a>>,
@@ -409,7 +411,7 @@ impl Keeps {
             })
     }
 
-    /// The held item of a selection that follows one, or the first.
+    /// The selection's next held item after `earlier`, or its first.
     pub(super) fn held_after(
         &self,
         items: &ItemSelection,
@@ -418,7 +420,7 @@ impl Keeps {
         HeldItem::after(&self.ledger.copy.read(), items, earlier)
     }
 
-    /// Those of all held items, of which it reads one at a time. A stem that they share is repeated.
+    /// The stems of all held items, read one item at a time. A stem that they share is repeated.
     pub(super) fn held_stems(&self) -> impl Iterator<Item = Text> {
         let all = ItemSelection::All;
         let first = self.held_after(&all, None);

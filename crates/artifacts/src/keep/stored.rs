@@ -3,12 +3,12 @@ use straightway_ledger::{File, FileParts, Text};
 use straightway_proxy::Routes;
 use straightway_proxy::keep::{KeepablePath, StemContent, StoredPart};
 
-/// What a command has seen stored of a file under one of its stems.
+/// One stem of a file, under which a command has seen a part of it stored.
 #[derive(Clone, Copy)]
 pub(super) struct StoredStem<'a> {
     pub(super) file: &'a File,
     pub(super) stem: &'a Text,
-    /// Whether that is its blob, and not its own key.
+    /// Whether the stem is that of the file's blob, and not the file's key.
     pub(super) is_blob: bool,
 }
 
@@ -26,7 +26,7 @@ impl StoredStem<'_> {
         self.needed().without(parts_under_key(content)).is_empty()
     }
 
-    /// What a request has to bring back.
+    /// The part of the response that a refetch has to bring back.
     pub(super) fn part(&self) -> StoredPart {
         if self.needed().body { StoredPart::Body } else { StoredPart::Name }
     }

@@ -25,7 +25,7 @@ impl Keeps {
         stem
     }
 
-    /// Has all members free those under the stems of a lease.
+    /// Has all members free the stray slices under the stems of a lease.
     pub(super) async fn drop_leased_strays(&self, lease: &CommandLease) {
         let slice_len = self.storage().responses.slice_len();
         let stems: Vec<_> = {
@@ -43,7 +43,7 @@ impl Keeps {
         }
     }
 
-    /// Frees those of this node. Cancel-safe.
+    /// Frees this node's stray slices under these stems. Cancel-safe.
     ///
     /// # Errors
     /// The cache cannot list its keys in time.
@@ -75,7 +75,7 @@ impl Keeps {
     }
 }
 
-/// An import stores its heads last, and a pass may copy that of another member.
+/// Whether some slices may still get their head. An import stores its heads last, and a pass may copy that of another member.
 fn may_get_head(slices: &StraySlices, census: &StemCensus, members: &[u64]) -> bool {
     members.iter().any(|member| {
         census.0.get(member).is_none_or(|holding| {

@@ -11,14 +11,14 @@ use super::views::{end_ms, hold_summary, keep_name, versions_of};
 use crate::inventory::{Artifact, KeptResponse, KeptVersion};
 use crate::ledger::SiteLedger;
 
-/// For looking up many artifacts.
+/// A view of the ledger for looking up the holds of many artifacts.
 #[derive(Debug)]
 pub struct KeptVersions {
     ledger: Arc<SiteLedger>,
     /// The held paths that are named as an artifact, by its repository in lower case. Their kind has no records, or their mirror is
     /// not known.
     named_paths: HashMap<String, Vec<ItemId>>,
-    /// By the names of the keeps.
+    /// The shortages of replicas, by the name of the keep.
     shortages: Arc<BTreeMap<String, ReplicaShortage>>,
 }
 
@@ -44,7 +44,7 @@ impl KeptVersions {
         self.ledger.copy.read().number()
     }
 
-    /// The end of its longest hold, in milliseconds since the Unix epoch. `u64::MAX`: it has none.
+    /// The end of an artifact's longest hold, in milliseconds since the Unix epoch. `u64::MAX`: forever. `None`: it is not held.
     pub fn until_ms(&self, artifact: &Artifact) -> Option<u64> {
         self.of(&self.ledger.copy.read(), artifact)
             .into_iter()
@@ -53,14 +53,14 @@ impl KeptVersions {
             .map(end_ms)
     }
 
-    /// When it was first kept or imported, or else stored, in milliseconds since the Unix epoch.
+    /// When an artifact was first kept or imported, or else stored, in milliseconds since the Unix epoch.
     pub fn arrived_ms(&self, artifact: &Artifact) -> Option<u64> {
         let ledger = self.ledger.copy.read();
         let arrival = artifact.item_id().and_then(|id| ledger.item(&id)?.arrival());
         arrival.map(|moment| moment.time_ms).or(artifact.stored_ms)
     }
 
-    /// Set if some of its kept files have too few replicas.
+    /// The worst shortage of replicas among an artifact's kept files, if there is one.
     pub fn shortage(&self, artifact: &Artifact) -> Option<ReplicaShortage> {
         self.shortages.first_key_value()?;
         let ledger = self.ledger.copy.read();
@@ -71,7 +71,7 @@ impl KeptVersions {
             .copied()
     }
 
-    /// Its holds, by their owners.
+    /// An artifact's holds, by their owners.
     pub fn hold_summaries(&self, artifact: &Artifact) -> Vec<HoldSummary> {
         let ledger = self.ledger.copy.read();
         let items = self.of(&ledger, artifact);
@@ -81,7 +81,7 @@ impl KeptVersions {
         holds
     }
 
-    /// The name and the files of each of its keeps.
+    /// The name and the files of each of an artifact's keeps.
     pub(crate) fn files(&self, artifact: &Artifact) -> Vec<(String, Vec<File>)> {
         let ledger = self.ledger.copy.read();
         let keep =

@@ -22,12 +22,12 @@ pub(super) struct HeldItem {
 /// The versions of one repository at one mirror, whose records are yet to be parsed.
 pub(super) struct RepositoryItems {
     root: Text,
-    /// Each with the tags that it has brought.
+    /// The versions, each with the tags that it has brought.
     versions: Vec<(Item, BTreeMap<String, TagTarget>)>,
 }
 
 impl HeldItem {
-    /// The next one of a selection after an item, or the first.
+    /// The selection's next held item after `earlier`, or its first.
     pub(super) fn after(
         ledger: &Ledger,
         items: &ItemSelection,
@@ -56,7 +56,7 @@ pub(super) fn keep_name(item: &Item) -> Option<&Text> {
     item.holds().max_by_key(|hold| hold.end).map(|hold| &hold.name)
 }
 
-/// In milliseconds since the Unix epoch. `u64::MAX`: it has no end.
+/// The end of a hold in milliseconds since the Unix epoch. `u64::MAX`: it has no end.
 pub(super) fn end_ms(end: HoldEnd) -> u64 {
     match end {
         HoldEnd::At { time_ms, .. } => time_ms,
@@ -162,7 +162,7 @@ fn mirrors_of<'a>(
 }
 
 impl RepositoryItems {
-    /// Those of the repository with exactly this name, at each mirror that has records of it.
+    /// The items of the repository with exactly this name, at each mirror that has records of it.
     pub(super) fn all(ledger: &Ledger, name: &ArtifactName) -> Vec<Self> {
         let repositories = mirrors_of(ledger, name)
             .map(|mirror| RepositoryId::new(mirror.clone(), &name.repository));

@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use super::store::LogPlace;
 
 const FILE_NAME: &str = "ledger";
-/// The file always has this length, so that it is overwritten in one sector and needs no further room.
+/// The fixed length of the file, so that it is overwritten in one sector and needs no further room.
 const FILE_BYTES: usize = 128;
 
 /// The data folder of a member.
 #[derive(Debug, Clone)]
 pub struct MemberFolder {
-    /// Its path.
+    /// The folder's path.
     pub path: PathBuf,
     /// Whether the operator has given up the content of the cache, by `--format`.
     pub is_cache_given_up: bool,
@@ -25,11 +25,11 @@ pub struct MemberFolder {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CopyAge {
-    /// A copy that has all changes is at least there.
+    /// The place in the log that a copy must have reached to have all changes.
     pub(super) place: LogPlace,
     /// Whether the cluster's ledger has had no change, so that no copy is stored.
     pub(super) is_blank: bool,
-    /// Whether it has had holds.
+    /// Whether the cluster's ledger has had holds.
     pub(super) has_holds: bool,
 }
 
@@ -41,7 +41,7 @@ impl AgeFile {
         Self(folder.join(FILE_NAME))
     }
 
-    /// `None`: the member has not seen a ledger in its cluster. A damaged file gives an age that no copy has.
+    /// Reads the file. `None`: the member has not seen a ledger in its cluster. A damaged file gives an age that no copy has.
     pub(super) async fn read(&self) -> Option<CopyAge> {
         let bytes = tokio::fs::read(&self.0).await;
         if bytes.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {

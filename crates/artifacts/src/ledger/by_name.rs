@@ -32,13 +32,13 @@ impl UnnamedBlobs {
 /// A response that a [`NamedDiscard`] covers.
 pub(super) struct CoveredResponse {
     pub(super) key: String,
-    /// The key of the blob that it names.
+    /// The key of the blob that the response names.
     pub(super) blob: Option<String>,
-    /// Whether it leads from a branch or tag to a version that goes. A version that stays may have kept its path.
+    /// Whether the response leads from a branch or tag to a version that goes. A version that stays may have kept its path.
     pub(super) is_pointer: bool,
 }
 
-/// `None`: the cache cannot tell now.
+/// The stored responses that a discard covers. `None`: the cache cannot tell now.
 pub(super) async fn covered_responses(
     responses: &ResponseStore,
     discard: &NamedDiscard,

@@ -39,9 +39,9 @@ pub(super) struct MemberLedger<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum PeerStanding {
     Answering(LedgerStatus),
-    /// Its release has no ledger.
+    /// The member's release has no ledger.
     Older,
-    /// With whether it is [lasting](ClusterLink::is_lasting).
+    /// The member does not answer. `true`: it is [lasting](ClusterLink::is_lasting).
     Silent(bool),
 }
 
@@ -56,7 +56,7 @@ enum Step {
     Wait,
 }
 
-/// `was_current`: the member's copy has been the cluster's ledger.
+/// Decides the next step of a member that is not current. `was_current`: the member's copy has been the cluster's ledger.
 fn next_step(
     member: u64,
     status: LedgerStatus,
@@ -289,7 +289,7 @@ impl MemberLedger<'_> {
         Ok(())
     }
 
-    /// The responses are judged first, because that needs the earlier ledger.
+    /// Replaces this member's copy with another ledger. The responses are judged first, because that needs the earlier ledger.
     async fn replace(
         self,
         turn: &mut WriteTurn<'_>,

@@ -25,7 +25,7 @@ use crate::error::KeepError;
 use crate::placement::MemberClaims;
 use crate::storage::KeepStorage;
 
-/// Each takes a flush, and changes wait meanwhile.
+/// Most keeps of an earlier release that are ended in one turn. Each takes a flush, and changes wait meanwhile.
 const RELEASES_IN_A_TURN: usize = 16;
 
 #[derive(Debug)]
@@ -41,16 +41,16 @@ pub(crate) struct LedgerCopy {
     /// The ID of this member, once it has joined.
     pub(super) member: OnceLock<u64>,
     ledger: RwLock<Ledger>,
-    /// As [`Self::take_edited`].
+    /// The items that have changed since the last [`Self::take_edited`].
     edited: Mutex<ItemSelection>,
-    /// One for each call of [`Self::record_purge`] that waits for its turn.
+    /// One change for each call of [`Self::record_purge`] that waits for its turn.
     unrecorded_purges: Mutex<Vec<Change>>,
     /// Held from the check of a change until the cache has followed it.
     writer: tokio::sync::RwLock<Writer>,
     summary: Summary,
 }
 
-/// What requests ask of the ledger without a lock.
+/// The facts about the ledger that requests read without a lock.
 #[derive(Debug, Default)]
 struct Summary {
     has_versions: AtomicBool,
@@ -135,7 +135,7 @@ impl LedgerCopy {
         Ok((copy, source, legacy))
     }
 
-    /// The guard must not be held across an `await`.
+    /// Locks the ledger for reading. The guard must not be held across an `await`.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, Ledger> {
         self.ledger.read()
     }
@@ -212,7 +212,7 @@ impl LedgerCopy {
     }
 }
 
-/// Changes.
+/// Making changes.
 impl WriteTurn<'_> {
     /// Makes a change on a single node, durably. [`Self::finish`] has to follow with its discards.
     ///
@@ -249,7 +249,7 @@ impl WriteTurn<'_> {
         }
     }
 
-    /// In place of [`Self::finish`], if the caller has carried them out.
+    /// Notes that the caller has carried out the discards itself. Call it in place of [`Self::finish`].
     pub(crate) async fn note_finished(&mut self) {
         self.writer.store.finish().await.unwrap_or_else(|error| note_failure(&error));
     }
@@ -295,7 +295,7 @@ impl WriteTurn<'_> {
         self.publish(true);
     }
 
-    /// Makes the ledger one of its own, which has all changes so far and no leases.
+    /// Continues the ledger under a new ID, with all changes so far and no leases.
     pub(super) async fn branch_to(&mut self, id: LedgerId) -> Result<(), KeepError> {
         let effects = self.apply(Change { stamp: Stamp::default(), action: Action::Branch(id) })?;
         self.writer.is_provisional = false;
@@ -304,7 +304,7 @@ impl WriteTurn<'_> {
         Ok(())
     }
 
-    /// A single node's file may be a copy or a backup, so it branches once in each process.
+    /// Continues the ledger under a new ID. A single node's file may be a copy or a backup, so it branches once in each process.
     pub(super) async fn branch(&mut self) -> Result<(), KeepError> {
         if self.writer.has_branched && self.writer.store.is_current() {
             return Ok(());
@@ -344,7 +344,7 @@ impl WriteTurn<'_> {
         discarder.discard_all(discards).await;
     }
 
-    /// The keeps of an earlier release protect their files themselves.
+    /// Whether the cache protects any key. The keeps of an earlier release protect their files themselves.
     fn protects_any(&self) -> bool {
         !self.writer.protection.is_empty() || !self.writer.legacy_names.is_empty()
     }
@@ -374,7 +374,7 @@ impl Drop for WriteTurn<'_> {
     }
 }
 
-/// The cache.
+/// Writing to the cache.
 impl WriteTurn<'_> {
     pub(super) fn is_provisional(&self) -> bool {
         self.writer.is_provisional
@@ -418,7 +418,7 @@ impl WriteTurn<'_> {
         self.protect().await
     }
 
-    /// Gives the cache what it lacks so far, or since its disks have changed.
+    /// Writes the protected keys that the cache lacks, or has to charge anew because its disks have changed.
     pub(super) async fn protect(&mut self) -> Result<(), CacheError> {
         let writer = &mut *self.writer;
         writer.protection.write(&self.copy.storage).await?;
@@ -497,7 +497,7 @@ impl WriteTurn<'_> {
     }
 }
 
-/// The other keeps are read while the ledger is replayed.
+/// Reads the keeps of the cache, and the ledger in them. The other keeps are read while the ledger is replayed.
 async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), KeepError> {
     let (record_names, other_names): (Vec<_>, Vec<_>) =
         storage.disks.keep_names().into_iter().partition(|name| StoredRecords::is_record(name));
@@ -533,7 +533,7 @@ pub(super) fn json_line(value: &impl serde::Serialize) -> Vec<u8> {
     json
 }
 
-/// For work that takes as long as the ledger is large.
+/// Runs work on a blocking thread, because its time grows with the size of the ledger.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, KeepError> {

@@ -13,21 +13,21 @@ use crate::storage::KeepStorage;
 /// Removals that are under way at a time, so that they share their flushes.
 const AT_ONCE: usize = 32;
 
-/// The cache of a node, while its ledger takes no change.
+/// Removes discarded responses from a node's cache, while its ledger takes no change.
 pub(super) struct Discarder<'a> {
     pub(super) storage: &'a KeepStorage,
     pub(super) ledger: &'a RwLock<Ledger>,
-    /// Set once the node has routes.
+    /// The node's proxy, set once the node has routes.
     pub(super) proxy: Option<&'a Proxy>,
     /// The ID of this member. `None`: it is starting, or is in no cluster.
     pub(super) member: Option<u64>,
     pub(super) unnamed_blobs: &'a UnnamedBlobs,
-    /// That of the change in the cluster's log.
+    /// The index of the change in the cluster's log.
     pub(super) index: u64,
 }
 
 impl Discarder<'_> {
-    /// When this returns, the responses are not served any more, not even after a restart.
+    /// Carries out discards. When this returns, the responses are not served any more, not even after a restart.
     pub(super) async fn discard_all(&self, discards: &BTreeSet<Discard>) {
         // First, because only the names tell which blobs they have had.
         let mut named = Vec::new();
@@ -132,7 +132,7 @@ pub(crate) fn cache_purges(discard: &Discard) -> Vec<Purge> {
     }
 }
 
-/// `None`: it covers no responses of origins.
+/// A purge of the cache in the ledger's terms. `None`: it covers no responses of origins.
 pub(crate) fn ledger_purge(what: &Purge) -> Option<ledger::Purge> {
     may_cover_responses(what).then(|| match what {
         Purge::Key(key) => ledger::Purge::Key(key.as_str().into()),

@@ -13,7 +13,7 @@ use straightway_ledger::Change;
 const FOUNDING: u8 = b'F';
 const PART: u8 = b'P';
 const COMMIT: u8 = b'C';
-/// An entry has to fit into a call of the leader.
+/// Most bytes of a change in one entry, which has to fit into a call to the leader.
 const PART_BYTES: usize = 48 << 10;
 /// Most bytes of all unfinished changes, and the most of them. A member that has dropped parts catches up as after a snapshot.
 const MAX_STAGED_BYTES: usize = 1 << 30;
@@ -24,7 +24,7 @@ const MAX_STAGED_CHANGES: usize = 64;
 pub(super) enum LogEntry {
     /// The copy of the member that has drawn the number is the cluster's ledger from now on.
     Founding(u64),
-    /// With its number.
+    /// A whole change, with the random number of its entries.
     Change(u64, Box<Change>),
     /// A change of which this member lacks a part, or which a later release has written.
     Unreadable,
@@ -57,7 +57,7 @@ pub(super) struct EntryReader {
 }
 
 impl EntryReader {
-    /// `None`: it is a part.
+    /// Reads the next entry. `None`: it is only a part of a change, and was staged.
     pub(super) fn read(&mut self, mut bytes: &[u8]) -> Option<LogEntry> {
         let (Ok(kind), Ok(number), Ok(offset)) =
             (bytes.try_get_u8(), bytes.try_get_u64_le(), bytes.try_get_u64_le())

@@ -3,7 +3,7 @@ use straightway_ledger::{FileRole, Owner};
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::redacted;
 
-/// What a path at the node means to the keep with this name.
+/// The role of a path in the keep with this name.
 pub(crate) fn role_of(keep_name: &str, stem: &str, path: &str, is_document: bool) -> FileRole {
     let version = keep_name.rsplit(['@', ':']).next().filter(|_| !keep_name.starts_with('/'));
     if redacted(path) == keep_name {

@@ -35,15 +35,15 @@ type ChangeOutcome = Result<Effects, KeepError>;
 #[derive(Debug)]
 pub(super) struct LogFollower {
     pub(super) standing: watch::Sender<Standing>,
-    /// As [`Self::is_behind`].
+    /// The value of [`Self::is_behind`].
     is_behind: AtomicBool,
-    /// That of the [`LedgerCopy`].
+    /// The change counter of the [`LedgerCopy`].
     revision: ChangeCounter,
-    /// As [`Self::is_at_stake`].
+    /// The value of [`Self::is_at_stake`].
     is_at_stake: AtomicBool,
-    /// Taken before the [`WriteTurn`].
+    /// The follower's state. Lock it before taking the [`WriteTurn`].
     pub(super) state: tokio::sync::Mutex<FollowerState>,
-    /// Held by the one attempt to catch up.
+    /// The keeps of an earlier release. The running attempt to catch up holds this lock.
     pub(super) legacy: tokio::sync::Mutex<LegacyRecords>,
     /// Why the last attempt has failed, if that has been logged.
     pub(super) last_failure: Mutex<Option<String>>,
@@ -54,16 +54,16 @@ pub(super) struct LogFollower {
 #[derive(Debug)]
 pub(super) struct FollowerState {
     file: AgeFile,
-    /// While the member is not current, its index is that of the last change that it has missed.
+    /// How far the cluster's ledger has come. While the member is not current, its index is that of the last change that it has missed.
     pub(super) age: CopyAge,
     entries: EntryReader,
     /// The index up to which a copy must have the changes, so that `skipped` can complete it.
     pub(super) gap: u64,
     /// The changes after the gap, each with its index and its number.
     skipped: Vec<(u64, u64, Box<Change>)>,
-    /// This member's last one.
+    /// This member's last attempt to found the cluster's ledger.
     pub(super) founding: Option<FoundingAttempt>,
-    /// What the member has to bring into the cluster, while its copy is provisional.
+    /// The ledger that the member has to bring into the cluster, while its copy is provisional.
     pub(super) own_ledger: Option<Ledger>,
 }
 
@@ -143,12 +143,12 @@ impl LogFollower {
         *self.standing.borrow()
     }
 
-    /// Whether its standing is [`Standing::Behind`]. Takes no lock.
+    /// Whether this member's standing is [`Standing::Behind`]. Takes no lock.
     pub(super) fn is_behind(&self) -> bool {
         self.is_behind.load(Ordering::Acquire)
     }
 
-    /// Whether its cache has had holds, and has no ledger now. Its disk may only be unmounted.
+    /// Whether this member's cache has had holds, and has no ledger now. Its disk may only be unmounted.
     pub(super) fn is_at_stake(&self) -> bool {
         self.is_at_stake.load(Ordering::Acquire)
     }
@@ -223,14 +223,14 @@ impl LogFollower {
         }
     }
 
-    /// A snapshot takes the place of the entries up to an index.
+    /// Notes that a snapshot takes the place of the entries up to an index.
     pub(super) async fn skip(&self, index: u64) {
         let mut state = self.state.lock().await;
         state.widen_gap(index);
         self.fall_behind(&mut state, index, Standing::Behind).await;
     }
 
-    /// The copy in memory has all changes up to an index. Stores it, and applies the later ones.
+    /// Stores the copy in memory, which has all changes up to an index, and applies the later changes.
     pub(super) async fn become_current(
         &self,
         state: &mut FollowerState,
@@ -257,7 +257,8 @@ impl LogFollower {
         self.set_standing(Standing::Current);
     }
 
-    /// The cluster has no ledger yet, so the snapshot that this member has installed has hidden no change of one.
+    /// Sets the standing to [`Standing::Unswitched`]. The cluster has no ledger yet, so the snapshot that this member has installed has
+    /// hidden no change of one.
     pub(super) async fn become_unswitched(&self, state: &FollowerState) {
         state.file.remove().await;
         self.set_standing(Standing::Unswitched);
@@ -300,7 +301,7 @@ impl LogFollower {
 }
 
 impl FollowerState {
-    /// What this member has that the cluster's ledger must come to have.
+    /// This member's content that has to be merged into the cluster's ledger.
     pub(super) fn contribution(&self, turn: &WriteTurn<'_>, copy: &LedgerCopy) -> Option<Content> {
         if turn.is_provisional() {
             return self.own_ledger.as_ref().map(|ledger| ledger.content().clone());
@@ -315,7 +316,7 @@ impl FollowerState {
 }
 
 impl AwaitedChange<'_> {
-    /// `None`: this member has not applied the change, because it is behind.
+    /// The result of the change. `None`: this member has not applied the change, because it is behind.
     pub(super) fn outcome(mut self) -> Option<ChangeOutcome> {
         self.outcome.try_recv().ok()
     }

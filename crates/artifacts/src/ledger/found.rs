@@ -15,7 +15,7 @@ use crate::placement::StemClaim;
 
 /// The name of the keep that stands in for a ledger of which both copies are damaged. It has all that the cache has protected.
 pub const DAMAGED_LEDGER: &str = "damaged-ledger";
-/// The key of a file of that keep, if there were own names. No response has it.
+/// The key of a file of the keep [`DAMAGED_LEDGER`], if there were own names. No response has it.
 const LOST_OWN_NAMES: &str = "\u{1}own-names";
 
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ impl FoundKeeps {
         }
     }
 
-    /// `None`: a later release has written it.
+    /// The ledger that follows from the keeps. `None`: a later release has written it.
     pub(super) fn ledger(&self) -> Option<FoundLedger> {
         self.ledger_from(replay(&self.records))
     }
@@ -119,7 +119,7 @@ impl FoundKeeps {
     }
 }
 
-/// Takes as long as the ledger is large.
+/// Rebuilds the ledger from its stored records. The time grows with its size.
 pub(super) fn replay(records: &StoredRecords) -> Replayed {
     let Some((head, stream)) = records.stream()? else { return Ok(None) };
     let json = simdutf8::basic::from_utf8(&stream).map_err(|_| UnreadableLedger::Damaged)?;
@@ -127,7 +127,7 @@ pub(super) fn replay(records: &StoredRecords) -> Replayed {
     Ok(Some((ledger, if head.is_finished { BTreeSet::new() } else { effects.discards })))
 }
 
-/// Whether it has the keep that stands in for a damaged ledger.
+/// Whether a ledger has the keep that stands in for a damaged ledger.
 pub(super) fn is_salvaged(ledger: &Ledger) -> bool {
     ledger.item(&ItemId::Paths(DAMAGED_LEDGER.into())).is_some()
 }

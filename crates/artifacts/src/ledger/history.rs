@@ -48,7 +48,7 @@ pub(super) fn log_entry(entry: &HistoryEntry) {
     );
 }
 
-/// In a key, the place of the user holds the origin's address, by which its route is found.
+/// A key without the secrets of its URL. In a key, the place of the user holds the origin's address, by which its route is found.
 fn without_secrets(key: &str) -> Text {
     match key.split_once("://") {
         Some((scheme, rest)) => format!("{scheme}://{}", redacted(rest)).into(),

@@ -6,7 +6,7 @@ use straightway_mirrors::PRESETS;
 use straightway_proxy::route::MirrorKeys;
 use straightway_proxy::{Route, Routes};
 
-/// `None`: the route is no mirror.
+/// The ledger's ID for the mirror of a route. `None`: the route is no mirror.
 pub(crate) fn mirror_of(route: &Route) -> Option<MirrorId> {
     Some(MirrorId::new(route.preset()?.about().name, &route.root()?))
 }

@@ -22,14 +22,14 @@ const ONE_DISK: u64 = 1;
 
 #[derive(Debug)]
 pub(super) struct EvictionProtection {
-    /// By their numbers.
+    /// The stems of each segment, by the segment's number.
     segments: BTreeMap<u32, BTreeSet<Text>>,
-    /// A start hashes each stem twice.
+    /// The protected stems. The hasher is a fast one, because a start hashes each stem twice.
     stems: HashMap<Text, ProtectedStem, RandomState>,
     with_room: BTreeSet<u32>,
     /// The segments that the cache has in another state.
     unwritten: BTreeSet<u32>,
-    /// That of the disks among which the cache has divided the bytes.
+    /// The arrangement of the disks among which the cache has divided the bytes.
     arrangement: u64,
 }
 
@@ -91,7 +91,7 @@ impl EvictionProtection {
         self.stems.iter().map(|(stem, protected)| (stem, protected.claim))
     }
 
-    /// `None`: the stem may be evicted. The cache learns of it by [`Self::write`].
+    /// Sets the claim of a stem. `None`: the stem may be evicted. The cache learns of it by [`Self::write`].
     pub(super) fn set(&mut self, stem: &Text, claim: Option<StemClaim>) {
         let earlier = self.stems.get(stem);
         if earlier.map(|earlier| earlier.claim) == claim {
@@ -121,7 +121,7 @@ impl EvictionProtection {
         self.unwritten.insert(number);
     }
 
-    /// Makes these all stems that are protected. They must be distinct.
+    /// Replaces all protected stems with these. They must be distinct.
     pub(super) fn set_all<'a, I: Iterator<Item = (&'a Text, StemClaim)>>(
         &mut self,
         claims: impl Fn() -> I,

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 
 use straightway_ledger::ItemId;
 
-/// A selection of more items counts as one of all.
+/// Most items of a selection. A larger one counts as a selection of all.
 const MAX_ITEMS: usize = 100_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

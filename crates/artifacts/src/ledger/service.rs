@@ -51,16 +51,16 @@ const NO_MAJORITY: KeepError = KeepError::Busy(
 #[derive(Debug)]
 pub struct SiteLedger {
     pub(crate) copy: LedgerCopy,
-    /// Only in a cluster.
+    /// Applies the cluster's log. `None`: the node is in no cluster.
     follower: Option<LogFollower>,
-    /// Set once the node has joined.
+    /// The link to the cluster, set once the node has joined.
     cluster: OnceLock<Arc<dyn ClusterLink>>,
     majority: MajorityWatch,
     /// `--serve-without-majority`.
     may_serve_without_majority: AtomicBool,
     /// Whether the node has started with files in a ledger that was not its cluster's.
     pub(crate) has_brought_keeps: bool,
-    /// That of the node. A network thread has no threads of its own for blocking work.
+    /// The runtime of the node. A network thread has no threads of its own for blocking work.
     pub(crate) runtime: Handle,
 }
 
@@ -208,7 +208,7 @@ impl SiteLedger {
         self.copy.compact().await
     }
 
-    /// Makes one attempt, unless the member is current.
+    /// Makes one attempt to catch up, unless the member is current.
     pub(crate) async fn catch_up(self: &Arc<Self>) {
         if self.standing() == Standing::Current && self.copy.storage.responses.doubt().is_none() {
             return;
@@ -235,7 +235,7 @@ impl SiteLedger {
     }
 }
 
-/// Changes.
+/// Making changes.
 impl SiteLedger {
     /// Makes a change. When this returns, it outlasts a crash, and each member has followed it or has lost its serve lease.
     ///
@@ -373,19 +373,19 @@ impl SiteLedger {
     }
 }
 
-/// The cluster.
+/// The ledger's place in its cluster.
 impl SiteLedger {
-    /// `None`: the node is in no cluster.
+    /// The link to the cluster. `None`: the node is in no cluster.
     pub(crate) fn cluster(&self) -> Option<&Arc<dyn ClusterLink>> {
         self.cluster.get()
     }
 
-    /// `None`: the node is in no cluster.
+    /// The ID of this member. `None`: the node is in no cluster.
     pub(crate) fn member_id(&self) -> Option<u64> {
         self.cluster().map(|cluster| cluster.id())
     }
 
-    /// A single node is always current.
+    /// How this copy stands to its cluster's ledger. A single node is always current.
     pub(crate) fn standing(&self) -> Standing {
         self.follower.as_ref().map_or(Standing::Current, LogFollower::standing)
     }
@@ -435,7 +435,7 @@ impl SiteLedger {
         !self.is_behind()
     }
 
-    /// Takes no lock, because each request to a hub asks.
+    /// Whether any name may be that of an own model. Takes no lock, because each request to a hub asks.
     pub(crate) fn may_have_own_names(&self) -> bool {
         self.copy.may_have_own_names() || self.is_behind()
     }
@@ -469,7 +469,7 @@ impl SiteLedger {
         }
     }
 
-    /// A snapshot takes the place of the log's entries up to an index.
+    /// Notes that a snapshot takes the place of the log's entries up to an index.
     pub(crate) async fn skip_entries(&self, index: u64) {
         if let Some(follower) = &self.follower {
             follower.skip(index).await;
@@ -513,7 +513,7 @@ async fn settle_alone(copy: &LedgerCopy) -> Result<(), KeepError> {
     Ok(())
 }
 
-/// The cache goes on with a change whose future is dropped, so the ledger must too.
+/// Runs a change in its own task. The cache goes on with a change whose future is dropped, so the ledger must too.
 pub(crate) async fn detached<T: Send + 'static>(
     change: impl Future<Output = Result<T, KeepError>> + Send + 'static,
 ) -> Result<T, KeepError> {

@@ -11,7 +11,7 @@ use straightway_ledger::{File, Lease, Ledger, Text};
 use super::found::{FoundKeeps, is_salvaged};
 use super::legacy::UNTAGGED_GENERATION;
 
-/// `earlier` is the ledger from before the absence.
+/// The test that spares the files which were not purged between two ledgers. `earlier` is the ledger from before the absence.
 pub(super) fn between(earlier: &Ledger, present: &Ledger) -> SpareTest {
     // No generation tells what was purged then, and the cache may have the only copy.
     if is_salvaged(earlier) || is_salvaged(present) {
@@ -41,14 +41,14 @@ pub(super) fn between(earlier: &Ledger, present: &Ledger) -> SpareTest {
     })
 }
 
-/// For a cache whose ledger has seen every purge.
+/// The test that spares all files of a ledger, for a cache whose ledger has seen every purge.
 pub(super) fn all_of(ledger: &Ledger) -> SpareTest {
     let stems: HashSet<Text> =
         files(ledger).flat_map(File::keys).map(|(stem, _)| stem.clone()).collect();
     Arc::new(move |key, _| Keep::stems_of(key).any(|stem| stems.contains(stem)))
 }
 
-/// For a disk that returns, from its keeps and those of the other disks.
+/// The test for the responses that stay on a disk that returns, from its keeps and those of the other disks.
 pub fn on_disk(earlier: &[Keep], present: &[Keep]) -> SpareTest {
     let [earlier, present] = [earlier, present].map(|keeps| {
         let mut found = FoundKeeps::default();

@@ -23,7 +23,7 @@ const HAS_OWN_NAMES: &[u8] = b"own names";
 /// The note of a mark without a head: the protected keys are those of a cluster that has no ledger yet.
 const PROVISIONAL: &[u8] = b"provisional";
 const COPIES: [&str; 2] = ["/a", "/b"];
-/// A longer end of the stream moves from the head to pieces, because each change writes the head.
+/// Most bytes of the stream in the head. A longer end of the stream moves from the head to pieces, because each change writes the head.
 const MAX_TAIL_BYTES: usize = 32 << 10;
 const PIECE_BYTES: usize = 4 << 20;
 /// The stream is replaced by a snapshot once the changes are longer than this part of one, and [`SLACK_BYTES`] more. A start takes several
@@ -41,25 +41,25 @@ pub(super) struct LedgerStore {
     mark: Option<Bytes>,
 }
 
-/// Its record has a line with its JSON, and then the tail.
+/// The head of a stored ledger. Its record has a line with its JSON, and then the tail.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct LedgerHead {
     format: u32,
-    /// Of two copies, the one with the higher number counts.
+    /// Counts the writes of the head. Of two copies, the one with the higher number counts.
     sequence: u64,
     runs: Vec<PieceRun>,
     /// The bytes of the snapshot for each unit of [`Ledger::stored_size`](straightway_ledger::Ledger::stored_size).
     unit_bytes: u64,
     /// The size of the ledger at the snapshot.
     snapshot_size: usize,
-    /// `None`: the last change was made outside a cluster.
+    /// How far the stored copy has followed the cluster's log. `None`: the last change was made outside a cluster.
     pub(super) place: Option<LogPlace>,
     /// Whether the cache is known to have carried out the discards of the last change.
     pub(super) is_finished: bool,
     /// Whether the keeps of an earlier release only wait for their release, so that a start must not migrate them again.
     pub(super) replaces_legacy_keeps: bool,
-    /// Those of the keys of responses. They stay with the cache if it leaves its cluster.
+    /// The secrets of the keys of responses. They stay with the cache if it leaves its cluster.
     pub(super) secrets: Vec<KeySecret>,
     #[serde(skip)]
     tail: Vec<u8>,
@@ -70,7 +70,7 @@ pub(super) struct LedgerHead {
 pub(super) struct LogPlace {
     /// Tells the data folder of its member from any other.
     pub(super) folder: u64,
-    /// The copy has all changes up to this entry.
+    /// The index of the log entry up to which the copy has all changes.
     pub(super) index: u64,
 }
 
@@ -79,7 +79,7 @@ pub(super) struct LogPlace {
 pub(super) struct PieceRun {
     id: u64,
     pieces: u32,
-    /// Their length before compression.
+    /// The length of the pieces in bytes, before compression.
     bytes: u64,
     /// Whether each piece is a block of LZ4. Those of format 1 are not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -95,17 +95,17 @@ pub(super) struct StoredRecords(BTreeMap<String, Bytes>);
 pub(super) enum UnreadableLedger {
     /// Both copies of a record are damaged.
     Damaged,
-    /// A later release has written it.
+    /// A later release has written the ledger.
     Newer,
 }
 
 impl StoredRecords {
-    /// Whether the keep with this name is such a record.
+    /// Whether the keep with this name is a record of the ledger.
     pub(super) fn is_record(name: &str) -> bool {
         name.starts_with(PREFIX)
     }
 
-    /// Takes a keep if it is such a record, and returns any other one.
+    /// Takes a keep if it is a record of the ledger, and returns any other one.
     pub(super) fn take(&mut self, keep: Keep) -> Option<Keep> {
         if !Self::is_record(&keep.name) {
             return Some(keep);
@@ -148,7 +148,7 @@ impl StoredRecords {
         Ok(Some((head, stream)))
     }
 
-    /// `None`: a piece is missing or unreadable.
+    /// The whole stream, from its pieces and the head's tail. `None`: a piece is missing or unreadable.
     fn join_pieces(&self, head: &LedgerHead) -> Option<Vec<u8>> {
         let pieces_len =
             usize::try_from(head.runs.iter().map(|run| run.bytes).sum::<u64>()).ok()?;
@@ -168,7 +168,7 @@ impl StoredRecords {
         self.get(MARK).is_some_and(|note| note == PROVISIONAL) && self.head().is_none()
     }
 
-    /// As [`LedgerHead::replaces_legacy_keeps`].
+    /// The value of [`LedgerHead::replaces_legacy_keeps`], or `false` without a head.
     pub(super) fn replaces_legacy_keeps(&self) -> bool {
         self.head().is_some_and(|head| head.replaces_legacy_keeps)
     }
@@ -194,7 +194,7 @@ impl StoredRecords {
 }
 
 impl LedgerStore {
-    /// `is_current`: the records have the ledger that the node goes on with.
+    /// The store for the records that a start has found. `is_current`: the records have the ledger that the node goes on with.
     pub(super) fn new(storage: KeepStorage, records: &StoredRecords, is_current: bool) -> Self {
         Self {
             storage,
@@ -212,7 +212,7 @@ impl LedgerStore {
         self.is_current
     }
 
-    /// The ledger in memory has changed without this store.
+    /// Notes that the ledger in memory has changed without this store.
     pub(super) fn outdate(&mut self) {
         self.is_current = false;
     }
@@ -311,7 +311,8 @@ impl LedgerStore {
         self.write_mark(if has_own_names { HAS_OWN_NAMES } else { b"" }).await
     }
 
-    /// Without this, protected keys would look like the remains of a damaged ledger.
+    /// Marks the protected keys as those of a cluster without a ledger. Without this, protected keys would look like the remains of a
+    /// damaged ledger.
     pub(super) async fn mark_provisional(&mut self) -> Result<(), CacheError> {
         if self.mark.is_some() { Ok(()) } else { self.write_mark(PROVISIONAL).await }
     }
@@ -417,7 +418,7 @@ impl PieceRun {
         run.extend(storage, bytes).await.map(|()| run)
     }
 
-    /// After an error, it gives the room of the new pieces back as far as it can.
+    /// Appends bytes as new pieces. After an error, it gives the room of the new pieces back as far as it can.
     async fn extend(&mut self, storage: &KeepStorage, bytes: &[u8]) -> Result<(), CacheError> {
         let earlier_pieces = self.pieces;
         for piece in bytes.chunks(PIECE_BYTES) {
@@ -472,7 +473,8 @@ impl PieceRun {
     }
 }
 
-/// A ledger that has grown from nothing does not have the short entries of its first snapshot.
+/// The bytes of a snapshot for each unit of the ledger's size, with a lower limit. A ledger that has grown from nothing does not have the
+/// short entries of its first snapshot.
 fn unit_bytes(snapshot_bytes: u64, size: usize) -> u64 {
     const MIN_UNIT_BYTES: u64 = 256;
     (snapshot_bytes / (size as u64 + 1)).max(MIN_UNIT_BYTES)

@@ -30,7 +30,7 @@ pub enum LockFormat {
 }
 
 impl LockFormat {
-    /// `None`: the text is empty, or a list of paths and names.
+    /// The format of a text. `None`: the text is empty, or a list of paths and names.
     pub fn of(text: &str) -> Option<Self> {
         let first = content_lines(text).next()?;
         let has = |key: &str, sign| {
@@ -102,7 +102,7 @@ fn sets(line: &str, key: &str, sign: char) -> bool {
     value.is_some_and(|value| !value.starts_with('='))
 }
 
-/// Bun and vlt have a `lockfileVersion` too, but begin with other tables.
+/// Whether a JSON text is a lock of npm. Bun and vlt have a `lockfileVersion` too, but begin with other tables.
 fn is_of_npm(json: &str) -> bool {
     let head = json.split('{').nth(1).unwrap_or_default();
     let first_table = head.rsplit('"').nth(1);
@@ -110,7 +110,7 @@ fn is_of_npm(json: &str) -> bool {
         && !matches!(first_table, Some("workspaces" | "options" | "nodes"))
 }
 
-/// Paths and URLs occur in lists and in requirements, so the first other line decides.
+/// Whether a text is a list of paths and names. Paths and URLs occur in lists and in requirements, so the first other line decides.
 fn is_list(text: &str) -> bool {
     for (at, line) in content_lines(text).enumerate() {
         let kind = line.split_once(':').filter(|(kind, _)| {

@@ -12,7 +12,7 @@ pub(crate) struct WheelGap {
     package: String,
     machines: String,
     has_source: bool,
-    /// The platforms that avoid it, if all those machines have musl only by default.
+    /// The platforms that avoid the gap, if all those machines have musl only by default.
     glibc_platforms: Option<Vec<String>>,
 }
 
@@ -42,7 +42,7 @@ impl LockedPackage {
 }
 
 impl WheelGap {
-    /// One for each gap, but one for all that only concern musl unless `--platform` names it, because most locks have several.
+    /// One warning for each gap, but one for all that only concern musl unless `--platform` names it, because most locks have several.
     pub(crate) fn warnings(gaps: &[Self]) -> Vec<String> {
         let mut warnings = Vec::new();
         let mut on_musl = BTreeMap::<_, BTreeSet<_>>::new();

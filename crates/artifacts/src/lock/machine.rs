@@ -62,7 +62,7 @@ impl PythonVersion {
 }
 
 impl Machine {
-    /// Takes the names that images have. An empty `os` stands for all platforms.
+    /// A machine from the names that images use for platforms. An empty `os` stands for all platforms.
     pub(crate) fn new(
         os: &str,
         architecture: &str,
@@ -91,7 +91,7 @@ impl Machine {
         self.os.is_empty()
     }
 
-    /// One machine for each C library that it may have.
+    /// One machine for each C library that this machine may have.
     pub(super) fn with_each_libc(&self) -> Vec<Self> {
         if self.os != "linux" || self.libc.is_some() {
             return vec![self.clone()];
@@ -129,7 +129,7 @@ impl Machine {
         })
     }
 
-    /// Whether this is the name of a wheel that it can install.
+    /// Whether this is the name of a wheel that this machine can install.
     pub(super) fn runs_wheel(&self, file: &str) -> bool {
         let mut tags = file.strip_suffix(".whl").unwrap_or_default().rsplit('-');
         let (Some(platforms), Some(abis), Some(interpreters)) =

@@ -76,7 +76,7 @@ impl<'a> MarkerReader<'a> {
         Some(self.compare(left, operator, right).unwrap_or(true))
     }
 
-    /// `None`: it is not decided.
+    /// Evaluates one comparison. `None`: the machine's description does not decide it.
     fn compare(&self, left: Operand<'a>, operator: &str, right: Operand<'a>) -> Option<bool> {
         if let (
             Operand::Variable(name @ ("python_version" | "python_full_version")),

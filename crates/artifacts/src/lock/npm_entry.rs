@@ -7,7 +7,7 @@ use super::package::{Lock, LockedPackage, MAX_ENTRY_BYTES, bare_url};
 /// Most hashes of one package.
 const MAX_HASHES: usize = 16;
 
-/// A field that the lock does not have is empty. Lists are words with spaces between them.
+/// One package in a lock of npm, pnpm or Yarn. A field that the lock does not have is empty. Lists are words with spaces between them.
 #[derive(Default)]
 pub(super) struct NpmEntry {
     pub(super) name: String,
@@ -43,7 +43,7 @@ impl NpmEntry {
         machine.runs_npm(&self.os, &self.cpu, &self.libc)
     }
 
-    /// Adds it for those of the machines that it runs on. If it `is_required`, its client downloads it for the others too.
+    /// Adds the package to a lock for the machines that it runs on. If it `is_required`, its client downloads it for the others too.
     pub(super) fn add_to(
         &self,
         lock: &mut Lock,

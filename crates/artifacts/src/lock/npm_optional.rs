@@ -63,7 +63,7 @@ impl OptionalDependencies {
         self.platforms.get(path)?.as_deref()
     }
 
-    /// As Node.js does, it looks in the parent's folder and then in each one above.
+    /// The folder in which a dependency is installed. As Node.js does, it looks in the parent's folder and then in each one above.
     fn path_of(&self, parent: &str, child: &str) -> Option<String> {
         let ends = parent.rmatch_indices('/').map(|(at, _)| at + 1).chain([0]);
         ends.map(|end| format!("{}node_modules/{child}/", &parent[..end]))

@@ -28,12 +28,12 @@ pub struct Lock {
 /// One version of a Python or npm package.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedPackage {
-    /// With its version.
+    /// The package's name, with its version.
     #[serde(serialize_with = "write_name", deserialize_with = "read_name")]
     pub name: ArtifactName,
-    /// The machines that install it.
+    /// The machines that install the package.
     pub(super) machines: Vec<Machine>,
-    /// Each file must have one of these, as `sha256:HEX`, unless there are none.
+    /// Each file must have one of these hashes, as `sha256:HEX`, unless there are none.
     pub(super) hashes: Vec<String>,
     /// The needed files with their hashes, if the lock names files.
     pub(super) files: BTreeMap<String, Vec<String>>,
@@ -169,12 +169,12 @@ impl LockedPackage {
         })
     }
 
-    /// Whether it comes from a Python index.
+    /// Whether the package comes from a Python index.
     pub fn is_python(&self) -> bool {
         self.name.kind.about().name == "pypi"
     }
 
-    /// The offered versions that satisfy it, the preferred one first. For pip, `==1.0` also takes `1.0.0`, and prefers `1.0+cpu`.
+    /// The offered versions that satisfy the pin, the preferred one first. For pip, `==1.0` also takes `1.0.0`, and prefers `1.0+cpu`.
     pub fn versions_among<'a>(&self, offered: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
         let rank = |text: &str| text.parse::<Version>().ok().filter(|_| self.is_python());
         let pinned = self.name.version.as_deref().unwrap_or_default();
@@ -263,7 +263,7 @@ impl LockedPackage {
         self.files.get(file).unwrap_or(&self.hashes)
     }
 
-    /// `false`: the file's digest contradicts the lock.
+    /// Whether an offered file may be the one that the lock means. `false`: the file's digest contradicts the lock.
     fn may_be(&self, (name, digest): OfferedFile<'_>) -> bool {
         let (Some(digest), hashes) = (digest.map(ToString::to_string), self.hashes_of(name)) else {
             return true;
@@ -272,8 +272,8 @@ impl LockedPackage {
         hashes.contains(&digest) || !hashes.iter().any(is_comparable)
     }
 
-    /// All wheels that fit, because the installer's choice depends on more than is known. If a C library has none, the source
-    /// archives too.
+    /// The files that a machine needs. All wheels that fit, because the installer's choice depends on more than is known. If a C library
+    /// has none, the source archives too.
     pub(super) fn files_for<'a>(
         &self,
         machine: &Machine,
@@ -314,7 +314,7 @@ pub(super) fn normal_name(name: &str) -> String {
     named("pypi").and_then(|kind| kind.repository_named(name)).unwrap_or_else(|| name.to_owned())
 }
 
-/// Bounds a list that grows with each package.
+/// Fails if a lock has more than [`MAX_PACKAGES`] packages.
 pub(super) fn check_count(packages: usize) -> Result<(), String> {
     if packages > MAX_PACKAGES {
         return Err(format!("it has more than {MAX_PACKAGES} packages; split it"));

@@ -155,7 +155,7 @@ impl RequirementsReader<'_> {
         Ok(())
     }
 
-    /// A requirement without an index. A path inside the project travels with the project.
+    /// Handles a requirement without an index. A path inside the project travels with the project.
     fn direct(&mut self, what: &str, source: &str) -> Result<(), String> {
         if source.starts_with(['/', '\\'])
             || source.starts_with("..")

@@ -7,9 +7,9 @@ use toml_parser::lexer::TokenKind;
 
 use super::package::MAX_ENTRY_BYTES;
 
-/// Bounds the tree of a part. The entry of a wheel has up to 40 tokens.
+/// Most tokens of a part, which bounds its tree. The entry of a wheel has up to 40 tokens.
 const MAX_PART_TOKENS: usize = 500_000;
-/// Bounds what a reader retains of all parts. White space does not count.
+/// Most tokens of all parts, which bounds what a reader retains. White space does not count.
 const MAX_TOKENS: usize = 6_000_000;
 
 /// Calls `take` with the text before the first package, and then with the text from each package to the next.
@@ -49,7 +49,7 @@ fn parse<T: DeserializeOwned>(text: &str, part: Range<usize>) -> Result<T, Strin
     })
 }
 
-/// It does not quote the line, because a URL in it may have a password.
+/// The message for an error at a byte offset. It does not quote the line, because a URL in it may have a password.
 fn fault(text: &str, at: usize, what: &str) -> String {
     let line = text.get(..at).unwrap_or_default().split('\n').count();
     format!("line {line}: {what:.200}; make the lock again")

@@ -4,11 +4,11 @@ use std::fmt;
 use granit_parser::{Event, Parser};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// The parser of YAML remembers the name of each anchor.
+/// Most anchors in a file, because the parser of YAML remembers the name of each.
 const MAX_ANCHORS: usize = 100_000;
 
-/// Is called at the end of each value, with the keys that lead to it and its text. The items of a list have the keys of the list.
-/// A list, a table, an alias, and JSON's `false` and `null` have an empty text.
+/// A callback for the end of each value, with the keys that lead to it and its text. The items of a list have the keys of the list. A list,
+/// a table, an alias, and JSON's `false` and `null` have an empty text.
 pub(super) type ValueVisitor<'a> = &'a mut dyn FnMut(&[String], &str) -> Result<(), String>;
 
 /// What the next event of YAML begins.

@@ -10,7 +10,7 @@ const USE_CLIENT: &str = "install once through the node, which then has the file
 /// The marks that a file has all of, what it then is, and the advice. The first row that fits counts.
 type Formats = &'static [(&'static [&'static str], &'static str, &'static str)];
 
-/// A mark is a string anywhere in the file.
+/// The unsupported formats in JSON. A mark is a string anywhere in the file.
 const JSON_FORMATS: Formats = &[
     (&["lockfileVersion", "nodes", "edges"], "vlt-lock.json", MAKE_NPM_LOCK),
     (&["lockfileVersion", "workspaces"], "Bun's bun.lock", "convert it with `bun install --yarn`"),
@@ -32,7 +32,7 @@ const JSON_FORMATS: Formats = &[
     (&[], "JSON without npm's lockfileVersion", GIVE_LOCK),
 ];
 
-/// A mark is the beginning of a line, which no list of names and no requirements file has.
+/// The other unsupported formats. A mark is the beginning of a line, which no list of names and no requirements file has.
 const LINE_FORMATS: Formats = &[
     (&["[metadata]", "lock_version"], "PDM's pdm.lock", "convert it with `pdm export`"),
     (&["[[package]]", "source = \"registry+"], "Cargo.lock", USE_CLIENT),
@@ -99,7 +99,7 @@ pub(super) fn other_format(text: &str) -> Option<(&'static str, &'static str)> {
     Some((name, GIVE_LOCK))
 }
 
-/// Whether it is an object in JSON, perhaps after comments.
+/// Whether a text is an object in JSON, perhaps after comments.
 pub(super) fn is_json(text: &str) -> bool {
     let mut lines = content_lines(text);
     lines

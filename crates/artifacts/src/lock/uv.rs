@@ -8,7 +8,7 @@ use super::marker::may_hold;
 use super::package::{Lock, LockedPackage, bare_url, check_count, file_name};
 use super::toml_parts::each_part;
 
-/// Such as `registry = URL` or `editable = PATH`.
+/// Where a package comes from, such as `registry = URL` or `editable = PATH`.
 type Source = BTreeMap<String, String>;
 type Groups = BTreeMap<String, Vec<Dependency>>;
 
@@ -22,7 +22,7 @@ struct UvLock {
     package: Vec<Package>,
 }
 
-/// Has the dependencies of a script, or of a workspace without a project at its root.
+/// The dependencies of a script, or of a workspace without a project at its root.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 struct Manifest {
@@ -44,7 +44,7 @@ struct Package {
     wheels: Vec<Archive>,
 }
 
-/// It has a version and a source only if several packages have its name.
+/// A package that another one needs. It has a version and a source only if several packages have its name.
 #[derive(Deserialize)]
 struct Dependency {
     name: String,

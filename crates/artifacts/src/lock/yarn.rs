@@ -92,7 +92,7 @@ pub(super) fn read_berry(text: &str, machines: &[Machine]) -> Result<Lock, Strin
     Ok(lock)
 }
 
-/// Takes a text such as `(os=darwin | os=linux) & !cpu=ia32`.
+/// Sets an entry's platforms from a text such as `(os=darwin | os=linux) & !cpu=ia32`.
 fn set_conditions(entry: &mut NpmEntry, conditions: &str) {
     let terms = conditions.split([' ', '(', ')', '|', '&']);
     for (field, value) in terms.filter_map(|term| term.split_once('=')) {

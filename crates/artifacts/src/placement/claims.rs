@@ -6,24 +6,25 @@ use straightway_ledger::Text;
 
 use super::plan::{Placement, SMALL_BYTES};
 
-/// What a cache is told about a kept stem.
+/// How a cache treats a kept stem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StemClaim {
-    /// It protects the stem, and sets these bytes aside.
+    /// This cache protects the stem, and sets these bytes aside.
     Here(u64),
-    /// Only other members protect it.
+    /// Only other members protect the stem.
     Elsewhere,
 }
 
-/// A member protects its share of the placement. It protects all else too, until it has seen that it is not needed for it.
+/// The stems that one member protects from eviction. A member protects its share of the placement. It protects all else too, until it has
+/// seen that it is not needed for it.
 #[derive(Debug, Default)]
 pub(crate) struct MemberClaims {
     /// The number of the member, which is 0 before its first placement. `None`: the node is in no cluster, and claims all.
     member: Option<u64>,
     pub(crate) placement: Arc<Placement>,
-    /// The bytes that it may hold of a stem, if they exceed its share.
+    /// The bytes that the member may hold of a stem, if they exceed its share.
     pub(crate) retained: HashMap<Text, u64>,
-    /// The stems that it is not needed for.
+    /// The stems that the member is not needed for.
     pub(crate) released: HashSet<Text>,
 }
 
@@ -84,7 +85,7 @@ impl MemberClaims {
         before != (retained, is_released)
     }
 
-    /// `bytes` are those of all bodies under the stem.
+    /// This node's claim for a stem. `bytes` are those of all bodies under the stem.
     pub(crate) fn claim(&self, stem: &str, bytes: u64) -> StemClaim {
         let Some(member) = self.member else { return StemClaim::Here(bytes) };
         // The member that a client asks judges a withdrawal by its own copies of documents and names.

@@ -18,7 +18,7 @@ const EXTENT_BYTES: u64 = 8 << 20;
 pub(crate) const MAX_WHOLE_BYTES: u64 = 4 * EXTENT_BYTES;
 /// Every member protects its copies of responses up to this length, and they get all their replicas first.
 pub(super) const SMALL_BYTES: u64 = 16 << 10;
-/// What the ledger claims on every member: at least, and for each stem.
+/// The bytes that the ledger claims on every member: at least, and for each stem.
 const LEDGER_BYTES: u64 = 64 << 10;
 const STEM_BYTES: u64 = 3 << 10;
 /// Further replicas leave this part of a member's limit free, for files that are moving.
@@ -32,19 +32,20 @@ pub(crate) struct Voter {
     pub(crate) presence: VoterPresence,
 }
 
-/// An absent voter retains its places, so that its return moves nothing. Others stand in as far as they have room left.
+/// Whether a voter answers. An absent voter retains its places, so that its return moves nothing. Others stand in as far as they have room
+/// left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum VoterPresence {
     Answering,
-    /// They do so where less than a majority of the holders answers.
+    /// The voter does not answer. Others stand in where less than a majority of the holders answers.
     Silent,
-    /// They do so everywhere.
+    /// The voter counts as lost. Others stand in everywhere.
     Lost,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
-    /// At most 64.
+    /// The voters, at most 64.
     pub(crate) voters: Vec<Voter>,
     /// The replicas that each file should have.
     pub(crate) copies: usize,
@@ -56,17 +57,17 @@ pub(crate) struct Placement {
 #[derive(Debug, Default)]
 pub(crate) struct PlacedStem {
     pub(crate) bytes: u64,
-    /// Otherwise it is still being stored, and only has its room.
+    /// Whether the stem is to be copied. Otherwise it is still being stored, and only has its room.
     pub(crate) is_replicated: bool,
     pub(super) is_document: bool,
     is_indivisible: bool,
     /// For each extent, one bit for each voter that holds it.
     extents: Vec<u64>,
-    /// Likewise for the voters that may own the response, and thus get all of a body that cannot be striped.
+    /// One bit for each of the voters that may own the response, and thus get all of a body that cannot be striped.
     owners: u64,
 }
 
-/// Each stem once, in the order of the items, so that whole artifacts get a further replica if not all can.
+/// The stems to place, each once, in the order of the items, so that whole artifacts get a further replica if not all can.
 #[derive(Debug, Default)]
 pub(crate) struct WantedStems {
     stems: Vec<(Text, PlacedStem)>,
@@ -74,7 +75,7 @@ pub(crate) struct WantedStems {
 }
 
 impl WantedStems {
-    /// Those of the holds and leases.
+    /// The stems of the holds and leases.
     pub(crate) fn of(ledger: &Ledger) -> Self {
         let mut wanted = Self::default();
         for (_, item) in ledger.items().filter(|(_, item)| item.is_held()) {
@@ -110,7 +111,7 @@ impl WantedStems {
 }
 
 impl Placement {
-    /// `voters` are in the order of their numbers.
+    /// Places the wanted stems on the voters. `voters` are in the order of their numbers.
     pub(crate) fn new(wanted: WantedStems, mut voters: Vec<Voter>, copies: usize) -> Self {
         voters.truncate(u64::BITS as usize);
         let mut stems = wanted.stems;
@@ -200,7 +201,7 @@ impl Placement {
         extents.map(|holders| holders & bit != 0).collect()
     }
 
-    /// The bytes of those extents. `None`: there are none.
+    /// The bytes of the extents of a stem that a member is to hold. `None`: there are none.
     pub(crate) fn share(&self, stem: &str, member: u64) -> Option<u64> {
         let bit = self.bit_of(member);
         let placed = self.stems.get(stem)?;

@@ -16,7 +16,7 @@ const STOPPING: &str = "it is being stopped";
 #[derive(Debug, Default)]
 pub struct LocalMember {
     responses: OnceLock<ResponseStore>,
-    /// It must get each entry that counts as applied, also after the start of the node has failed.
+    /// The member's ledger. It must get each entry that counts as applied, also after the start of the node has failed.
     ledger: OnceLock<Arc<SiteLedger>>,
     artifacts: OnceLock<Weak<Artifacts>>,
 }
@@ -37,7 +37,7 @@ impl LocalMember {
         self.artifacts.get_or_init(|| Arc::downgrade(artifacts));
     }
 
-    /// `None`: the node is starting, or has no routes.
+    /// The node's proxy. `None`: the node is starting, or has no routes.
     pub fn proxy(&self) -> Option<Arc<Proxy>> {
         self.artifacts()?.keeps.proxy().cloned()
     }

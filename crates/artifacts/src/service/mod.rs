@@ -34,7 +34,7 @@ pub use member::LocalMember;
 const RUNS_AT_ONCE: usize = 2;
 /// Longest wait of an operator for earlier runs and for the own one.
 const OPERATOR_TIMEOUT: Duration = Duration::from_mins(2);
-/// Longest wait of a client.
+/// Longest wait of a client for a run of the inventory.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 /// After this many incomplete versions, the others count as such too. Health must not wait long after the loss of a disk.
 const MAX_INCOMPLETE: usize = 256;
@@ -42,7 +42,7 @@ const MAX_INCOMPLETE: usize = 256;
 /// The models, images and packages of a node or its cluster.
 #[derive(Debug)]
 pub struct Artifacts {
-    /// What is kept of them.
+    /// The kept files.
     pub keeps: Arc<Keeps>,
     operator_runs: Arc<Semaphore>,
     client_runs: Arc<Semaphore>,
@@ -50,15 +50,15 @@ pub struct Artifacts {
     revocations: RevocationRecorder,
 }
 
-/// For one run of the inventory.
+/// The node's keeps and records, for one run of the inventory.
 struct NodeHoldings {
     keeps: Arc<Keeps>,
-    /// `None`: only what is stored matters, so the time of the run does not depend on other repositories.
+    /// The kept versions. `None`: only what is stored matters, so the time of the run does not depend on other repositories.
     kept: Option<KeptVersions>,
 }
 
 impl Artifacts {
-    /// A member gives its link, and first catches up with its cluster's ledger, for a few seconds at most.
+    /// Opens the artifacts of a node. A member gives its link, and first catches up with its cluster's ledger, for a few seconds at most.
     ///
     /// # Errors
     /// The member must not go on: its ledger conflicts with the cluster's, or its cache is empty and may replace the only copy.
@@ -93,7 +93,7 @@ impl Artifacts {
         self.keeps.ledger.serves_without_majority()
     }
 
-    /// Called before the proxy gets its routes.
+    /// Connects the artifacts and the proxy. Call it before the proxy gets its routes.
     pub fn use_proxy(self: &Arc<Self>, proxy: &Arc<Proxy>) {
         self.keeps.use_proxy(proxy);
         proxy.use_records(Arc::<Self>::downgrade(self));
@@ -116,7 +116,7 @@ impl Artifacts {
             .map_err(|_| InventoryError::Refused(late.into()))?
     }
 
-    /// Those of these versions that are known to be [complete](crate::inventory::Artifact::is_complete).
+    /// The versions among these that are known to be [complete](crate::inventory::Artifact::is_complete).
     pub(crate) async fn complete_among(&self, versions: Vec<ItemId>) -> BTreeSet<ItemId> {
         let work = |inventory: Inventory<'_>| {
             // The verdicts so far must arrive before the timeout.

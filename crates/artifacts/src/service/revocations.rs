@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::cluster::Standing;
 use crate::ledger::{Requester, SiteLedger};
 
-/// How long the refused request waits.
+/// How long the refused request waits for its revocation to be recorded.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 /// Most revocations that are under way.
 const MAX_PENDING: usize = 1024;
@@ -27,7 +27,7 @@ impl RevocationRecorder {
         Self { ledger, pending: Arc::new(Semaphore::new(MAX_PENDING)) }
     }
 
-    /// As [`RecordSource::revoke`](straightway_proxy::RecordSource::revoke).
+    /// Records a revocation, for [`RecordSource::revoke`](straightway_proxy::RecordSource::revoke).
     pub(super) fn record(
         &self,
         Revocation { prefixes, ends }: &Revocation,

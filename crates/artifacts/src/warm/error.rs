@@ -11,13 +11,13 @@ pub enum WarmError {
     /// The node cannot be reached.
     #[error(transparent)]
     NoNode(Box<dyn Error + Send + Sync>),
-    /// A signal or the node's stop has ended it.
+    /// A signal or the node's stop has ended the run.
     #[error("the warming was stopped before its end; repeat it to fetch the rest")]
     Stopped,
     /// A response has broken off.
     #[error("{path} was not received whole")]
     Broken {
-        /// That of the request.
+        /// The path of the request.
         path: String,
         /// The cause.
         #[source]
@@ -26,9 +26,9 @@ pub enum WarmError {
     /// The node or the service answers with an error.
     #[error("{path}: {status}: {detail}")]
     Refused {
-        /// That of the request.
+        /// The path of the request.
         path: String,
-        /// That of the answer.
+        /// The status of the answer.
         status: StatusCode,
         /// The explanation, with advice.
         detail: String,
@@ -38,7 +38,7 @@ pub enum WarmError {
     /// An answer is not what its clients need.
     #[error("{path} {why}")]
     Unusable {
-        /// That of the request, or a name.
+        /// The path of the request, or a name.
         path: String,
         /// Completes a sentence that begins with the path.
         why: String,
@@ -55,7 +55,7 @@ pub enum WarmError {
     /// The admin listener cannot be reached.
     #[error("--keep needs the node's admin listener; name it with --admin-url")]
     NoAdmin(#[source] Box<dyn Error + Send + Sync>),
-    /// It has failed.
+    /// A request about keeps has failed.
     #[error("the node has not confirmed the change of its keeps")]
     Keeps(#[source] Box<dyn Error + Send + Sync>),
 }

@@ -11,9 +11,9 @@ use crate::keep::messages::{KeepList, KeepRequest, LeaseAnswer, LeaseRequest};
 pub enum KeepTime {
     /// Ends a keep.
     Release,
-    /// For this long from now.
+    /// For this many milliseconds from now.
     Millis(u64),
-    /// Until it is released.
+    /// Until the keep is released.
     Forever,
 }
 
@@ -25,7 +25,7 @@ pub trait Keeper: Send + Sync {
     /// Makes all keeps of a request, or none.
     fn make(&self, request: KeepRequest) -> KeepAnswer<'_>;
 
-    /// Releases those of a name, or only those that the lock file with a digest has made.
+    /// Releases the keeps of a name, or only those that the lock file with a digest has made.
     fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a>;
 
     /// Begins or renews a lease.
@@ -34,7 +34,7 @@ pub trait Keeper: Send + Sync {
     /// Gives up a lease, as far as the node answers.
     fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()>;
 
-    /// Lists all.
+    /// Lists all keeps.
     fn all(&self) -> KeepAnswer<'_>;
 }
 

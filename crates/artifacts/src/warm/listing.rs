@@ -13,7 +13,7 @@ use crate::lock::WheelGap;
 /// Longest list or manifest.
 const MAX_DOCUMENT_BYTES: usize = 64 << 20;
 
-/// What is the same for all targets.
+/// The options of `warm` that apply to all targets.
 #[derive(Debug, Default)]
 pub struct WarmOptions {
     /// The platforms of images. Empty: Linux on this machine's architecture.
@@ -22,7 +22,7 @@ pub struct WarmOptions {
     pub selection: FileSelection,
     /// Whether the repositories that models need are warmed too, with all their files.
     pub with_needed: bool,
-    /// In place of the path that the node names. It ends with a slash.
+    /// The path of the hub's mirror, in place of the one that the node names. It ends with a slash.
     pub huggingface_path: Option<String>,
     /// The paths of the indexes for Python projects, in place of the main one, or for a lock beside it. Each ends with a slash.
     pub indexes: Vec<String>,
@@ -43,13 +43,13 @@ pub(super) struct WantedResponse {
     /// `false`: it is a document that describes files, which no count includes.
     pub(super) is_file: bool,
     pub(super) len: Option<u64>,
-    /// Its name in its model, if it may name other repositories.
+    /// The file's name in its model, if it may name other repositories.
     pub(super) configuration: Option<String>,
     /// `sha256:HEX`, if the node stores the file once for all paths with this digest.
     pub(super) digest: Option<String>,
     /// The digests of which a lock demands one.
     pub(super) allowed: Vec<Digest>,
-    /// Those of the request and the alias. Empty until both are received.
+    /// The receipts of the request and the alias. Empty until both are received.
     pub(super) receipts: Vec<ResponseReceipt>,
 }
 

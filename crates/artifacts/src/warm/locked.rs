@@ -14,7 +14,7 @@ pub(super) struct HashCheck<'a> {
 }
 
 impl<'a> HashCheck<'a> {
-    /// Without digests, it accepts any body.
+    /// A check against these digests. Without any, it accepts any body.
     pub(super) fn new(allowed: &'a [Digest]) -> Self {
         let mut algorithms = HashSet::new();
         let distinct = allowed.iter().filter(|digest| algorithms.insert(digest.algorithm()));

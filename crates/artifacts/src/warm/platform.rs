@@ -51,7 +51,7 @@ impl Platform {
         self.0.variant.as_deref().filter(|variant| matches!(*variant, "glibc" | "musl"))
     }
 
-    /// Also takes the names that Rust and `uname` have for architectures.
+    /// A platform with the names that images use. Also takes the names that Rust and `uname` have for architectures.
     fn new(os: &str, architecture: &str, variant: Option<&str>) -> Self {
         let architecture = match architecture {
             "x86_64" => "amd64",

@@ -8,13 +8,13 @@ use super::locked::indexes;
 use super::requests::ClientRequest;
 use crate::lock::LockedPackage;
 
-/// As pip and uv ask. The mirror stores one page for all clients that accept JSON.
+/// The `Accept` that pip and uv send. The mirror stores one page for all clients that accept JSON.
 const ACCEPT: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
 
 /// A file with its version, as its name spells that.
 struct ReleaseFile {
     version: String,
-    /// `None`: the version is not one of PEP 440.
+    /// The parsed version. `None`: the version is not one of PEP 440.
     rank: Option<Version>,
     file: ProjectFile,
 }

@@ -32,7 +32,7 @@ const AGENT: &str = concat!("straightway/", env!("CARGO_PKG_VERSION"));
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct ClientRequest {
     pub(super) method: Method,
-    /// With its query.
+    /// The path, with its query.
     pub(super) path: String,
     pub(super) accept: Option<&'static str>,
     pub(super) login: Option<HeaderValue>,
@@ -65,7 +65,7 @@ pub(super) struct OpenResponse {
     reply: NodeReply,
 }
 
-/// Asks one node.
+/// Sends the requests of `warm` to one node.
 #[derive(Clone, Copy)]
 pub(super) struct NodeRequests<'a>(pub(super) &'a dyn Transport);
 
@@ -236,7 +236,7 @@ impl NodeRequests<'_> {
         self.0.path_of(&resolve_reference(&self.0.url_of(path)?, link.as_bytes())?)
     }
 
-    /// Waits where the node's own limit asks for that. A service's 429 has a `Cache-Status`, and is a refusal.
+    /// Sends one request. Waits where the node's own limit asks for that. A service's 429 has a `Cache-Status`, and is a refusal.
     async fn send(
         self,
         method: Method,

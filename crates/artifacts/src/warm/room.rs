@@ -13,7 +13,7 @@ pub(super) struct CacheRooms {
     caches: HashMap<Option<String>, CacheRoom>,
     /// The room of each member that is up. Empty while one of them is unknown.
     sizes: Vec<u64>,
-    /// 0: the node is alone.
+    /// The number of members in the cluster. 0: the node is alone.
     members: u64,
 }
 

@@ -15,9 +15,9 @@ pub struct FilePattern(Pattern);
 /// The files of a model or a release that are wanted.
 #[derive(Debug, Default)]
 pub struct FileSelection {
-    /// Empty: all files.
+    /// The patterns of the wanted files. Empty: all files.
     pub include: Vec<FilePattern>,
-    /// These go before `include`.
+    /// The patterns of the files to leave out. They override `include`.
     pub exclude: Vec<FilePattern>,
 }
 
@@ -34,7 +34,7 @@ impl FromStr for FilePattern {
 }
 
 impl FileSelection {
-    /// Whether it has no pattern.
+    /// Whether the selection has no pattern.
     pub fn is_everything(&self) -> bool {
         self.include.is_empty() && self.exclude.is_empty()
     }

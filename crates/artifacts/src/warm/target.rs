@@ -49,7 +49,7 @@ impl WarmTarget {
         }
     }
 
-    /// Its path, if that ends with a slash and so may stand for objects of a bucket.
+    /// The target's path, if that ends with a slash and so may stand for objects of a bucket.
     pub fn folder(&self) -> Option<&str> {
         match self {
             Self::Path(path) if path.ends_with('/') && !path.contains('?') => Some(path),
@@ -57,12 +57,12 @@ impl WarmTarget {
         }
     }
 
-    /// Whether it comes from a Python index.
+    /// Whether the target comes from a Python index.
     pub fn is_python(&self) -> bool {
         self.name().is_some_and(|name| name.kind.about().name == "pypi")
     }
 
-    /// `None` for a path.
+    /// The name of the artifact, or `None` for a path.
     pub fn name(&self) -> Option<&ArtifactName> {
         match self {
             Self::Path(_) => None,

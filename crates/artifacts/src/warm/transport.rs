@@ -8,7 +8,7 @@ use super::error::WarmError;
 
 /// How the question for the path of a mirror begins. The kind follows.
 pub const WHERE_IS: &str = "mirror=";
-/// The field of its answer.
+/// The header that answers [`WHERE_IS`].
 pub const MIRROR_PATH: &str = "straightway-mirror";
 /// How the question for the objects below a path of a bucket begins. What the page before has named follows, percent-encoded.
 pub const LIST_FROM: &str = "objects=";
@@ -20,7 +20,7 @@ pub type NodeReply = Response<BoxStream<'static, Result<Bytes, WarmError>>>;
 
 /// Takes requests to the data listener of one node.
 pub trait Transport: Send + Sync {
-    /// Returns when the head of the response is here.
+    /// Sends a request, and returns once the head of the response has arrived.
     fn send<'a>(
         &'a self,
         method: Method,

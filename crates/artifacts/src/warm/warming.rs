@@ -35,7 +35,7 @@ use crate::needs::ModelDependency;
 /// Most times that a file is fetched. One that a full cache has evicted returns as a proven one, and is then harder to evict.
 const MAX_ROUNDS: usize = 4;
 
-/// Is told what happens during a [`Warming`].
+/// Receives the progress, failures and warnings of a [`Warming`].
 pub trait WarmObserver: Sync {
     /// Files are about to be fetched, at first all and later those that were evicted. `bytes` is their length, if that is known.
     fn begin(&self, files: usize, bytes: Option<u64>);
@@ -43,7 +43,7 @@ pub trait WarmObserver: Sync {
     /// These further bytes have arrived.
     fn advance(&self, bytes: u64);
 
-    /// Called at most once for each target.
+    /// A target has failed. Called at most once for each target.
     fn fail(&self, error: &WarmError);
 
     /// Something is not as the operator may expect.
@@ -68,11 +68,11 @@ struct TargetState {
     target: WarmTarget,
     /// The name with its commit, digest or version, once it is listed.
     version: Option<ArtifactName>,
-    /// `false`: it is only needed by another target.
+    /// Whether the operator has named the target. `false`: it is only needed by another target.
     is_named: bool,
     needs: Vec<ModelDependency>,
     has_failed: AtomicBool,
-    /// Whether no further request is sent for it.
+    /// Whether no further request is sent for the target.
     is_given_up: AtomicBool,
 }
 

@@ -38,7 +38,7 @@ pub(super) async fn select(
     Ok((selection, missing))
 }
 
-/// `stored` has all versions of the repositories that the name selects.
+/// Selects the kept versions of a name. `stored` has all versions of the repositories that the name selects.
 pub(super) fn among(ledger: &Ledger, name: &ArtifactName, stored: &[Artifact]) -> KeptSelection {
     let mut selection = KeptSelection::default();
     // An image has a row for each tag, and travels once with all of them.
@@ -106,7 +106,8 @@ pub(super) fn add_locks(ledger: &Ledger, sources: &mut [Artifact]) {
     }
 }
 
-/// A manifest that was kept by its digest has no row of its own once a client has pulled an index that lists it.
+/// Derives the artifact of one platform from the index that lists it. A manifest that was kept by its digest has no row of its own once a
+/// client has pulled an index that lists it.
 fn platform_of_index(
     stored: &[Artifact],
     repository: &RepositoryId,
@@ -156,7 +157,8 @@ fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
     }
 }
 
-/// Each branch or tag leads to the last kept version that a command has given it, wherever the service has moved it since.
+/// Sets the branches and tags of an artifact from the ledger. Each branch or tag leads to the last kept version that a command has given
+/// it, wherever the service has moved it since.
 fn narrow_tags(artifact: &mut Artifact, ledger: &Ledger) {
     if ArtifactShape::of(artifact.name.kind) == Some(ArtifactShape::Package) {
         return;

@@ -12,7 +12,7 @@ use crate::needs::{
 };
 use crate::service::Artifacts;
 
-/// Goes through the chosen models, also those that it adds. Returns the warnings.
+/// Finds the dependencies of the chosen models, and of the models that it adds for them. Returns the warnings.
 pub(super) async fn follow(
     artifacts: &Artifacts,
     reader: &ArtifactReader,

@@ -19,7 +19,7 @@ pub(super) type NeededBases = BTreeMap<ItemId, (PruneReason, String)>;
 pub(super) struct AdapterVersion {
     id: Option<ItemId>,
     name: ArtifactName,
-    /// `None`: a configuration cannot be read.
+    /// The base models that the adapter names. `None`: a configuration cannot be read.
     bases: Option<Vec<ArtifactName>>,
 }
 
@@ -72,7 +72,7 @@ async fn bases_of(reader: &ArtifactReader, model: &Artifact) -> Option<Vec<Artif
     Some(needs.finish().into_iter().filter_map(|need| need.name).collect())
 }
 
-/// Those of the going models that an adapter needs which is not among them.
+/// The models among `going` that an adapter needs which is not going itself.
 pub(super) fn needed_among(going: &[Artifact], adapters: &[AdapterVersion]) -> NeededBases {
     let ids: BTreeSet<_> = going.iter().map(Artifact::item_id).collect();
     let staying: Vec<_> = adapters.iter().filter(|adapter| !ids.contains(&adapter.id)).collect();

@@ -35,21 +35,21 @@ pub struct PruneReport {
 pub struct PruneRow {
     /// The name of this version alone.
     pub name: String,
-    /// Whether it goes.
+    /// Whether the plan removes the version.
     pub remove: bool,
-    /// Why it goes or stays.
+    /// Why the version goes or stays.
     pub reason: PruneReason,
-    /// The branches and tags that lead to it.
+    /// The branches and tags that lead to the version.
     pub tags: Vec<String>,
-    /// The adapter for which it stays.
+    /// The adapter for which the version stays.
     pub needed_by: Option<String>,
-    /// Whether it has a hold.
+    /// Whether the version has a hold.
     pub kept: bool,
-    /// Its stored bytes, with those that it shares.
+    /// The version's stored bytes, with those that it shares.
     pub bytes: u64,
-    /// In milliseconds since the Unix epoch.
+    /// When the version arrived, in milliseconds since the Unix epoch.
     pub arrived_ms: Option<u64>,
-    /// In milliseconds since the Unix epoch.
+    /// When a client last pulled the version, in milliseconds since the Unix epoch.
     pub last_pulled_ms: Option<u64>,
 }
 
@@ -57,29 +57,29 @@ pub struct PruneRow {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PruneReason {
-    /// No rule spares it. Only such a version goes.
+    /// No rule spares the version. Only such a version goes.
     Old,
-    /// A branch or tag leads to it.
+    /// A branch or tag leads to the version.
     Tag,
-    /// A lock file holds it.
+    /// A lock file holds the version.
     Lock,
-    /// An adapter that stays names it as its base.
+    /// An adapter that stays names the version as its base.
     Needed,
     /// The configuration of an adapter that stays cannot be read.
     UnknownNeeds,
-    /// The node cannot tell for whom it is held.
+    /// The node cannot tell for whom the version is held.
     UnknownHold,
-    /// Another command works on it.
+    /// Another command works on the version.
     Command,
-    /// It is one of the newest.
+    /// The version is one of the newest.
     Newest,
-    /// It is the release of a package that clients take if they name none.
+    /// The version is the release of a package that clients take if they name none.
     Highest,
-    /// Its removal would give an own name back to the service.
+    /// The version's removal would give an own name back to the service.
     LastOwn,
-    /// It was pulled lately.
+    /// The version was pulled lately.
     Pulled,
-    /// It has arrived lately, or a tag has moved to it.
+    /// The version has arrived lately, or a tag has moved to it.
     Arrived,
     /// The counts of pulls do not cover the whole time.
     UnknownPulls,

@@ -29,7 +29,7 @@ use crate::inventory::{Artifact, Inventory, RemovalPlan};
 use crate::ledger::{Requester, SiteLedger};
 use crate::service::Artifacts;
 
-/// How often it plans anew because another command has overtaken it.
+/// How often `prune` plans anew because another command has overtaken it.
 const RETRIES: usize = 2;
 
 /// One run of the command.
@@ -37,7 +37,7 @@ struct Pruning {
     request: PruneRequest,
     names: Vec<ArtifactName>,
     ledger: Arc<SiteLedger>,
-    /// It stays the same in a retry, so the command that has overtaken this one wins.
+    /// The position of the ledger when the command began. It stays the same in a retry, so the command that has overtaken this one wins.
     as_of: Position,
     members: Vec<u64>,
     adapters: Vec<AdapterVersion>,
@@ -96,7 +96,7 @@ impl Artifacts {
         self.prune_once(&pruning, requester).await
     }
 
-    /// A text is only read as a beginning if no repository has that name.
+    /// Parses a name that `prune` was given. A text is only read as a beginning if no repository has that name.
     async fn name_to_prune(&self, typed: &str) -> Result<ArtifactName, KeepError> {
         let beginning = self.required_name(typed, true)?;
         if beginning.version.is_some() {

@@ -6,7 +6,7 @@ pub(super) struct PruneRules {
     pub(super) keep_last: Option<usize>,
     /// A version is unused if all its times are before this one. The error says why the site cannot tell.
     pub(super) cutoff_ms: Option<Result<u64, PruneReason>>,
-    /// The beginning of the same span by the clock alone. It only ever spares a version.
+    /// The beginning of the span of `unused_for_ms` by the clock alone. It only ever spares a version.
     pub(super) recent_ms: u64,
 }
 
@@ -22,17 +22,17 @@ pub(super) enum VersionFirmness {
 /// What the rules know about a version.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VersionFacts {
-    /// Why it stays under any rule.
+    /// Why the version stays under any rule.
     pub(super) obstacle: Option<PruneReason>,
-    /// Why it has to stay even if the rules let it go.
+    /// Why the version has to stay even if the rules let it go.
     pub(super) doubt: Option<PruneReason>,
     pub(super) firmness: VersionFirmness,
     pub(super) is_complete: bool,
     pub(super) is_own_model: bool,
     pub(super) is_highest: bool,
-    /// The number of the change that has brought it, or has last moved a tag to it.
+    /// The number of the change that has brought the version, or has last moved a tag to it.
     pub(super) number: u64,
-    /// The time of that change, or else that of its first response.
+    /// The time of the change `number`, or else of the version's first response.
     pub(super) time_ms: Option<u64>,
     /// Orders the versions that have come together.
     pub(super) place: usize,
@@ -40,7 +40,7 @@ pub(super) struct VersionFacts {
 }
 
 impl VersionFacts {
-    /// Only a comparison with what clients have merely pulled needs the clock.
+    /// The key by which versions are sorted by age. Only a comparison with what clients have merely pulled needs the clock.
     fn order_among(&self, least: VersionFirmness) -> (u64, usize) {
         let is_in_ledger = least >= VersionFirmness::Imported;
         (if is_in_ledger { self.number } else { self.time_ms.unwrap_or_default() }, self.place)

@@ -15,7 +15,7 @@ use super::rules::{PruneRules, VersionFacts, VersionFirmness};
 use crate::inventory::{Artifact, Inventory, LastPulls};
 use crate::ledger::SiteLedger;
 
-/// For the repositories of one kind.
+/// The sources of facts about the repositories of one kind.
 pub(super) struct PruneSurvey<'a> {
     pub(super) inventory: Inventory<'a>,
     pub(super) ledger: &'a SiteLedger,
@@ -53,7 +53,7 @@ impl PruneSurvey<'_> {
         self.judge_with(&versions, tags, (!is_read).then_some(PruneReason::UnknownTags))
     }
 
-    /// Returns false if pages are stored, and none can be read.
+    /// Adds the tags in a package's stored pages. Returns false if pages are stored, and none can be read.
     fn add_page_tags(&self, artifacts: &[Artifact], tags: &mut TagsByVersion) -> bool {
         let pages = artifacts.iter().flat_map(|artifact| &artifact.documents);
         let keys: BTreeSet<_> = pages.map(|page| &page.key).collect();
@@ -165,7 +165,7 @@ impl PruneSurvey<'_> {
         }
     }
 
-    /// Clients may also ask by a former name of a model, or by the digest of one platform of an image.
+    /// The time of a version's last pull. Clients may also ask by a former name of a model, or by the digest of one platform of an image.
     fn last_pull_of(&self, artifact: &Artifact) -> Option<u64> {
         let aliases = artifact.records.iter().flat_map(|record| &record.aliases);
         let renamed =
@@ -203,7 +203,7 @@ fn versions_among(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
     versions
 }
 
-/// If tags `only_rise`, each also leads to the highest version that it has named.
+/// Adds the tags that the ledger has for a repository. If tags `only_rise`, each also leads to the highest version that it has named.
 fn add_ledger_tags(
     ledger: &Ledger,
     repository: &RepositoryId,

@@ -8,7 +8,7 @@ use straightway_proxy::keep::Replica;
 use crate::cluster::StemHolding;
 use crate::placement::{Placement, at_offset};
 
-/// By member.
+/// The holding of each member under one stem, by member ID.
 #[derive(Debug, Default)]
 pub(in crate::keep) struct StemCensus(pub(in crate::keep) BTreeMap<u64, StemHolding>);
 

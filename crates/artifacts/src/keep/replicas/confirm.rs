@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 pub(crate) struct StemShortages(HashMap<String, ReplicaShortage>);
 
 impl StemShortages {
-    /// That of the worst-off file.
+    /// The shortage of the worst-off file.
     pub(crate) fn worst<'a>(
         &self,
         files: impl Iterator<Item = &'a File>,

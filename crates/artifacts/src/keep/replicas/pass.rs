@@ -24,23 +24,23 @@ use crate::placement::{Placement, at_offset};
 const CENSUS_LIFETIME: Duration = Duration::from_secs(10);
 /// Stems that are fetched at a time.
 const AT_ONCE: usize = 16;
-/// A member fetches nothing while its claims exceed their limit by this part.
+/// A member fetches nothing while its claims exceed their limit by more than the limit divided by this.
 const EXCESS_PART: u64 = 8;
 
 /// The work on the stems of one census.
 struct PassBatch<'a> {
     replicator: &'a Replicator,
-    /// The members that have answered.
+    /// The other members that have answered.
     others: &'a [u64],
-    /// Those whose listed replicas are known to be on the medium.
+    /// The members whose listed replicas are known to be on the medium.
     flushed: OnceCell<Vec<u64>>,
-    /// Those of the census.
+    /// When the census began.
     began: Instant,
     ended: Instant,
 }
 
 impl Replicator {
-    /// Covers the keeps and leases with these names, or all. Adds the time that it has spent on lists to `listing`.
+    /// Makes one pass over the keeps and leases with these names, or over all. Adds the time that it has spent on lists to `listing`.
     pub(in crate::keep) async fn pass(
         &self,
         names: Option<&[String]>,
@@ -95,7 +95,7 @@ impl Replicator {
         report
     }
 
-    /// A learner counts nothing, and asks a voter.
+    /// Gives each keep the worst shortage of its stems. A learner counts nothing, and asks a voter.
     pub(in crate::keep) async fn sum_shortages(&self) {
         let copy = &self.members.ledger.copy;
         let mut short = BTreeMap::new();
@@ -121,7 +121,7 @@ impl Replicator {
         self.state.lock().short_keeps = Arc::new(short);
     }
 
-    /// Those that the member is to give up are always among them, and go first, because they make room.
+    /// The stems that a pass covers. Stems that the member is to give up are always included, and go first, because they make room.
     fn stems_for(&self, placement: &Placement, names: Option<&[String]>) -> Vec<String> {
         let named: Vec<Text> = match names {
             Some(names) => {
@@ -150,7 +150,7 @@ impl Replicator {
         in_order.into_iter().map(|(_, stem)| stem.to_string()).collect()
     }
 
-    /// The task that stores the ledger repeats a write that fails, and reports that.
+    /// Hands the present claims to the cache. The task that stores the ledger repeats a write that fails, and reports that.
     async fn apply_claims(&self) {
         let ledger = self.members.ledger.clone();
         drop(detached(async move { Ok(ledger.copy.turn().await.protect_all().await?) }).await);
@@ -158,7 +158,7 @@ impl Replicator {
 }
 
 impl PassBatch<'_> {
-    /// `None`: the cache cannot tell now.
+    /// Fetches or gives up this member's replicas under one stem. `None`: the cache cannot tell now.
     async fn mend(&self, stem: &str, mut census: StemCensus) -> Option<PassReport> {
         let replicator = self.replicator;
         let me = self.replicator.cluster.id();
@@ -215,7 +215,7 @@ impl PassBatch<'_> {
         Some(report)
     }
 
-    /// Returns whether anything was missing.
+    /// Fetches this member's parts of one response. Returns whether anything was missing.
     async fn fetch(
         &self,
         census: &StemCensus,
@@ -254,7 +254,8 @@ impl PassBatch<'_> {
             .map(|()| true)
     }
 
-    /// Returns the bytes that this member is still needed for. `None`: it is not, and may treat its copies as any cached ones.
+    /// Gives up the parts of a stem that are safe on their holders. Returns the bytes that this member is still needed for. `None`: it is
+    /// not, and may treat its copies as any cached ones.
     async fn give_up(&self, stem: &str, census: &StemCensus, placement: &Placement) -> Option<u64> {
         let me = self.replicator.cluster.id();
         let disks = self.replicator.disks();

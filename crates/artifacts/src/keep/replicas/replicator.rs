@@ -23,7 +23,7 @@ use crate::units::human_bytes;
 /// How long a member may take for its offer, and how long one with responses waits for the secrets.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 const OFFER_PAUSE: Duration = Duration::from_millis(50);
-/// How long a new member waits for them. Without them, it would refuse the others' tokens of Xet until a pass brings them.
+/// How long a new member waits for the secrets of keys. Without them, it would refuse the others' tokens of Xet until a pass brings them.
 const SECRETS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member that was to be removed gets its places back after this time, unless the operator still waits.
 const LEAVING_TIME: Duration = Duration::from_secs(45);
@@ -42,17 +42,17 @@ pub(in crate::keep) struct Replicator {
     /// Written while the placement changes, and read while the member gives something up by it.
     pub(super) placing: RwLock<()>,
     pub(super) pulls: Arc<Semaphore>,
-    /// One of them, chosen by the stem, is held while a pass works on that. It has the time of the last copy.
+    /// A pass holds one of these locks, chosen by hash, while it works on a stem. Each has the time of the last copy.
     pub(super) stem_locks: Vec<tokio::sync::Mutex<Option<Instant>>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ReplicatorState {
-    /// The last one of each voter.
+    /// The last offer of each voter.
     offers: HashMap<u64, MemberOffer>,
     silent_since: HashMap<u64, Instant>,
     pub(super) leaving: Option<(u64, Instant)>,
-    /// Each with the time of its census.
+    /// The shortages by stem, each with the time of its census.
     pub(super) short_stems: HashMap<String, (Option<ReplicaShortage>, Instant)>,
     pub(super) short_keeps: Arc<BTreeMap<String, ReplicaShortage>>,
     pub(super) last_poll: Option<Instant>,
@@ -174,7 +174,7 @@ impl Replicator {
         self.state.lock().offers.get(&voter).and_then(|offer| offer.unkept_capacity).unwrap_or(0)
     }
 
-    /// One that has never made an offer counts as large as this member.
+    /// The voters for the placement. A voter that has never made an offer counts as large as this member.
     pub(in crate::keep) fn voters(&self) -> Vec<Voter> {
         let leaving = self.leaving();
         let patience = self.cluster.replication().repair_after;
@@ -246,7 +246,7 @@ impl Replicator {
         KeepCapacity { bytes: disks.keep_limit(), region_size: disks.region_size() }
     }
 
-    /// Places the files of the ledger, and then these. If the voters differ in `--copies`, the highest counts.
+    /// Places the files of the ledger, and then the `further` ones. If the voters differ in `--copies`, the highest counts.
     async fn place(&self, further: Vec<File>) -> Result<Placement, KeepError> {
         let voters = self.voters();
         let local_copies =

@@ -80,7 +80,7 @@ impl Replicator {
         )))
     }
 
-    /// Two members that leave at once could rely on each other.
+    /// Fails if another member is being removed, because two members that leave at once could rely on each other.
     fn require_turn(&self, leaving: Option<u64>) -> Result<(), KeepError> {
         let both = leaving.filter(|id| *id != NO_MEMBER).zip(self.leaving());
         if both.is_some_and(|(id, other)| id != other && self.cluster.member(other).is_some()) {
@@ -91,7 +91,7 @@ impl Replicator {
         Ok(())
     }
 
-    /// The reports of the last round, by member.
+    /// Has all members make rounds of passes. Returns the reports of the last round, by member.
     pub(in crate::keep) async fn rounds(
         self: &Arc<Self>,
         names: Option<&[String]>,

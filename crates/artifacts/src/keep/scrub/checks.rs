@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use tokio::fs::{self, File};
 use tokio::io::AsyncWriteExt as _;
 
-/// The [ID of a copy](straightway_cache::ReadBack::copy_id) as a u64, and its time as a u32, both little-endian.
+/// The length of a record: the [ID of a copy](straightway_cache::ReadBack::copy_id) as a u64, and its time as a u32, both little-endian.
 const RECORD_BYTES: usize = 12;
 
-/// Times are seconds since the Unix epoch.
+/// When each stored copy was last found sound, in seconds since the Unix epoch.
 #[derive(Debug)]
 pub(super) struct CheckLog {
     path: PathBuf,
@@ -25,7 +25,7 @@ pub(super) struct CheckLog {
 }
 
 impl CheckLog {
-    /// A file that cannot be read counts as empty.
+    /// Reads the log. A file that cannot be read counts as empty.
     pub(super) async fn open(path: PathBuf) -> Self {
         let bytes = fs::read(&path).await.unwrap_or_default();
         let (records, rest) = bytes.as_chunks::<RECORD_BYTES>();
@@ -47,7 +47,7 @@ impl CheckLog {
         self.unsaved.extend(encode(copy, time));
     }
 
-    /// Forgets all other copies.
+    /// Forgets the checks of all copies but these.
     pub(super) fn retain(&mut self, copies: &HashSet<u64>) {
         self.times.retain(|copy, _| copies.contains(copy));
     }

@@ -12,13 +12,13 @@ const BUSY_SHARE: u32 = 10;
 /// A read of a small object costs as much as one of this length.
 const MIN_STEP_BYTES: u64 = 64 << 10;
 
-/// A check in the future was dated by a wrong clock.
+/// Whether an object has to be read back now. A check in the future was dated by a wrong clock.
 pub(super) fn is_due(checked: Option<u32>, now: u32) -> bool {
     let age = checked.and_then(|checked| now.checked_sub(checked));
     age.is_none_or(|age| u64::from(age) >= CHECK_INTERVAL.as_secs())
 }
 
-/// What decides how fast a round reads.
+/// The figures that decide how fast a round of the scrubber reads.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ScrubPace {
     pub(super) kept_bytes: u64,

@@ -36,7 +36,7 @@ const MAX_UNKEPT_CHECKS: usize = 65_536;
 #[derive(Debug)]
 pub(in crate::keep) struct Scrubber {
     storage: KeepStorage,
-    /// Read when it is first needed, so that a start does not wait for it.
+    /// The log of checks. It is read on first use, so that a start does not wait for it.
     log: OnceCell<Mutex<CheckLog>>,
     /// The times of the copies that only a command has checked, because they are not kept.
     unkept_checks: Cache<u64, u32>,
@@ -47,11 +47,11 @@ pub(in crate::keep) struct Scrubber {
 #[derive(Debug, Default)]
 struct OldestCheck {
     checked: Option<u32>,
-    /// Since then, each round has left objects that were never read back.
+    /// The time since which each round has left objects that were never read back.
     unchecked_since: Option<u32>,
 }
 
-/// A stem, after the oldest check of its objects that are due.
+/// The oldest check among a stem's due objects, and the stem. Sorting puts the most urgent stem first.
 type DueStem = (Option<u32>, Text);
 
 /// What one step of a check has found.
@@ -193,7 +193,7 @@ impl Scrubber {
         Ok(if of_slices == LastCheck::Absent { of_responses } else { of_slices })
     }
 
-    /// The most urgent stem comes first.
+    /// The stems that have due objects, the most urgent first.
     async fn survey(&self, stems: impl Iterator<Item = Text>) -> Result<Vec<DueStem>, CacheError> {
         let mut copies = HashSet::new();
         let mut due = Vec::new();
@@ -277,7 +277,7 @@ impl Scrubber {
         self.storage.disks.disk_of(key).read_back(key)
     }
 
-    /// A member may also have a mere copy of what others keep.
+    /// The check for an object, if this node keeps it. A member may also have a mere copy of what others keep.
     fn kept_object(&self, key: &str) -> Option<ReadBack> {
         self.object(key).filter(|_| self.storage.disks.is_kept(key))
     }
@@ -374,7 +374,7 @@ mod tests {
 
     const STEM: &str = "stem";
 
-    /// The objects are kept, and lie beyond the end of a cache file that was cut off.
+    /// A scrubber whose objects are kept, and lie beyond the end of a cache file that was cut off.
     async fn with_unreadable(objects: usize) -> (Scrubber, TempDir) {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("cache");

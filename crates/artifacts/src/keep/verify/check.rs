@@ -14,14 +14,14 @@ use crate::keep::service::Keeps;
 /// Most parts in one call, which has 64 KiB.
 const PARTS_AT_ONCE: usize = 1024;
 
-/// Members are named by their IDs.
+/// The findings of a check of all replicas under one stem. Members are named by their IDs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StemCheck {
     /// The members whose replicas were damaged.
     pub(crate) damaged: BTreeSet<u64>,
     /// The members that answer, and whose replicas could not be checked.
     pub(crate) failures: BTreeMap<u64, CallError>,
-    /// Whether a body lacks its digest and stays, because some of its parts may be needed.
+    /// Whether a body does not match its digest and stays, because some of its parts may be needed.
     pub(crate) is_wrong: bool,
     /// Whether no member has a response, or all together lack a part of one.
     pub(crate) has_gaps: bool,
@@ -134,7 +134,7 @@ impl Keeps {
         all
     }
 
-    /// Returns the number of damaged objects.
+    /// Has one member read a stem back from its disks. Returns the number of damaged objects.
     async fn read_back_at(
         &self,
         member: u64,
@@ -160,7 +160,7 @@ impl Keeps {
         }
     }
 
-    /// What this node and the members that answer hold under a stem.
+    /// The replicas that this node and the members that answer hold under a stem.
     pub(in crate::keep) async fn census(&self, stem: &str) -> StemCensus {
         let stems = [stem.to_owned()];
         if let Some(replicas) = &self.replicas {
@@ -181,7 +181,7 @@ impl Keeps {
         StemCensus(responses.replicas(&stems).await.into_iter().flatten().map(holding).collect())
     }
 
-    /// The next check finds the parts that a member has failed to drop.
+    /// Has each member drop its wrong parts. The next check finds the parts that a member has failed to drop.
     async fn drop_wrong(
         &self,
         sources: &ReplicaSources<'_>,

@@ -18,7 +18,7 @@ use crate::keep::service::Keeps;
 /// A member has to hash at least this many bytes a second.
 const MIN_RATE: u64 = 4 << 20;
 
-/// Is told how many bytes of a file have been read. The number may fall, because several copies are read.
+/// A callback that receives the number of bytes of a file that have been read. The number may fall, because several copies are read.
 pub(crate) type ReadProgress<'a> = dyn Fn(u64) + Sync + 'a;
 
 pub(super) struct PartReader<'a> {
@@ -28,12 +28,12 @@ pub(super) struct PartReader<'a> {
     pub(super) lacks_member: bool,
 }
 
-/// Members are named by their IDs.
+/// The result of comparing replicas with their digest. Members are named by their IDs.
 #[derive(Debug, Default)]
 pub(super) struct DigestFindings {
     pub(super) wrong_parts: BTreeMap<u64, Vec<u64>>,
     pub(super) unreadable: BTreeSet<u64>,
-    /// Whether the body lacks its digest, and nothing tells which parts are wrong.
+    /// Whether the body does not match its digest, and nothing tells which parts are wrong.
     pub(super) is_undecided: bool,
 }
 
@@ -45,7 +45,8 @@ struct BodyReading {
     has_digest: bool,
 }
 
-/// Prefers each source in turn, until the body has its digest. A body that lacks a part or needs no digest is not read.
+/// Compares the replicas of a body with its digest. Prefers each source in turn, until the body has its digest. A body that lacks a part or
+/// needs no digest is not read.
 pub(super) async fn compare(
     reader: &PartReader<'_>,
     sources: &ReplicaSources<'_>,
@@ -91,7 +92,7 @@ impl BodyReading {
 }
 
 impl PartReader<'_> {
-    /// Takes each part from the first source that has it. The error is a member that has not sent all of its part.
+    /// Hashes a whole body. Takes each part from the first source that has it. The error is a member that has not sent all of its part.
     async fn read_body(
         &self,
         sources: &ReplicaSources<'_>,
@@ -144,7 +145,7 @@ impl PartReader<'_> {
         findings
     }
 
-    /// `None`: the member cannot read one of its parts.
+    /// The parts of a member's replica that differ from the `right` reading. `None`: the member cannot read one of its parts.
     async fn wrong_parts(
         &self,
         member: u64,

@@ -13,20 +13,20 @@ use crate::keep::stored::{StoredStem, place_of, stored_parts};
 use crate::keep::views::HeldItem;
 use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester};
 
-/// Finds those of some versions that clients can pull without the service.
+/// A callback that returns which of some versions clients can pull without the service.
 pub(crate) type CompleteAmong<'a> =
     dyn Fn(Vec<ItemId>) -> BoxFuture<'a, BTreeSet<ItemId>> + Sync + 'a;
 
-/// What a held item lacks.
+/// The files that a held item lacks.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct ItemDamage {
-    /// That of its keep.
+    /// The name of the item's keep.
     pub(super) name: Text,
-    /// Each with whether it lacks its blob, and not what lies under its own key.
+    /// The lost files. `true`: the file lacks its blob. `false`: it lacks the response under its key.
     pub(super) lost: Vec<(File, bool)>,
     /// The files to which no route leads. They may be stored.
     pub(super) unrouted: Vec<File>,
-    /// Whether clients get all of it nevertheless, because its record or another response stands in.
+    /// Whether clients get all of the item nevertheless, because its record or another response stands in.
     pub(super) is_complete: bool,
 }
 
@@ -41,7 +41,7 @@ impl ItemDamage {
     }
 }
 
-/// The damaged ones among some items. `None`: the cache or the cluster cannot tell now.
+/// Takes a census of some items, and returns the damaged ones. `None`: the cache or the cluster cannot tell now.
 pub(super) async fn take(
     keeps: &Keeps,
     complete_among: &CompleteAmong<'_>,
@@ -125,7 +125,7 @@ async fn damage_of(
     })
 }
 
-/// A purge of a tag finds a file by them while its disk or member is away.
+/// Records the purge tags of kept files in the ledger, so that a purge finds a file while its disk or member is away.
 async fn note_tags(keeps: &Keeps, tags: NewTags) {
     if tags.is_empty() || keeps.ledger.standing() != Standing::Current {
         return;

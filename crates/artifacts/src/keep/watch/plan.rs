@@ -19,7 +19,7 @@ pub(super) const TICK: Duration = Duration::from_millis(100);
 const PASS_REST: Duration = Duration::from_millis(500);
 /// The least time between two censuses or passes without a reason.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Without a reason, they take at most this part of the time.
+/// Without a reason, censuses and passes take at most one in this many parts of the time.
 const TIME_SHARE: u32 = 100;
 /// About how long the report takes for each damaged item.
 const REPORT_TIME: Duration = Duration::from_micros(10);
@@ -35,7 +35,7 @@ const MAX_PAUSE: Duration = Duration::from_hours(1);
 /// The time from a start to the first round of the scrubber, and that after a round which has failed.
 const FIRST_SCRUB_PAUSE: Duration = Duration::from_secs(15);
 
-/// What the loop can see without I/O.
+/// The state of the node that the watch loop can read without I/O.
 #[derive(Debug, Clone, Default)]
 pub(super) struct WatchInputs {
     pub(super) surroundings: SiteConditions,
@@ -50,20 +50,20 @@ pub(super) struct WatchInputs {
     pub(super) is_polled: bool,
 }
 
-/// A change of any of these may lose any file, or bring it back.
+/// The conditions on which all kept files depend. A change of one may lose any file, or bring it back.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct SiteConditions {
-    /// Their arrangement.
+    /// The number that identifies the arrangement of the disks.
     pub(super) disks: u64,
     pub(super) faults: u64,
-    /// The address of their table.
+    /// The memory address of the table of routes, which changes with the routes.
     pub(super) routes: Option<usize>,
-    /// `None`: the node is in no cluster, or may be the one that is cut off.
+    /// The members that answer. `None`: the node is in no cluster, or may be the one that is cut off.
     pub(super) answering: Option<Vec<u64>>,
     pub(super) voters: Vec<Voter>,
 }
 
-/// One of each kind runs at a time.
+/// A job of the watch loop. One of each kind runs at a time.
 #[derive(Debug, PartialEq)]
 pub(super) enum WatchJob {
     Census(ItemSelection),
@@ -77,7 +77,7 @@ pub(super) enum WatchJob {
 /// The end of the [`WatchJob`] of the same name.
 #[derive(Debug)]
 pub(super) enum JobOutcome {
-    /// Without `damaged`, the cache or the cluster cannot tell now.
+    /// A census has ended. Without `damaged`, the cache or the cluster cannot tell now.
     Census {
         items: ItemSelection,
         damaged: Option<BTreeMap<ItemId, ItemDamage>>,
@@ -86,13 +86,13 @@ pub(super) enum JobOutcome {
     Refetch(ItemId, RefetchAttempts),
     /// A refetch has ended by [`WatchPlan::cancels_refetch`].
     Cancelled,
-    /// `listing` is its time without the copies.
+    /// A pass over the replicas has ended. `listing` is its time without the copies.
     Replicate {
         report: PassReport,
         listing: Duration,
     },
     AskMembers,
-    /// `listing` is its time without the reads. `None`: a disk has failed it.
+    /// A round of the scrubber has ended. `listing` is its time without the reads. `None`: a disk has failed it.
     Scrub {
         listing: Option<Duration>,
         took: Duration,
@@ -106,14 +106,14 @@ pub(super) struct WatchPlan {
     census: Schedule,
     /// The items that the next census has to cover.
     unsure: ItemSelection,
-    /// Whether it has to cover the incomplete ones too.
+    /// Whether the next census has to cover the incomplete items too.
     has_new_stores: bool,
     damaged: BTreeMap<ItemId, Trouble>,
-    /// When the files of each of them may be fetched next. An entry counts only while its [`Trouble`] has that time.
+    /// When the files of each damaged item may be fetched next. An entry counts only while its [`Trouble`] has that time.
     next_attempts: BTreeSet<(Instant, ItemId)>,
     /// The item whose files are being fetched, and whether that has to end.
     refetch: Option<(ItemId, bool)>,
-    /// From then on, the members that answer count as settled.
+    /// The time from which the members that answer count as settled.
     settled: Instant,
     /// When the surroundings or the ledger last changed.
     last_change: Instant,
@@ -132,9 +132,9 @@ pub(super) struct WatchPlan {
 /// When a kind of job runs.
 #[derive(Debug, Clone, Copy)]
 struct Schedule {
-    /// With a reason. `None`: it is running.
+    /// The earliest start of a job that has a reason to run. `None`: it is running.
     earliest: Option<Instant>,
-    /// Without one.
+    /// The time at which the job starts even without a reason.
     latest: Instant,
 }
 
@@ -172,7 +172,7 @@ impl WatchPlan {
         }
     }
 
-    /// `edited` are the items of the ledger that have changed since the last call.
+    /// Takes in the present state of the node. `edited` are the items of the ledger that have changed since the last call.
     pub(super) fn observe(&mut self, now: Instant, seen: WatchInputs, edited: ItemSelection) {
         let earlier = std::mem::replace(&mut self.seen, seen);
         let has_new_surroundings = earlier.surroundings != self.seen.surroundings;
@@ -278,7 +278,7 @@ impl WatchPlan {
         jobs
     }
 
-    /// Returns whether health has to be told.
+    /// Takes in the outcome of a job. Returns whether health has to be told.
     pub(super) fn finish(&mut self, now: Instant, outcome: JobOutcome) -> bool {
         match outcome {
             JobOutcome::Census { items, damaged, took } => {

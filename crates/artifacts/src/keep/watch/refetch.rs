@@ -12,11 +12,11 @@ const MAX_FAILURES: usize = 64;
 /// After this many attempts in a row, the log names a keep whose files arrive and are not stored.
 const MAX_SILENT_ATTEMPTS: u32 = 4;
 
-/// Those since an item has lost files.
+/// The attempts to fetch an item's files since it has lost them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct RefetchAttempts {
     pub(super) count: u32,
-    /// Whether the last one has.
+    /// Whether the last attempt has failed.
     pub(super) has_failed: bool,
     pub(super) has_warned: bool,
 }
@@ -26,7 +26,7 @@ pub(in crate::keep) enum RefetchOutcome {
     /// No file was at stake. A branch or a tag may have moved on, which is no loss.
     Needless,
     Fetched,
-    /// With the reason of the first failure.
+    /// A request has failed. The text is the reason of the first failure.
     Failed(String),
 }
 

@@ -8,7 +8,8 @@ use super::census::ItemDamage;
 use crate::keep::messages::KeepLoss;
 use crate::keep::stored::place_of;
 
-/// `is_unfetched`: the last attempt to fetch the lost files has failed. `None`: nothing is at stake.
+/// The loss that health reports for a damaged item. `is_unfetched`: the last attempt to fetch the lost files has failed. `None`: nothing is
+/// at stake.
 pub(super) fn loss_of(
     routes: &Routes,
     damage: &ItemDamage,
@@ -41,7 +42,7 @@ pub(super) fn loss_of(
     })
 }
 
-/// The paths of a file by its commit and by its branch count once.
+/// The key of a file's body, so that its paths by commit and by branch count once.
 fn body_key(file: &File) -> &Text {
     file.blob.as_ref().unwrap_or(&file.key)
 }

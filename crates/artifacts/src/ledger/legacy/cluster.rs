@@ -14,23 +14,23 @@ use crate::error::KeepError;
 
 /// How often a purge is repeated because another member has changed a record meanwhile.
 const ATTEMPTS: usize = 8;
-/// How long it waits for a majority.
+/// How long a purge waits for a majority.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 /// Records that are removed at a time.
 const AT_ONCE: usize = 32;
 
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct LegacyRecords {
-    /// By the digests of their bodies.
+    /// The records that were read, by the digests of their bodies.
     known: HashMap<[u8; 32], Arc<KeepRecord>>,
-    /// The digests of those that the member's copy was made from, in the order of their names.
+    /// The digests of the records that the member's copy was made from, in the order of their names.
     followed: Vec<[u8; 32]>,
     /// The cluster from which the cache has copied keeps.
     cluster: Option<String>,
 }
 
 impl LegacyRecords {
-    /// The notes spare a member the reading of records, whose bodies may be lost.
+    /// Starts from the notes in the cache. The notes spare a member the reading of records, whose bodies may be lost.
     pub(in crate::ledger) fn new(notes: LegacyNotes) -> Self {
         if !notes.is_of_cluster() {
             return Self::default();
@@ -47,7 +47,8 @@ impl LegacyRecords {
         }
     }
 
-    /// Another cluster knows nothing of the cache's keeps, which must not pass for their removal.
+    /// Whether the cache's keeps come from another cluster. Another cluster knows nothing of the cache's keeps, which must not pass for
+    /// their removal.
     pub(in crate::ledger) fn are_of_other_cluster(&self, cluster: Option<&str>) -> bool {
         self.cluster.as_deref().zip(cluster).is_some_and(|(earlier, present)| earlier != present)
     }
@@ -70,7 +71,7 @@ impl LegacyRecords {
         Ok(std::mem::replace(&mut self.followed, digests) != self.followed)
     }
 
-    /// Those of the last [`Self::follow`].
+    /// The records of the last [`Self::follow`].
     pub(in crate::ledger) fn records(&self) -> Vec<Arc<KeepRecord>> {
         self.followed.iter().filter_map(|digest| self.known.get(digest).cloned()).collect()
     }

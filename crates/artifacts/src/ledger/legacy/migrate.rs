@@ -18,7 +18,8 @@ use crate::ledger::ids::new_id;
 /// The generation of a path that was kept before there were any, and whose purge tags are not known.
 pub(in crate::ledger) const UNTAGGED_GENERATION: u32 = 0;
 
-/// A keep without a record becomes an item of paths, until the node has found its mirror.
+/// Adds the records of an earlier release to a ledger. A keep without a record becomes an item of paths, until the node has found its
+/// mirror.
 pub(in crate::ledger) fn migrate<'a>(
     ledger: &mut Ledger,
     records: impl Iterator<Item = &'a KeepRecord>,
@@ -96,7 +97,7 @@ fn address_in(addition: &Addition) -> Option<(MirrorId, Address)> {
     Some((mirror.clone(), Address { ends, key_path: None, former_paths: Vec::new() }))
 }
 
-/// One addition for each owner.
+/// The additions for a keep, one for each owner.
 fn of_keep(keep: &KeepRecord, item: &ItemId, now_ms: u64) -> Vec<Addition> {
     let length_ms = (keep.until_ms != Keep::FOREVER).then(|| keep.until_ms.saturating_sub(now_ms));
     let typed_names = keep.typed_names.iter().map(|typed| Text::from(typed.as_str()));
@@ -135,7 +136,8 @@ fn kept_file(keep: &KeepRecord, stem: &str, path: &KeptPath) -> File {
     }
 }
 
-/// A shelf does not have the keys of its files. The key of one that lies on another server comes out wrong, and then refers to nothing.
+/// The ledger's file for a recorded file without a keep. A shelf does not have the keys of its files. The key of one that lies on another
+/// server comes out wrong, and then refers to nothing.
 fn unkept_file(record: &ShelfRecord, file: &RecordedFile) -> File {
     let preset = straightway_mirrors::named(record.artifact.kind.name());
     let path = record.artifact.path_of(file);
@@ -151,7 +153,7 @@ fn unkept_file(record: &ShelfRecord, file: &RecordedFile) -> File {
     }
 }
 
-/// Each with the time at which it was recorded.
+/// The tags of a record, each with the time at which it was recorded.
 fn tags_of<'a>(
     shelf: &'a KeepRecord,
     record: &'a ShelfRecord,

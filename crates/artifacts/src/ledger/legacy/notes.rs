@@ -10,7 +10,7 @@ use crate::placement::StemClaim;
 
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct LegacyNotes {
-    /// Each with the digest of the cluster's record that it was copied from.
+    /// The keeps, each with the digest of the cluster's record that it was copied from.
     pub(super) records: Vec<(Arc<KeepRecord>, Option<[u8; 32]>)>,
     /// The cluster that has those records, if the notes say so.
     pub(super) cluster: Option<String>,
@@ -35,7 +35,7 @@ struct RecordCopy {
 }
 
 impl LegacyNotes {
-    /// Passes over a keep with any other note.
+    /// Adds a keep of an earlier release, and ignores any other keep.
     pub(in crate::ledger) fn add(&mut self, keep: &Keep) {
         let Ok(KeepNote { record, source, cluster, secrets }) = serde_json::from_slice(&keep.note)
         else {
@@ -57,7 +57,7 @@ impl LegacyNotes {
         self.names.is_empty()
     }
 
-    /// Whether all were copied from a cluster.
+    /// Whether all keeps were copied from a cluster.
     pub(in crate::ledger) fn is_of_cluster(&self) -> bool {
         self.records.iter().all(|(_, digest)| digest.is_some())
     }
@@ -66,7 +66,7 @@ impl LegacyNotes {
         self.records.iter().map(|(record, _)| &**record)
     }
 
-    /// Those of the keeps in the cache.
+    /// The names of the keeps in the cache.
     pub(in crate::ledger) fn names(&self) -> &[String] {
         &self.names
     }

@@ -18,16 +18,16 @@ const LEASE_PREFIX: &str = "warming-";
 pub(in crate::ledger) struct KeepRecord {
     pub(super) name: String,
     pub(super) typed_names: BTreeSet<String>,
-    /// As in [`Keep::until_ms`].
+    /// The end of the keep, as in [`Keep::until_ms`].
     pub(super) until_ms: u64,
     /// The `Host` of the requests for its paths.
     pub(super) host: String,
-    /// By their stems.
+    /// The kept paths, by stem.
     pub(super) paths: BTreeMap<String, KeptPath>,
-    /// Whether it needs the shelf of its repository.
+    /// Whether the keep needs the shelf of its repository.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_imported: bool,
-    /// Those of a shelf.
+    /// The records of a shelf.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) artifacts: Vec<ShelfRecord>,
     /// By the stem at which clients ask for it, each branch and tag of a shelf. A purge finds them by that.
@@ -38,7 +38,7 @@ pub(in crate::ledger) struct KeepRecord {
 /// The record of one version at one mirror.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ShelfRecord {
-    /// Its tags and signatures are in `tags`.
+    /// The version's record. Its tags and signatures are in `tags`.
     pub(super) artifact: ArtifactRecord,
     /// How the keys of its mirror begin.
     pub(super) root: String,
@@ -64,23 +64,23 @@ pub(super) struct KeptPath {
     pub(super) path: String,
     /// The key of its body, if that lies under its digest.
     pub(super) blob: Option<String>,
-    /// 0 if that is not known.
+    /// The length of the body, or 0 if that is not known.
     pub(super) bytes: u64,
     pub(super) is_document: bool,
-    /// What was seen under its stem. The node fetches only that again, so it never races with `warm`.
+    /// The part that was seen stored under the path's stem. The node fetches only that again, so it never races with `warm`.
     pub(super) stored: StoredPart,
-    /// The same for the blob.
+    /// Whether the blob was seen stored.
     pub(super) has_blob: bool,
     /// Whether its body is long, and has to lie whole on each holder.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_indivisible: bool,
-    /// Drawn when the path enters its keep. A purge takes it out, so the same generation means that there was none.
+    /// A number that is drawn when the path enters its keep. A purge takes it out, so the same generation means that there was none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) generation: Option<u32>,
-    /// Those of the responses under its stem. A purge of a tag finds the path by them while its disk or member is away.
+    /// The purge tags of the responses under its stem. A purge of a tag finds the path by them while its disk or member is away.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) tags: BTreeSet<String>,
-    /// A path without a generation may not know its tags. They do not matter until any tag is purged.
+    /// For a path without a generation: whether any tag has been purged. Such a path may not know its tags, which do not matter until then.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_met_tag_purge: bool,
 }
@@ -90,7 +90,7 @@ pub(super) struct KeptPath {
 pub(super) struct PurgedStems {
     prefixes: Vec<String>,
     stems: HashSet<String>,
-    /// Those whose files behind signed links are covered.
+    /// The stems whose files behind signed links are covered.
     linked: HashSet<String>,
     tags: BTreeSet<String>,
 }
@@ -128,7 +128,7 @@ impl KeepRecord {
             })
     }
 
-    /// What a purge leaves of it. `None`: no file of its own, but at most documents and files that other versions have too.
+    /// The record without the purged paths. `None`: no file of its own, but at most documents and files that other versions have too.
     pub(super) fn without(&self, purged: &PurgedStems) -> Option<Self> {
         if self.is_shelf() {
             let ended = self.pointers.iter().filter(|(stem, _)| purged.covers(stem));
@@ -171,7 +171,7 @@ impl KeptPath {
 }
 
 impl PurgedStems {
-    /// A record may not know of a tag yet, so add the keys that have it too.
+    /// Adds the stems that a purge covers. A record may not know of a tag yet, so add the keys that have it too.
     pub(super) fn add(&mut self, what: &Purge) {
         let key = match what {
             Purge::Key(key) => key,

@@ -62,7 +62,7 @@ const NPM_3: &str = r#"{ "lockfileVersion": 3, "packages": {
   "node_modules/tool": { "version": "1.0.0", "resolved": "git+ssh://git@git.example/tool#0123" },
   "web/node_modules/nested": { "version": "2.0.0" } } }"#;
 
-/// `OS/ARCH[/LIBC][ PYTHON]`
+/// Parses `OS/ARCH[/LIBC][ PYTHON]`.
 fn machine(text: &str) -> Machine {
     let (platform, python) = text.split_once(' ').unwrap_or((text, ""));
     let parts: Vec<_> = platform.split('/').collect();

@@ -12,9 +12,9 @@ pub(super) struct WarmItem {
     /// The longest body that its route stores.
     pub(super) max_object: u64,
     pub(super) is_kept: bool,
-    /// Whether each request so far has found it in the cache.
+    /// Whether each request so far has found the response in the cache.
     pub(super) was_present: bool,
-    /// The result of the last check.
+    /// Whether the last check has found the response stored.
     pub(super) is_stored: bool,
 }
 
@@ -30,12 +30,12 @@ impl WarmItem {
         }
     }
 
-    /// Whether it was delivered, and is not stored.
+    /// Whether the response was delivered, and is not stored.
     pub(super) fn is_missing(&self) -> bool {
         !self.is_stored && !self.wanted.receipts.is_empty()
     }
 
-    /// Why the node has said that it does not store it.
+    /// The reason that the node has given for not storing the response.
     pub(super) fn reason(&self) -> Option<Reason> {
         self.wanted.receipts.iter().find_map(|receipt| match receipt.outcome {
             CacheOutcome::NotStored(reason) => reason,
@@ -43,7 +43,7 @@ impl WarmItem {
         })
     }
 
-    /// Whether another request could have it stored.
+    /// Whether another request could have the response stored.
     pub(super) fn may_be_stored(&self) -> bool {
         self.reason().is_none_or(|reason| {
             use Reason::{CannotStore, NoRoom, OtherMember, Superseded, Unusable, Unverified};

@@ -25,7 +25,7 @@ const MAX_NAMED: usize = 5;
 /// Protects the files of one run.
 pub(super) struct KeepLease<'a> {
     keeper: &'a dyn Keeper,
-    /// `None`: it has not begun.
+    /// The number of the lease. `None`: it has not begun.
     id: Mutex<Option<u64>>,
 }
 
@@ -144,7 +144,7 @@ impl Warming<'_> {
         Ok(())
     }
 
-    /// Of the keeps of all targets, those of the named ones. Each is followed by those that it needs, with itself as their owner.
+    /// The keeps of the named targets. Each is followed by the keeps of its dependencies, which it owns.
     fn with_owners(&self, keeps: &[WantedKeep]) -> Vec<WantedKeep> {
         let mut all = Vec::new();
         for (at, state) in self.targets.iter().enumerate().filter(|(_, state)| state.is_named) {
@@ -159,7 +159,7 @@ impl Warming<'_> {
         all
     }
 
-    /// Asks no service, so it also works for content that is withdrawn.
+    /// Releases the keeps of all targets. Asks no service, so it also works for content that is withdrawn.
     async fn release(&mut self, keeper: &dyn Keeper) -> Result<(), WarmError> {
         let mut released = Vec::<KeepSummary>::new();
         let mut unknown = Vec::new();
@@ -216,7 +216,7 @@ impl KeepLease<'_> {
 }
 
 impl WarmItem {
-    /// Its paths before and after redirects. Only the last one of a request has the body.
+    /// The response's paths before and after redirects. Only the last one of a request has the body.
     fn files(&self) -> Vec<WantedFile> {
         let wanted = &self.wanted;
         let mut files = Vec::new();

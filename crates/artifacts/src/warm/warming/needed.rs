@@ -16,7 +16,7 @@ use crate::warm::target::WarmTarget;
 #[derive(Default)]
 struct Reading {
     needs: Vec<ModelDependency>,
-    /// The items that the node has fetched for it.
+    /// The items that the node has fetched for this reading.
     fetched: Vec<usize>,
 }
 
@@ -81,7 +81,8 @@ impl Warming<'_> {
         needed
     }
 
-    /// A commit does not stand in for a branch, because clients will ask for the branch.
+    /// The position of the target that meets a dependency. A commit does not stand in for a branch, because clients will ask for the
+    /// branch.
     fn target_for(&self, need: &ModelDependency) -> Option<usize> {
         let needed = need.name.as_ref()?;
         let is_needed = |name: &ArtifactName| {
@@ -105,7 +106,7 @@ impl Warming<'_> {
         Ok(())
     }
 
-    /// For a mere warning, it reads only stored files and fails no target.
+    /// Reads the configurations of one model. For a mere warning, it reads only stored files and fails no target.
     async fn read_model(&self, target: usize) -> Result<Reading, WarmError> {
         let WarmTarget::Model(model) = &self.targets[target].target else {
             return Ok(Reading::default());
@@ -130,7 +131,7 @@ impl Warming<'_> {
         Ok(Reading { needs: needs.finish(), fetched })
     }
 
-    /// `None`: it is too long.
+    /// The bytes of a configuration, and whether the node had it. `None`: it is too long.
     async fn read_configuration(
         &self,
         item: &WarmItem,
