@@ -1,4 +1,7 @@
 #![doc = include_str!("../README.md")]
+//!
+//! An `async fn` or a generic function is compiled in the crate that uses it, with all that it awaits. So the large entry points return
+//! boxed futures from non-generic functions that are never inlined. They are then compiled here, which shortens the program's build.
 #![forbid(unsafe_code)]
 // An incremental build proves in one go that the deeply nested future of a request is `Send`.
 #![recursion_limit = "256"]

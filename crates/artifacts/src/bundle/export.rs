@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
+use futures_util::future::BoxFuture;
 use straightway_mirrors::bundle::{
     BundleContents, END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding,
 };
@@ -64,25 +65,29 @@ impl BundleExport {
     }
 
     /// Sends the bundle. After an error it lacks its end, so no import takes it.
-    pub async fn write(self, to: mpsc::Sender<Bytes>) -> Result<(), TransferError> {
-        let Self { contents, sources } = self;
-        send(&to, contents.head().into()).await?;
-        for blob in &contents.blobs {
-            let name = EntryName::Blob(blob.hex.clone());
-            let found = sources.blobs.get(&blob.hex);
-            let (site, file) = found.ok_or_else(|| TransferError::Unreadable(name.to_string()))?;
-            let (_, mut body) = sources.open(site, file).await?;
-            send(&to, name.header(blob.len).into()).await?;
-            let digests = Vec::from_iter(blob.digest());
-            let mut hasher = BodyHasher::new(&digests, blob.len);
-            while let Some(bytes) = body.try_next().await? {
-                hasher.update(bytes.clone()).await?;
-                send(&to, bytes).await?;
+    #[inline(never)]
+    pub fn write(self, to: mpsc::Sender<Bytes>) -> BoxFuture<'static, Result<(), TransferError>> {
+        Box::pin(async move {
+            let Self { contents, sources } = self;
+            send(&to, contents.head().into()).await?;
+            for blob in &contents.blobs {
+                let name = EntryName::Blob(blob.hex.clone());
+                let found = sources.blobs.get(&blob.hex);
+                let (site, file) =
+                    found.ok_or_else(|| TransferError::Unreadable(name.to_string()))?;
+                let (_, mut body) = sources.open(site, file).await?;
+                send(&to, name.header(blob.len).into()).await?;
+                let digests = Vec::from_iter(blob.digest());
+                let mut hasher = BodyHasher::new(&digests, blob.len);
+                while let Some(bytes) = body.try_next().await? {
+                    hasher.update(bytes.clone()).await?;
+                    send(&to, bytes).await?;
+                }
+                hasher.verify(&file.path).await.map_err(|_| unreadable(file))?;
+                send(&to, Bytes::from_static(padding(blob.len))).await?;
             }
-            hasher.verify(&file.path).await.map_err(|_| unreadable(file))?;
-            send(&to, Bytes::from_static(padding(blob.len))).await?;
-        }
-        send(&to, Bytes::from_static(END_OF_ARCHIVE)).await
+            send(&to, Bytes::from_static(END_OF_ARCHIVE)).await
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 //! [`ModelCard`]: the licence and the task of a model, from its record, its stored description or its `README.md`.
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde_json::Value;
 use straightway_mirrors::record::{
@@ -34,34 +35,37 @@ pub struct ModelCard {
 impl ModelCard {
     /// Reads the card of a stored model. Asks no origin. Only an admin gets what a login has fetched. `None`: the reader may see nothing of
     /// this model.
-    pub async fn read(
-        proxy: &Arc<Proxy>,
-        operator: &BundleOperator,
-        model: &Artifact,
+    #[inline(never)]
+    pub fn read<'a>(
+        proxy: &'a Arc<Proxy>,
+        operator: &'a BundleOperator,
+        model: &'a Artifact,
         is_admin: bool,
-    ) -> Option<Self> {
-        let route = Some(model.route.name().to_string());
-        let operator = BundleOperator { route, ..operator.clone() };
-        let site = proxy.site(&operator, RecordKind::HuggingFace, None).ok()?;
-        let holders = proxy.holders();
-        let reader = ArtifactReader::new(proxy, &operator);
-        if !is_admin && !is_public(&holders, &site, model).await {
-            // Any client may read the description of a gated model.
-            let card = described(&holders, &site, model, false).await;
-            if !has_public_readme(&holders, &site, model).await {
-                return card;
+    ) -> BoxFuture<'a, Option<Self>> {
+        Box::pin(async move {
+            let route = Some(model.route.name().to_string());
+            let operator = BundleOperator { route, ..operator.clone() };
+            let site = proxy.site(&operator, RecordKind::HuggingFace, None).ok()?;
+            let holders = proxy.holders();
+            let reader = ArtifactReader::new(proxy, &operator);
+            if !is_admin && !is_public(&holders, &site, model).await {
+                // Any client may read the description of a gated model.
+                let card = described(&holders, &site, model, false).await;
+                if !has_public_readme(&holders, &site, model).await {
+                    return card;
+                }
+                return Some(card.unwrap_or_default().or(in_readme(&reader, model).await));
             }
-            return Some(card.unwrap_or_default().or(in_readme(&reader, model).await));
-        }
-        let recorded = model.records.iter().find_map(|record| record.description.as_ref());
-        let mut card = recorded.map(Self::of).unwrap_or_default();
-        if !card.is_whole() {
-            card = card.or(described(&holders, &site, model, is_admin).await);
-        }
-        if !card.is_whole() {
-            card = card.or(in_readme(&reader, model).await);
-        }
-        Some(card)
+            let recorded = model.records.iter().find_map(|record| record.description.as_ref());
+            let mut card = recorded.map(Self::of).unwrap_or_default();
+            if !card.is_whole() {
+                card = card.or(described(&holders, &site, model, is_admin).await);
+            }
+            if !card.is_whole() {
+                card = card.or(in_readme(&reader, model).await);
+            }
+            Some(card)
+        })
     }
 
     fn of(description: &ServiceEntry) -> Self {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use straightway_cluster::timer::next_check;
 use straightway_ledger::{Action, Command, Expiry, ExpiryWatch, ItemId};
 use straightway_mirrors::ArtifactName;
@@ -32,16 +33,19 @@ const EXPIRY_TICK: Duration = Duration::from_millis(250);
 
 impl Artifacts {
     /// Follows the cluster, reports and repairs losses, and does the chores, until it is dropped.
-    pub async fn maintain(self: Arc<Self>) {
-        let complete_among = |versions| self.complete_among(versions).boxed();
-        tokio::join!(
-            Box::pin(self.keeps.ledger.maintain()),
-            keep::watch(&self.keeps, &complete_among),
-            Box::pin(self.expire()),
-            Box::pin(self.tidy()),
-            Box::pin(self.watch_members()),
-            Box::pin(self.note_addresses())
-        );
+    #[inline(never)]
+    pub fn maintain(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let complete_among = |versions| self.complete_among(versions).boxed();
+            tokio::join!(
+                Box::pin(self.keeps.ledger.maintain()),
+                keep::watch(&self.keeps, &complete_among),
+                Box::pin(self.expire()),
+                Box::pin(self.tidy()),
+                Box::pin(self.watch_members()),
+                Box::pin(self.note_addresses())
+            );
+        })
     }
 
     async fn expire(&self) {

@@ -5,6 +5,7 @@ mod needed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::bundle::EarlierFile;
@@ -78,29 +79,32 @@ impl Artifacts {
     ///
     /// # Errors
     /// A name matches nothing, or the export would be incomplete without being `partial`.
-    pub async fn export(
-        &self,
-        proxy: &Arc<Proxy>,
-        operator: &BundleOperator,
+    #[inline(never)]
+    pub fn export<'a>(
+        &'a self,
+        proxy: &'a Arc<Proxy>,
+        operator: &'a BundleOperator,
         request: ExportRequest,
-    ) -> Result<PreparedExport, KeepError> {
-        if request.kept && !self.keeps.ledger.await_changes().await {
-            self.keeps.ledger.require_current().await?;
-        }
-        let mut choice = choose(self, &request).await?;
-        let reader = ArtifactReader::new(proxy, operator);
-        let needs = Box::pin(needed::follow(self, &reader, &request, &mut choice)).await?;
-        let ExportChoice { mut sources, left_out, missing_members, warnings } = choice;
-        kept::add_locks(&self.keeps.ledger.copy.read(), &mut sources);
-        // An import skips the old commits of a branch anyway, and needs the other models that were named.
-        let names_bundles =
-            request.kept || sources.iter().any(|artifact| !artifact.name.kind.is_hub());
-        let since = require_named(request.since, &request.locked, names_bundles);
-        let sources = self.with_aliases(sources).await;
-        let bundle = bundle::prepare(proxy, operator, sources, since).await?;
-        let gaps = locked::verify(&request.locked, &left_out, bundle.records())?;
-        let warnings = [warnings, needs, gaps].concat();
-        Ok(PreparedExport { bundle, left_out, missing_members, warnings })
+    ) -> BoxFuture<'a, Result<PreparedExport, KeepError>> {
+        Box::pin(async move {
+            if request.kept && !self.keeps.ledger.await_changes().await {
+                self.keeps.ledger.require_current().await?;
+            }
+            let mut choice = choose(self, &request).await?;
+            let reader = ArtifactReader::new(proxy, operator);
+            let needs = Box::pin(needed::follow(self, &reader, &request, &mut choice)).await?;
+            let ExportChoice { mut sources, left_out, missing_members, warnings } = choice;
+            kept::add_locks(&self.keeps.ledger.copy.read(), &mut sources);
+            // An import skips the old commits of a branch anyway, and needs the other models that were named.
+            let names_bundles =
+                request.kept || sources.iter().any(|artifact| !artifact.name.kind.is_hub());
+            let since = require_named(request.since, &request.locked, names_bundles);
+            let sources = self.with_aliases(sources).await;
+            let bundle = bundle::prepare(proxy, operator, sources, since).await?;
+            let gaps = locked::verify(&request.locked, &left_out, bundle.records())?;
+            let warnings = [warnings, needs, gaps].concat();
+            Ok(PreparedExport { bundle, left_out, missing_members, warnings })
+        })
     }
 }
 

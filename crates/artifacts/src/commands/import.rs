@@ -1,6 +1,7 @@
 //! `import`: leases the files of a bundle, stores them, and commits its versions, tags and holds together.
 use std::collections::{BTreeSet, HashSet};
 
+use futures_util::future::BoxFuture;
 use straightway_ledger::{
     Addition, File, HoldEnd, Item, ItemId, LeasePhase, Ledger, MirrorId, NewHold, Owner,
     RepositoryId,
@@ -45,34 +46,44 @@ impl Artifacts {
     ///
     /// # Cancel safety
     /// The same holds if the future is dropped.
-    pub async fn import(
-        &self,
-        proxy: &Proxy,
-        request: ImportRequest<'_>,
-        stream: TransferStream<'_>,
-    ) -> Result<(ImportReport, KeepList), KeepError> {
-        self.keeps.notice_absences().await;
-        if request.mode == ImportMode::Artifacts {
-            self.keeps.ledger.require_current().await?;
-        }
-        let ImportRequest { operator, mode, skips_missing, .. } = request;
-        let mut bundle =
-            Box::pin(OpenBundle::read(proxy, &self.keeps, operator, mode, skips_missing, stream))
-                .await?;
-        if request.mode == ImportMode::Blobs {
-            return Ok((
-                Box::pin(bundle.store(&parking_lot::Mutex::default())).await?,
-                KeepList::default(),
-            ));
-        }
-        self.give_main_to_new_models(&mut bundle);
-        let (mut lease, refusal) = self.lease_bundle(&wanted_paths(&bundle), request).await?;
-        let keep = request.keep.filter(|_| refusal.is_none());
-        let imported = Box::pin(self.import_under(&mut lease, bundle, keep)).await;
-        lease.end().await;
-        let imported = imported?;
-        refusal
-            .map_or(Ok(imported), |error| Err(error.after("the bundle is imported, but not kept")))
+    #[inline(never)]
+    pub fn import<'a>(
+        &'a self,
+        proxy: &'a Proxy,
+        request: ImportRequest<'a>,
+        stream: TransferStream<'a>,
+    ) -> BoxFuture<'a, Result<(ImportReport, KeepList), KeepError>> {
+        Box::pin(async move {
+            self.keeps.notice_absences().await;
+            if request.mode == ImportMode::Artifacts {
+                self.keeps.ledger.require_current().await?;
+            }
+            let ImportRequest { operator, mode, skips_missing, .. } = request;
+            let mut bundle = Box::pin(OpenBundle::read(
+                proxy,
+                &self.keeps,
+                operator,
+                mode,
+                skips_missing,
+                stream,
+            ))
+            .await?;
+            if request.mode == ImportMode::Blobs {
+                return Ok((
+                    Box::pin(bundle.store(&parking_lot::Mutex::default())).await?,
+                    KeepList::default(),
+                ));
+            }
+            self.give_main_to_new_models(&mut bundle);
+            let (mut lease, refusal) = self.lease_bundle(&wanted_paths(&bundle), request).await?;
+            let keep = request.keep.filter(|_| refusal.is_none());
+            let imported = Box::pin(self.import_under(&mut lease, bundle, keep)).await;
+            lease.end().await;
+            let imported = imported?;
+            refusal.map_or(Ok(imported), |error| {
+                Err(error.after("the bundle is imported, but not kept"))
+            })
+        })
     }
 
     /// Begins the lease for the files of a bundle. Also returns the refusal, if the files are to be kept and do not fit.

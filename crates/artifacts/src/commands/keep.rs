@@ -2,6 +2,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use straightway_ledger::{
     Addition, File, FileRole, ItemId, LeaseId, LeasePhase, Ledger, NewHold, Text,
 };
@@ -28,21 +29,26 @@ impl Artifacts {
     ///
     /// # Cancel safety
     /// The request goes on if the future is dropped.
-    pub async fn keep(
-        self: &Arc<Self>,
+    #[inline(never)]
+    pub fn keep<'a>(
+        self: &'a Arc<Self>,
         request: KeepRequest,
         token: Option<http::HeaderValue>,
-        requester: &Requester,
-    ) -> Result<KeepList, KeepError> {
-        request.check()?;
-        if request.keeps.is_empty() {
-            self.keeps.wait_for_stores().await;
-            return Ok(KeepList::default());
-        }
-        let artifacts = self.clone();
-        let requester = requester.clone();
-        detached(async move { Box::pin(artifacts.make_keeps(request, token, &requester)).await })
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<KeepList, KeepError>> {
+        Box::pin(async move {
+            request.check()?;
+            if request.keeps.is_empty() {
+                self.keeps.wait_for_stores().await;
+                return Ok(KeepList::default());
+            }
+            let artifacts = self.clone();
+            let requester = requester.clone();
+            detached(
+                async move { Box::pin(artifacts.make_keeps(request, token, &requester)).await },
+            )
             .await
+        })
     }
 
     async fn make_keeps(

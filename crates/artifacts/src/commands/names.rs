@@ -1,6 +1,7 @@
 //! Reads the names that commands take, and finds their artifacts.
 use std::collections::BTreeSet;
 
+use futures_util::future::BoxFuture;
 use straightway_mirrors::{ArtifactName, NameError};
 
 use crate::error::KeepError;
@@ -9,6 +10,9 @@ use crate::service::Artifacts;
 
 /// How many digits a short commit or digest has. The minimum is that of git.
 const SHORT_DIGITS: std::ops::Range<usize> = 7..40;
+
+/// The artifacts that a name selects, and the members that have not answered.
+type FoundArtifacts = (Vec<Artifact>, Vec<MissingMember>);
 
 impl Artifacts {
     /// Parses a text as an artifact's name, if the node has a mirror of its kind. Otherwise it is the key of one of the node's own objects.
@@ -52,38 +56,44 @@ impl Artifacts {
     ///
     /// # Errors
     /// As [`Self::with_inventory`].
-    pub async fn find(
-        &self,
-        name: &ArtifactName,
-    ) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
-        let name = name.clone();
-        let finding = self.with_inventory(move |inventory| {
-            let mut found = Vec::new();
-            inventory.each(&name, |artifact| found.push(artifact)).map(|()| found)
-        });
-        Ok(finding.await?)
+    #[inline(never)]
+    pub fn find<'a>(
+        &'a self,
+        name: &'a ArtifactName,
+    ) -> BoxFuture<'a, Result<FoundArtifacts, KeepError>> {
+        Box::pin(async move {
+            let name = name.clone();
+            let finding = self.with_inventory(move |inventory| {
+                let mut found = Vec::new();
+                inventory.each(&name, |artifact| found.push(artifact)).map(|()| found)
+            });
+            Ok(finding.await?)
+        })
     }
 
     /// Completes a short commit or digest, as `ls` shows it. A branch or tag of the same spelling wins.
     ///
     /// # Errors
     /// [`KeepError::Conflict`] if several versions begin with it, and those of [`Self::find`].
-    pub async fn with_whole_revision(
-        &self,
-        name: &ArtifactName,
-    ) -> Result<ArtifactName, KeepError> {
-        let typed = name.version.as_deref().unwrap_or_default();
-        let digits = digits_of(typed);
-        let is_short = SHORT_DIGITS.contains(&digits.len())
-            && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if !is_short || !name.kind.has_blobs() {
-            return Ok(name.clone());
-        }
-        let (found, _) = self.find(&ArtifactName { version: None, ..name.clone() }).await?;
-        if found.iter().flat_map(|artifact| &artifact.pointers).any(|tag| tag == typed) {
-            return Ok(name.clone());
-        }
-        completed(name, found.iter().filter_map(|artifact| artifact.revision.as_deref()))
+    #[inline(never)]
+    pub fn with_whole_revision<'a>(
+        &'a self,
+        name: &'a ArtifactName,
+    ) -> BoxFuture<'a, Result<ArtifactName, KeepError>> {
+        Box::pin(async move {
+            let typed = name.version.as_deref().unwrap_or_default();
+            let digits = digits_of(typed);
+            let is_short = SHORT_DIGITS.contains(&digits.len())
+                && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+            if !is_short || !name.kind.has_blobs() {
+                return Ok(name.clone());
+            }
+            let (found, _) = self.find(&ArtifactName { version: None, ..name.clone() }).await?;
+            if found.iter().flat_map(|artifact| &artifact.pointers).any(|tag| tag == typed) {
+                return Ok(name.clone());
+            }
+            completed(name, found.iter().filter_map(|artifact| artifact.revision.as_deref()))
+        })
     }
 
     /// Gives models the former names by which clients have asked for them.

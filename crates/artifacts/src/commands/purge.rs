@@ -1,6 +1,7 @@
 //! Purges on a node or on all members of its cluster.
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use straightway_cache::{Purge, Purged};
 use straightway_ledger::{self as ledger, Action, Change, Command, Note, Stamp};
 use straightway_proxy::clock::now_ms;
@@ -17,32 +18,39 @@ impl Artifacts {
     ///
     /// # Errors
     /// The cache or the cluster has failed. A part of the purge may be in force.
-    pub async fn purge(
-        self: &Arc<Self>,
+    #[inline(never)]
+    pub fn purge<'a>(
+        self: &'a Arc<Self>,
         what: Purge,
-        requester: &Requester,
-    ) -> Result<(Purged, KeptNames), KeepError> {
-        self.purge_naming_kept(&what, self.forms_of(what.clone()), requester).await
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<(Purged, KeptNames), KeepError>> {
+        Box::pin(async move {
+            self.purge_naming_kept(&what, self.forms_of(what.clone()), requester).await
+        })
     }
 
     /// As [`Self::purge`], without the other forms of a key.
-    pub async fn purge_exactly(
-        self: &Arc<Self>,
+    #[inline(never)]
+    pub fn purge_exactly<'a>(
+        self: &'a Arc<Self>,
         what: Purge,
-        requester: &Requester,
-    ) -> Result<(Purged, KeptNames), KeepError> {
-        self.purge_naming_kept(&what, vec![what.clone()], requester).await
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<(Purged, KeptNames), KeepError>> {
+        Box::pin(async move { self.purge_naming_kept(&what, vec![what.clone()], requester).await })
     }
 
     /// The kept artifacts that [`Self::purge`] would take now. Changes nothing.
     ///
     /// # Errors
     /// This member may lack changes of its cluster's ledger.
-    pub async fn preview_purge(&self, what: Purge) -> Result<KeptNames, KeepError> {
-        self.keeps.ledger.has_switched().await?;
-        let tagged_keys = self.tagged_keys(&what).await;
-        let forms = self.forms_of(what);
-        Ok(KeptNames::of_purge(&self.keeps.ledger.copy.read(), &forms, &tagged_keys))
+    #[inline(never)]
+    pub fn preview_purge(&self, what: Purge) -> BoxFuture<'_, Result<KeptNames, KeepError>> {
+        Box::pin(async move {
+            self.keeps.ledger.has_switched().await?;
+            let tagged_keys = self.tagged_keys(&what).await;
+            let forms = self.forms_of(what);
+            Ok(KeptNames::of_purge(&self.keeps.ledger.copy.read(), &forms, &tagged_keys))
+        })
     }
 
     /// For a purge by tag, the keys of the kept responses that have it.
@@ -176,11 +184,14 @@ impl Artifacts {
     }
 
     /// As [`Self::purge`], but only makes responses of origins stale. They stay kept.
-    pub async fn purge_softly(&self, what: Purge) -> Result<(), KeepError> {
-        for what in self.forms_of(what) {
-            self.mark_stale(&what).await?;
-        }
-        Ok(())
+    #[inline(never)]
+    pub fn purge_softly(&self, what: Purge) -> BoxFuture<'_, Result<(), KeepError>> {
+        Box::pin(async move {
+            for what in self.forms_of(what) {
+                self.mark_stale(&what).await?;
+            }
+            Ok(())
+        })
     }
 
     async fn purge_one(&self, what: &Purge) -> Result<Purged, KeepError> {

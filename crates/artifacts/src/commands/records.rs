@@ -2,6 +2,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use straightway_ledger::{
     Action, Addition, Address, Command, ItemId, Ledger, MirrorId, NewTag, Position, Record,
     RepositoryId, Text,
@@ -38,26 +39,36 @@ impl Artifacts {
     ///
     /// # Errors
     /// A cache cannot be read, or the ledger cannot take a change now.
-    pub async fn choose(
-        &self,
-        operator: &BundleOperator,
+    #[inline(never)]
+    pub fn choose<'a>(
+        &'a self,
+        operator: &'a BundleOperator,
         names: Vec<ArtifactName>,
-        requester: &Requester,
-    ) -> Result<(), KeepError> {
-        self.keeps.ledger.require_current().await?;
-        let records = self.describe(operator, names, &BTreeSet::new()).await?;
-        let wanted: Vec<_> = records
-            .iter()
-            .map(|(route, record)| paths_of(route, &operator.host, record, |file| !file.is_omitted))
-            .collect();
-        let resolved = resolve(None, &self.keeps.routes(), &wanted).await;
-        let mut additions = LedgerAdditions::default();
-        for ((route, record), paths) in records.into_iter().zip(resolved) {
-            additions
-                .add_record(&self.keeps.ledger.copy.read(), &route, record, RecordReason::Chosen)
-                .files = paths.files.into_values().collect();
-        }
-        self.commit_additions(additions, requester).await
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<(), KeepError>> {
+        Box::pin(async move {
+            self.keeps.ledger.require_current().await?;
+            let records = self.describe(operator, names, &BTreeSet::new()).await?;
+            let wanted: Vec<_> = records
+                .iter()
+                .map(|(route, record)| {
+                    paths_of(route, &operator.host, record, |file| !file.is_omitted)
+                })
+                .collect();
+            let resolved = resolve(None, &self.keeps.routes(), &wanted).await;
+            let mut additions = LedgerAdditions::default();
+            for ((route, record), paths) in records.into_iter().zip(resolved) {
+                additions
+                    .add_record(
+                        &self.keeps.ledger.copy.read(),
+                        &route,
+                        record,
+                        RecordReason::Chosen,
+                    )
+                    .files = paths.files.into_values().collect();
+            }
+            self.commit_additions(additions, requester).await
+        })
     }
 
     /// Commits additions that set no hold, and so need no lease.

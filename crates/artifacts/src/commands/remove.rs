@@ -1,6 +1,7 @@
 //! Removes artifacts by name.
 use std::collections::BTreeSet;
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
@@ -52,93 +53,110 @@ impl Artifacts {
     ///
     /// # Cancel safety
     /// The removal happens wholly or not at all.
-    pub async fn remove(
-        &self,
-        name: &ArtifactName,
+    #[inline(never)]
+    pub fn remove<'a>(
+        &'a self,
+        name: &'a ArtifactName,
         is_soft: bool,
-        requester: &Requester,
-    ) -> Result<ArtifactRemoval, KeepError> {
-        let ledger = &self.keeps.ledger;
-        let has_ledger = is_soft || ledger.has_switched().await?;
-        let as_of = ledger.copy.read().position().clone();
-        let name = &Box::pin(self.with_whole_revision(name)).await?;
-        let selected = name.clone();
-        let (mut plan, mut missing_members) = self
-            .with_inventory(move |inventory| inventory.plan_removal(&selected, is_soft))
-            .await?;
-        // A member that is away may have other names for the blobs.
-        let unnamed_blobs = if missing_members.is_empty() {
-            BTreeSet::new()
-        } else {
-            std::mem::take(&mut plan.blobs)
-        };
-        let has_found = !plan.names.is_empty()
-            || !plan.artifacts.is_empty()
-            || !is_soft && !plan.records.is_empty();
-        if !has_found && !plan.candidates.is_empty() {
-            let versions = plan.candidates.join(", ");
-            return Err(KeepError::Conflict(format!(
-                "{name} is not removed, because that branch or tag is lost or has moved; name a version that was kept by it: {versions}"
-            )));
-        }
-        let mut removal = if is_soft {
-            Removal::default()
-        } else {
-            Removal { as_of, ..removal_of(&ledger.copy.read(), name, &plan) }
-        };
-        let kept = KeptNames::of_removal(&ledger.copy.read(), &removal);
-        // A keep whose files have never arrived still claims their space.
-        let removed = if has_found {
-            removed_names(&plan)
-        } else {
-            item_names(&ledger.copy.read(), &removal)
-        };
-        let has_items =
-            !removal.items.is_empty() || !removal.holds.is_empty() || !removal.tags.is_empty();
-        let mut may_leave_parts = false;
-        if missing_members.is_empty() {
-            if !has_found && removed.is_empty() {
-                return Err(KeepError::NotFound(no_match_text(name)));
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<ArtifactRemoval, KeepError>> {
+        Box::pin(async move {
+            let ledger = &self.keeps.ledger;
+            let has_ledger = is_soft || ledger.has_switched().await?;
+            let as_of = ledger.copy.read().position().clone();
+            let name = &self.with_whole_revision(name).await?;
+            let selected = name.clone();
+            let (mut plan, mut missing_members) = self
+                .with_inventory(move |inventory| inventory.plan_removal(&selected, is_soft))
+                .await?;
+            // A member that is away may have other names for the blobs.
+            let unnamed_blobs = if missing_members.is_empty() {
+                BTreeSet::new()
+            } else {
+                std::mem::take(&mut plan.blobs)
+            };
+            let has_found = !plan.names.is_empty()
+                || !plan.artifacts.is_empty()
+                || !is_soft && !plan.records.is_empty();
+            if !has_found && !plan.candidates.is_empty() {
+                let versions = plan.candidates.join(", ");
+                return Err(KeepError::Conflict(format!(
+                    "{name} is not removed, because that branch or tag is lost or has moved; name a version that was kept by it: {versions}"
+                )));
             }
-        } else if has_ledger && !is_soft {
-            may_leave_parts = !has_items && !plan.resolves(name);
-            let members = missing_members.drain(..).map(|member| member.id).collect();
-            removal.discards.push(self.named_discard(name, &plan.references, members));
-        }
-        let mut purged = plan.objects;
-        let mut is_leased = false;
-        if is_soft {
-            let marking: Vec<_> = plan.names.iter().map(|what| self.mark_stale(what)).collect();
-            stream::iter(marking).buffer_unordered(TOGETHER).try_collect::<()>().await?;
-        } else if has_ledger || has_items {
-            let stamp = requester.stamp(now_ms()).with_note(note_of(Some(name), &plan));
-            let effects =
-                ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
-            is_leased = effects.has_withheld;
-            purged += plan
-                .blobs
-                .iter()
-                .filter(|blob| effects.discards.contains(&Discard::Stem(blob.as_str().into())))
-                .count();
-        } else {
-            self.purge_unused(&removal.discards).await?;
-        }
-        ledger.copy.unnamed_blobs.add(unnamed_blobs);
-        Ok(ArtifactRemoval { removed, purged, missing_members, is_leased, may_leave_parts, kept })
+            let mut removal = if is_soft {
+                Removal::default()
+            } else {
+                Removal { as_of, ..removal_of(&ledger.copy.read(), name, &plan) }
+            };
+            let kept = KeptNames::of_removal(&ledger.copy.read(), &removal);
+            // A keep whose files have never arrived still claims their space.
+            let removed = if has_found {
+                removed_names(&plan)
+            } else {
+                item_names(&ledger.copy.read(), &removal)
+            };
+            let has_items =
+                !removal.items.is_empty() || !removal.holds.is_empty() || !removal.tags.is_empty();
+            let mut may_leave_parts = false;
+            if missing_members.is_empty() {
+                if !has_found && removed.is_empty() {
+                    return Err(KeepError::NotFound(no_match_text(name)));
+                }
+            } else if has_ledger && !is_soft {
+                may_leave_parts = !has_items && !plan.resolves(name);
+                let members = missing_members.drain(..).map(|member| member.id).collect();
+                removal.discards.push(self.named_discard(name, &plan.references, members));
+            }
+            let mut purged = plan.objects;
+            let mut is_leased = false;
+            if is_soft {
+                let marking: Vec<_> = plan.names.iter().map(|what| self.mark_stale(what)).collect();
+                stream::iter(marking).buffer_unordered(TOGETHER).try_collect::<()>().await?;
+            } else if has_ledger || has_items {
+                let stamp = requester.stamp(now_ms()).with_note(note_of(Some(name), &plan));
+                let effects =
+                    ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
+                is_leased = effects.has_withheld;
+                purged += plan
+                    .blobs
+                    .iter()
+                    .filter(|blob| effects.discards.contains(&Discard::Stem(blob.as_str().into())))
+                    .count();
+            } else {
+                self.purge_unused(&removal.discards).await?;
+            }
+            ledger.copy.unnamed_blobs.add(unnamed_blobs);
+            Ok(ArtifactRemoval {
+                removed,
+                purged,
+                missing_members,
+                is_leased,
+                may_leave_parts,
+                kept,
+            })
+        })
     }
 
     /// The kept artifacts that [`Self::remove`] would take now. Changes nothing.
     ///
     /// # Errors
     /// The cache cannot be listed, or this member may lack changes of its cluster's ledger.
-    pub async fn preview_removal(&self, name: &ArtifactName) -> Result<KeptNames, KeepError> {
-        self.keeps.ledger.has_switched().await?;
-        let name = &Box::pin(self.with_whole_revision(name)).await?;
-        let selected = name.clone();
-        let (plan, _) =
-            self.with_inventory(move |inventory| inventory.plan_removal(&selected, false)).await?;
-        let ledger = self.keeps.ledger.copy.read();
-        Ok(KeptNames::of_removal(&ledger, &removal_of(&ledger, name, &plan)))
+    #[inline(never)]
+    pub fn preview_removal<'a>(
+        &'a self,
+        name: &'a ArtifactName,
+    ) -> BoxFuture<'a, Result<KeptNames, KeepError>> {
+        Box::pin(async move {
+            self.keeps.ledger.has_switched().await?;
+            let name = &self.with_whole_revision(name).await?;
+            let selected = name.clone();
+            let (plan, _) = self
+                .with_inventory(move |inventory| inventory.plan_removal(&selected, false))
+                .await?;
+            let ledger = self.keeps.ledger.copy.read();
+            Ok(KeptNames::of_removal(&ledger, &removal_of(&ledger, name, &plan)))
+        })
     }
 
     /// Has `members` remove the responses of which only they know.

@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use straightway_ledger::File;
 use straightway_mirrors::ArtifactName;
@@ -47,36 +48,39 @@ impl Artifacts {
     ///
     /// # Errors
     /// A name is malformed or matches nothing, or this member is not in touch with a majority.
-    pub async fn verification(
+    #[inline(never)]
+    pub fn verification(
         self: &Arc<Self>,
         names: Vec<String>,
-    ) -> Result<Verification, KeepError> {
-        if names.is_empty() {
-            return Err(KeepError::Invalid("names is empty; give at least one".to_owned()));
-        }
-        self.keeps.ledger.require_current().await?;
-        self.keeps.notice_absences().await;
-        self.keeps.wait_for_stores().await;
-        let mut chosen = Versions::new();
-        for typed in &names {
-            let name = self.required_name(typed, true)?;
-            let (found, missing) = self.select(typed, |_| true).await?;
-            if found.is_empty() && !name.repository.is_empty() {
-                return Err(match missing.first() {
-                    Some(MissingMember { id, .. }) => KeepError::MemberAway(format!(
-                        "no member that answers has {name}; try again when member {id} is back"
-                    )),
-                    None => KeepError::NotFound(no_match_text(&name)),
-                });
+    ) -> BoxFuture<'_, Result<Verification, KeepError>> {
+        Box::pin(async move {
+            if names.is_empty() {
+                return Err(KeepError::Invalid("names is empty; give at least one".to_owned()));
             }
-            add_versions(&mut chosen, found);
-        }
-        Ok(Verification {
-            artifacts: self.clone(),
-            names,
-            kept: self.keeps.versions(),
-            chosen,
-            histories: HashMap::new(),
+            self.keeps.ledger.require_current().await?;
+            self.keeps.notice_absences().await;
+            self.keeps.wait_for_stores().await;
+            let mut chosen = Versions::new();
+            for typed in &names {
+                let name = self.required_name(typed, true)?;
+                let (found, missing) = self.select(typed, |_| true).await?;
+                if found.is_empty() && !name.repository.is_empty() {
+                    return Err(match missing.first() {
+                        Some(MissingMember { id, .. }) => KeepError::MemberAway(format!(
+                            "no member that answers has {name}; try again when member {id} is back"
+                        )),
+                        None => KeepError::NotFound(no_match_text(&name)),
+                    });
+                }
+                add_versions(&mut chosen, found);
+            }
+            Ok(Verification {
+                artifacts: self.clone(),
+                names,
+                kept: self.keeps.versions(),
+                chosen,
+                histories: HashMap::new(),
+            })
         })
     }
 }
@@ -89,20 +93,27 @@ impl Verification {
     ///
     /// # Cancel safety
     /// The node mends the kept files by itself that were dropped until then.
-    pub async fn run(mut self, progress: &VerifyProgress) -> Result<VerifyReport, KeepError> {
-        self.check(self.due_stems(&self.chosen), progress).await;
-        Box::pin(self.mend()).await;
-        // A mended list may name further files.
-        let (mut present, mut missing_members) = self.list().await?;
-        let due = self.due_stems(&present);
-        if !due.is_empty() {
-            self.check(due, progress).await;
-            (present, missing_members) = self.list().await?;
-        }
-        let judge = |(id, before)| self.judge(before, present.get(id), !missing_members.is_empty());
-        let artifacts: Vec<_> = self.chosen.iter().map(judge).collect();
-        let sound = artifacts.iter().all(|artifact| artifact.state.is_sound());
-        Ok(VerifyReport { sound, artifacts, missing_members })
+    #[inline(never)]
+    pub fn run(
+        mut self,
+        progress: &VerifyProgress,
+    ) -> BoxFuture<'_, Result<VerifyReport, KeepError>> {
+        Box::pin(async move {
+            self.check(self.due_stems(&self.chosen), progress).await;
+            Box::pin(self.mend()).await;
+            // A mended list may name further files.
+            let (mut present, mut missing_members) = self.list().await?;
+            let due = self.due_stems(&present);
+            if !due.is_empty() {
+                self.check(due, progress).await;
+                (present, missing_members) = self.list().await?;
+            }
+            let judge =
+                |(id, before)| self.judge(before, present.get(id), !missing_members.is_empty());
+            let artifacts: Vec<_> = self.chosen.iter().map(judge).collect();
+            let sound = artifacts.iter().all(|artifact| artifact.state.is_sound());
+            Ok(VerifyReport { sound, artifacts, missing_members })
+        })
     }
 
     /// The chosen versions as they are now.

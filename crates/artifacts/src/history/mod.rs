@@ -1,6 +1,7 @@
 //! `history`: the entries of the ledger's history that concern a name.
 mod filter;
 
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 pub use straightway_ledger::{HistoryAction, HistoryItem, HoldLength};
 use straightway_ledger::{HistoryEntry, HistoryTarget, Purge};
@@ -70,23 +71,26 @@ impl Artifacts {
     ///
     /// # Errors
     /// [`KeepError::Invalid`] if the name is malformed.
-    pub async fn history(&self, request: HistoryRequest) -> Result<ChangeList, KeepError> {
-        let ledger = self.keeps.ledger.clone();
-        let is_current = ledger.require_current().await.is_ok();
-        let routes = self.keeps.routes();
-        let listing = self.keeps.ledger.runtime.spawn_blocking(move || {
-            let entries = ledger.copy.read().history().entries();
-            let dropped_until_ms = ledger.copy.read().history().dropped_until_ms();
-            select(entries, &request, &routes).map(|(changes, wider_purge)| ChangeList {
-                total: changes.len(),
-                changes: changes.into_iter().rev().take(request.limit).collect(),
-                wider_purge,
-                dropped_until_ms,
-                shows_clients: request.shows_clients,
-                is_current,
-            })
-        });
-        listing.await.map_err(|_| KeepError::STOPPING)?
+    #[inline(never)]
+    pub fn history(&self, request: HistoryRequest) -> BoxFuture<'_, Result<ChangeList, KeepError>> {
+        Box::pin(async move {
+            let ledger = self.keeps.ledger.clone();
+            let is_current = ledger.require_current().await.is_ok();
+            let routes = self.keeps.routes();
+            let listing = self.keeps.ledger.runtime.spawn_blocking(move || {
+                let entries = ledger.copy.read().history().entries();
+                let dropped_until_ms = ledger.copy.read().history().dropped_until_ms();
+                select(entries, &request, &routes).map(|(changes, wider_purge)| ChangeList {
+                    total: changes.len(),
+                    changes: changes.into_iter().rev().take(request.limit).collect(),
+                    wider_purge,
+                    dropped_until_ms,
+                    shows_clients: request.shows_clients,
+                    is_current,
+                })
+            });
+            listing.await.map_err(|_| KeepError::STOPPING)?
+        })
     }
 }
 

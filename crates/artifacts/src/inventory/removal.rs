@@ -97,7 +97,7 @@ impl Inventory<'_> {
         kind: &'static dyn Preset,
     ) -> Result<Vec<RecordRemoval>, InventoryError> {
         let mut unused = Vec::new();
-        self.each_repository(&ArtifactName::all(kind), |repository, rows| {
+        self.each_repository(&ArtifactName::all(kind), &mut |repository, rows| {
             let mut versions: BTreeSet<_> =
                 repository.recorded().into_keys().map(str::to_owned).collect();
             for used in rows
@@ -136,8 +136,9 @@ impl Inventory<'_> {
             let plan = RemovalPlan::default();
             let mut planner =
                 RemovalPlanner { name, lacks_member, chosen: None, plan, shared, folders };
-            inventory
-                .each_repository(scope, |repository, versions| planner.add(repository, versions))?;
+            inventory.each_repository(scope, &mut |repository, versions| {
+                planner.add(repository, versions);
+            })?;
             let RemovalPlanner { mut plan, shared, mut folders, .. } = planner;
             folders.retain(|_, keys| !keys.is_empty());
             plan.names.extend(folders.into_keys().map(Purge::Prefix));
@@ -176,7 +177,7 @@ impl Inventory<'_> {
             shared: HashSet::new(),
             folders: BTreeMap::new(),
         };
-        inventory.each_repository(scope, |repository, versions| {
+        inventory.each_repository(scope, &mut |repository, versions| {
             let chosen =
                 if is_selected(&repository.name) { choose(&versions) } else { HashSet::new() };
             planner.chosen = Some(chosen);

@@ -65,7 +65,7 @@ impl<'a> Inventory<'a> {
         name: &ArtifactName,
         mut visit: impl FnMut(Artifact),
     ) -> Result<(), InventoryError> {
-        self.each_repository(name, |_, versions| {
+        self.each_repository(name, &mut |_, versions| {
             versions
                 .into_iter()
                 .filter(|artifact| {
@@ -157,10 +157,11 @@ impl<'a> Inventory<'a> {
     }
 
     /// Visits the repositories that a name selects, each with all its versions.
+    #[inline(never)]
     pub(super) fn each_repository(
         &self,
         name: &ArtifactName,
-        mut visit: impl FnMut(&StoredRepository, Vec<Artifact>),
+        visit: &mut dyn FnMut(&StoredRepository, Vec<Artifact>),
     ) -> Result<(), InventoryError> {
         let mut repositories = self.repositories(name)?.into_iter();
         let batch = ProbeBatch::default();

@@ -1,4 +1,5 @@
 //! `/api/leases`: the leases of clients that fetch their files themselves.
+use futures_util::future::BoxFuture;
 use straightway_ledger::{LeaseId, LeasePhase, LedgerError};
 
 use super::leftovers::IncompleteBodies;
@@ -13,44 +14,53 @@ impl Keeps {
     ///
     /// # Errors
     /// The files do not fit, or a lease that is renewed without files has ended.
-    pub async fn lease(
-        &self,
+    #[inline(never)]
+    pub fn lease<'a>(
+        &'a self,
         request: LeaseRequest,
-        requester: &Requester,
-    ) -> Result<LeaseAnswer, KeepError> {
-        request.check()?;
-        self.ledger.require_current().await?;
-        let LeaseRequest { host, lease, files } = request;
-        let running =
-            lease.map(LeaseId).filter(|id| self.ledger.copy.read().leases().contains_key(id));
-        if running.is_none() && lease.is_some() && files.is_empty() {
-            return Err(LedgerError::LeaseEnded.into());
-        }
-        let wanted = [WantedPaths { name: String::new(), host, route: None, files }];
-        let resolved = resolve(Some(self), &self.routes(), &wanted).await;
-        let files = resolved.into_iter().flat_map(|paths| paths.files.into_values());
-        let Some(id) = running else {
-            let lease = self.begin_lease(requester, LeasePhase::Storing, files.collect()).await?;
-            lease.during(Box::pin(self.clear_leftovers(&lease, IncompleteBodies::Move))).await?;
-            return Ok(LeaseAnswer { lease: lease.handed_over().id.0 });
-        };
-        // A renewal that is cut off must not end it.
-        let lease = self.resume_lease(requester, id).handed_over();
-        let renewed = self
-            .extend_lease(
-                &lease,
-                LeasePhase::Storing,
-                lease.lacking(files.collect::<Vec<_>>().iter()),
-            )
-            .await;
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<LeaseAnswer, KeepError>> {
+        Box::pin(async move {
+            request.check()?;
+            self.ledger.require_current().await?;
+            let LeaseRequest { host, lease, files } = request;
+            let running =
+                lease.map(LeaseId).filter(|id| self.ledger.copy.read().leases().contains_key(id));
+            if running.is_none() && lease.is_some() && files.is_empty() {
+                return Err(LedgerError::LeaseEnded.into());
+            }
+            let wanted = [WantedPaths { name: String::new(), host, route: None, files }];
+            let resolved = resolve(Some(self), &self.routes(), &wanted).await;
+            let files = resolved.into_iter().flat_map(|paths| paths.files.into_values());
+            let Some(id) = running else {
+                let lease =
+                    self.begin_lease(requester, LeasePhase::Storing, files.collect()).await?;
+                lease
+                    .during(Box::pin(self.clear_leftovers(&lease, IncompleteBodies::Move)))
+                    .await?;
+                return Ok(LeaseAnswer { lease: lease.handed_over().id.0 });
+            };
+            // A renewal that is cut off must not end it.
+            let lease = self.resume_lease(requester, id).handed_over();
+            let renewed = self
+                .extend_lease(
+                    &lease,
+                    LeasePhase::Storing,
+                    lease.lacking(files.collect::<Vec<_>>().iter()),
+                )
+                .await;
 
-        renewed.map(|()| LeaseAnswer { lease: id.0 })
+            renewed.map(|()| LeaseAnswer { lease: id.0 })
+        })
     }
 
     /// Gives up a lease of [`Self::lease`], unless it has ended.
-    pub async fn end_lease(&self, lease: u64, requester: &Requester) {
-        if self.ledger.copy.read().leases().contains_key(&LeaseId(lease)) {
-            self.resume_lease(requester, LeaseId(lease)).end().await;
-        }
+    #[inline(never)]
+    pub fn end_lease<'a>(&'a self, lease: u64, requester: &'a Requester) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if self.ledger.copy.read().leases().contains_key(&LeaseId(lease)) {
+                self.resume_lease(requester, LeaseId(lease)).end().await;
+            }
+        })
     }
 }

@@ -4,6 +4,7 @@ use std::iter::successors;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use straightway_cache::Disks;
 use straightway_ledger::{Action, Command, File, HoldSelector, ItemId, LeaseId, LeasePhase, Text};
 use straightway_proxy::clock::now_ms;
@@ -103,18 +104,24 @@ impl Keeps {
     ///
     /// # Errors
     /// It answers, and has files that the others could not take.
-    pub async fn drain(&self, member: u64) -> Result<(), KeepError> {
-        match &self.replicas {
-            Some(replicas) => replicas.drain(member).await,
-            None => Ok(()),
-        }
+    #[inline(never)]
+    pub fn drain(&self, member: u64) -> BoxFuture<'_, Result<(), KeepError>> {
+        Box::pin(async move {
+            match &self.replicas {
+                Some(replicas) => replicas.drain(member).await,
+                None => Ok(()),
+            }
+        })
     }
 
     /// Returns once this member has copied its share of the kept files, or has got no further for a minute. Cancel-safe.
-    pub async fn fetch_share(&self) {
-        if let Some(replicas) = &self.replicas {
-            replicas.fetch_share().await;
-        }
+    #[inline(never)]
+    pub fn fetch_share(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(replicas) = &self.replicas {
+                replicas.fetch_share().await;
+            }
+        })
     }
 
     /// Waits a moment for the first search for lost files, so that a node does not begin with the wrong health.
@@ -153,32 +160,35 @@ impl Keeps {
     ///
     /// # Errors
     /// The cache or the cluster cannot take a change now.
-    pub async fn release(
-        &self,
-        name: &str,
-        lock: Option<&str>,
-        requester: &Requester,
-    ) -> Result<KeepList, KeepError> {
-        self.ledger.require_current().await?;
-        let (selectors, keeps) = {
-            let ledger = self.ledger.copy.read();
-            let selectors = released_by(&ledger, &redacted(name), lock);
-            let ids: BTreeSet<_> = selectors
-                .iter()
-                .map(|(HoldSelector::Item(id) | HoldSelector::One(id, _))| id)
-                .collect();
-            let keeps = summaries(ids.into_iter().filter_map(|id| ledger.item(id)));
-            (selectors, keeps)
-        };
-        if !selectors.is_empty() {
-            self.ledger
-                .commit(
-                    requester.stamp(now_ms()),
-                    Action::Commit(None, Command::Release(selectors)),
-                )
-                .await?;
-        }
-        Ok(KeepList { keeps })
+    #[inline(never)]
+    pub fn release<'a>(
+        &'a self,
+        name: &'a str,
+        lock: Option<&'a str>,
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<KeepList, KeepError>> {
+        Box::pin(async move {
+            self.ledger.require_current().await?;
+            let (selectors, keeps) = {
+                let ledger = self.ledger.copy.read();
+                let selectors = released_by(&ledger, &redacted(name), lock);
+                let ids: BTreeSet<_> = selectors
+                    .iter()
+                    .map(|(HoldSelector::Item(id) | HoldSelector::One(id, _))| id)
+                    .collect();
+                let keeps = summaries(ids.into_iter().filter_map(|id| ledger.item(id)));
+                (selectors, keeps)
+            };
+            if !selectors.is_empty() {
+                self.ledger
+                    .commit(
+                        requester.stamp(now_ms()),
+                        Action::Commit(None, Command::Release(selectors)),
+                    )
+                    .await?;
+            }
+            Ok(KeepList { keeps })
+        })
     }
 }
 

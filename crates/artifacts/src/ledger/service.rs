@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use straightway_cache::{CacheError, Purge};
 use straightway_cluster::timer::next_check;
 use straightway_ledger::{
@@ -92,29 +93,32 @@ impl SiteLedger {
     ///
     /// # Errors
     /// The cache has failed, or a later release has written its ledger.
-    pub async fn open(
+    #[inline(never)]
+    pub fn open(
         storage: KeepStorage,
         folder: Option<&MemberFolder>,
-    ) -> Result<Arc<Self>, KeepError> {
-        let (copy, source, legacy) = LedgerCopy::open(storage, folder.is_some()).await?;
-        let has_files = matches!(source, LedgerSource::Store | LedgerSource::OwnKeeps)
-            && copy.read().size() > 0;
-        let has_brought_keeps = has_files && copy.turn().await.stored_place().is_none();
-        let mut follower = None;
-        if let Some(folder) = folder {
-            follower = Some(LogFollower::open(&copy, source, folder, legacy).await);
-        } else {
-            settle_alone(&copy).await?;
-        }
-        Ok(Arc::new(Self {
-            copy,
-            follower,
-            cluster: OnceLock::new(),
-            majority: MajorityWatch::default(),
-            may_serve_without_majority: AtomicBool::new(false),
-            has_brought_keeps,
-            runtime: Handle::current(),
-        }))
+    ) -> BoxFuture<'_, Result<Arc<Self>, KeepError>> {
+        Box::pin(async move {
+            let (copy, source, legacy) = LedgerCopy::open(storage, folder.is_some()).await?;
+            let has_files = matches!(source, LedgerSource::Store | LedgerSource::OwnKeeps)
+                && copy.read().size() > 0;
+            let has_brought_keeps = has_files && copy.turn().await.stored_place().is_none();
+            let mut follower = None;
+            if let Some(folder) = folder {
+                follower = Some(LogFollower::open(&copy, source, folder, legacy).await);
+            } else {
+                settle_alone(&copy).await?;
+            }
+            Ok(Arc::new(Self {
+                copy,
+                follower,
+                cluster: OnceLock::new(),
+                majority: MajorityWatch::default(),
+                may_serve_without_majority: AtomicBool::new(false),
+                has_brought_keeps,
+                runtime: Handle::current(),
+            }))
+        })
     }
 
     /// Has a member catch up, for a few seconds at most.

@@ -1,6 +1,7 @@
 //! [`LocalMember`]: the end of a [`ClusterLink`](crate::cluster::ClusterLink) at which the cluster reaches this node.
 use std::sync::{Arc, OnceLock, Weak};
 
+use futures_util::future::BoxFuture;
 use straightway_cache::Purge;
 use straightway_proxy::{MissedPurges, Proxy, ProxyCall, ResponseStore};
 
@@ -43,36 +44,48 @@ impl LocalMember {
     }
 
     /// Applies the purge at an index of the log. The member may report that index as applied afterwards.
-    pub async fn purge(&self, index: u64, what: &Purge) {
-        self.change_responses(index, what, async |responses| responses.purge(what).await).await;
+    #[inline(never)]
+    pub fn purge<'a>(&'a self, index: u64, what: &'a Purge) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.change_responses(index, what, async |responses| responses.purge(what).await).await;
+        })
     }
 
     /// As [`Self::purge`], for a soft one.
-    pub async fn purge_softly(&self, index: u64, what: &Purge) {
-        let change = async |responses: &ResponseStore| {
-            if let Err(error) = responses.purge_softly(what).await {
-                tracing::warn!(%error, "a soft purge cannot be recorded in the data folder, so its responses are removed");
-                responses.purge(what).await;
-            }
-        };
-        self.change_responses(index, what, change).await;
+    #[inline(never)]
+    pub fn purge_softly<'a>(&'a self, index: u64, what: &'a Purge) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let change = async |responses: &ResponseStore| {
+                if let Err(error) = responses.purge_softly(what).await {
+                    tracing::warn!(%error, "a soft purge cannot be recorded in the data folder, so its responses are removed");
+                    responses.purge(what).await;
+                }
+            };
+            self.change_responses(index, what, change).await;
+        })
     }
 
     /// Applies the entry of [`ClusterLink::append`](crate::cluster::ClusterLink::append) at an index of the log, with its purge.
-    pub async fn apply_entry(&self, index: u64, entry: &[u8]) {
-        if let Some(ledger) = self.ledger()
-            && ledger.apply_entry(index, entry).await
-        {
-            self.skip_purges(index, MissedPurges::OtherCache).await;
-        }
+    #[inline(never)]
+    pub fn apply_entry<'a>(&'a self, index: u64, entry: &'a [u8]) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Some(ledger) = self.ledger()
+                && ledger.apply_entry(index, entry).await
+            {
+                self.skip_purges(index, MissedPurges::OtherCache).await;
+            }
+        })
     }
 
     /// Makes up for the entries up to an index, before the member installs a snapshot in their place.
-    pub async fn skip_entries(&self, index: u64, why: MissedPurges) {
-        if let Some(ledger) = self.ledger() {
-            ledger.skip_entries(index).await;
-        }
-        self.skip_purges(index, why).await;
+    #[inline(never)]
+    pub fn skip_entries(&self, index: u64, why: MissedPurges) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(ledger) = self.ledger() {
+                ledger.skip_entries(index).await;
+            }
+            self.skip_purges(index, why).await;
+        })
     }
 
     async fn skip_purges(&self, index: u64, why: MissedPurges) {
@@ -97,38 +110,41 @@ impl LocalMember {
     ///
     /// # Errors
     /// The reason for the caller, such as that this node is starting.
-    pub async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
-        let ledger = self.ledger().ok_or("it is starting")?;
-        // Members that start together wait for each other's ledgers.
-        match call {
-            MemberCall::LedgerStatus => return ledger.answer_status(),
-            MemberCall::LedgerCopy => {
-                return ledger
-                    .runtime
-                    .clone()
-                    .spawn(async move { ledger.answer_copy().await })
-                    .await
-                    .map_err(|_| STOPPING)?;
+    #[inline(never)]
+    pub fn answer(&self, call: MemberCall) -> BoxFuture<'_, Result<MemberAnswer, CallError>> {
+        Box::pin(async move {
+            let ledger = self.ledger().ok_or("it is starting")?;
+            // Members that start together wait for each other's ledgers.
+            match call {
+                MemberCall::LedgerStatus => return ledger.answer_status(),
+                MemberCall::LedgerCopy => {
+                    return ledger
+                        .runtime
+                        .clone()
+                        .spawn(async move { ledger.answer_copy().await })
+                        .await
+                        .map_err(|_| STOPPING)?;
+                }
+                _ => {}
             }
-            _ => {}
-        }
-        let keeps = self.artifacts().ok_or("it is starting")?.keeps.clone();
-        // Clients wait for these, and they only read memory. So they do not queue behind the work on keeps.
-        let is_instant = matches!(
-            call,
-            MemberCall::Proxy(
-                ProxyCall::Stripes
-                    | ProxyCall::Index(_)
-                    | ProxyCall::CommitPin(_)
-                    | ProxyCall::XetLedger(_)
-                    | ProxyCall::RangeSums(_)
-            )
-        );
-        let answering = async move { keeps.answer(call).await };
-        if is_instant {
-            return answering.await;
-        }
-        ledger.runtime.spawn(answering).await.map_err(|_| STOPPING)?
+            let keeps = self.artifacts().ok_or("it is starting")?.keeps.clone();
+            // Clients wait for these, and they only read memory. So they do not queue behind the work on keeps.
+            let is_instant = matches!(
+                call,
+                MemberCall::Proxy(
+                    ProxyCall::Stripes
+                        | ProxyCall::Index(_)
+                        | ProxyCall::CommitPin(_)
+                        | ProxyCall::XetLedger(_)
+                        | ProxyCall::RangeSums(_)
+                )
+            );
+            let answering = async move { keeps.answer(call).await };
+            if is_instant {
+                return answering.await;
+            }
+            ledger.runtime.spawn(answering).await.map_err(|_| STOPPING)?
+        })
     }
 
     fn ledger(&self) -> Option<Arc<SiteLedger>> {

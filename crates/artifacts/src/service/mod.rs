@@ -62,20 +62,23 @@ impl Artifacts {
     ///
     /// # Errors
     /// The member must not go on: its ledger conflicts with the cluster's, or its cache is empty and may replace the only copy.
-    pub async fn open(
+    #[inline(never)]
+    pub fn open(
         ledger: Arc<SiteLedger>,
         cluster: Option<Arc<dyn ClusterLink>>,
-    ) -> Result<Arc<Self>, KeepError> {
-        if let Some(cluster) = cluster {
-            ledger.join(cluster).await?;
-        }
-        Ok(Arc::new(Self {
-            keeps: Keeps::open(ledger.clone()).await,
-            operator_runs: Arc::new(Semaphore::new(RUNS_AT_ONCE)),
-            client_runs: Arc::new(Semaphore::new(RUNS_AT_ONCE)),
-            health_runs: Arc::new(Semaphore::new(1)),
-            revocations: RevocationRecorder::new(ledger),
-        }))
+    ) -> BoxFuture<'static, Result<Arc<Self>, KeepError>> {
+        Box::pin(async move {
+            if let Some(cluster) = cluster {
+                ledger.join(cluster).await?;
+            }
+            Ok(Arc::new(Self {
+                keeps: Keeps::open(ledger.clone()).await,
+                operator_runs: Arc::new(Semaphore::new(RUNS_AT_ONCE)),
+                client_runs: Arc::new(Semaphore::new(RUNS_AT_ONCE)),
+                health_runs: Arc::new(Semaphore::new(1)),
+                revocations: RevocationRecorder::new(ledger),
+            }))
+        })
     }
 
     /// The cluster, for the node's proxy. `None`: the node is in none.

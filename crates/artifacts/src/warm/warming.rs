@@ -106,9 +106,12 @@ impl<'a> Warming<'a> {
     }
 
     /// Warms all targets, and keeps none.
-    pub async fn run(&mut self) -> Result<(), WarmError> {
-        self.prepare(false).await?;
-        self.fetch(None).await
+    #[inline(never)]
+    pub fn run(&mut self) -> BoxFuture<'_, Result<(), WarmError>> {
+        Box::pin(async move {
+            self.prepare(false).await?;
+            self.fetch(None).await
+        })
     }
 
     /// Finds the files and their sizes. It stores only documents.

@@ -72,9 +72,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     }
     let name = match name {
         // A list may show all commits that begin alike.
-        Some(name) if !name.kind.is_hub() => {
-            Some(Box::pin(node.artifacts.with_whole_revision(&name)).await?)
-        }
+        Some(name) if !name.kind.is_hub() => Some(node.artifacts.with_whole_revision(&name).await?),
         other => other,
     };
     let kept = node.artifacts.keeps.versions();
@@ -102,7 +100,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     let files = list.artifacts.iter_mut().flat_map(|row| row.files.iter_mut().flatten());
     let (stems, stored): (Vec<_>, Vec<_>) =
         files.filter_map(|file| Some((file.stem.take()?, file))).unzip();
-    let checks = Box::pin(node.artifacts.keeps.last_checks(&stems)).await;
+    let checks = node.artifacts.keeps.last_checks(&stems).await;
     for (file, checked_ms) in stored.into_iter().zip(checks) {
         file.checked_ms = checked_ms;
     }

@@ -21,8 +21,7 @@ pub(super) async fn answer(
     let operator = operator_of(node, request.headers());
     let wanted = read_json(request).await?;
     let report =
-        with_pulse(&extensions, Box::pin(node.artifacts.prune(wanted, &operator, requester)))
-            .await?;
+        with_pulse(&extensions, node.artifacts.prune(wanted, &operator, requester)).await?;
     if report.removed {
         let versions = report.versions.iter().filter(|version| version.remove).count();
         let token = requester.token.as_deref();

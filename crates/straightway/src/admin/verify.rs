@@ -63,7 +63,7 @@ async fn run(verification: Verification, lines: &mpsc::Sender<VerifyLine>) {
     };
     let outcome = tokio::select! {
         biased;
-        outcome = Box::pin(verification.run(&progress)) => outcome,
+        outcome = verification.run(&progress) => outcome,
         () = until_client_leaves => return,
     };
     let last = match outcome {

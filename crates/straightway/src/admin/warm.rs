@@ -98,7 +98,7 @@ async fn run(
     let mut warming = Warming::new(&transport, targets, &options, &progress);
     let result = match keep {
         // The transport notices a stop of the node.
-        Some(time) => warming.run_keeping(&transport, time, std::future::pending()).await,
+        Some(time) => warming.run_keeping(&transport, time, Box::pin(std::future::pending())).await,
         None => warming.run().await,
     };
     if let Err(error) = result {

@@ -35,7 +35,7 @@ impl FirstShare {
     pub(super) fn copy(self, node: Arc<NodeState>) -> impl Future<Output = ()> {
         node.lacks_share.store(true, Ordering::Relaxed);
         async move {
-            Box::pin(node.artifacts.keeps.fetch_share()).await;
+            node.artifacts.keeps.fetch_share().await;
             // A marker that stays only costs the next start a pass.
             drop(fs::remove_file(self.0));
             node.lacks_share.store(false, Ordering::Relaxed);

@@ -269,7 +269,7 @@ async fn open_ledger(settings: &Settings, storage: &Storage) -> Result<Arc<SiteL
         .cluster
         .as_ref()
         .map(|_| MemberFolder { path: files.data_dir.clone(), is_cache_given_up: files.format });
-    Box::pin(SiteLedger::open(storage.for_keeps(), folder.as_ref())).await.map_err(ledger_failure)
+    SiteLedger::open(storage.for_keeps(), folder.as_ref()).await.map_err(ledger_failure)
 }
 
 fn network_threads(wanted: usize) -> usize {
@@ -324,7 +324,7 @@ async fn open_artifacts(
             replication,
         }));
     }
-    Box::pin(Artifacts::open(ledger, link)).await.map_err(ledger_failure)
+    Artifacts::open(ledger, link).await.map_err(ledger_failure)
 }
 
 /// Raises the soft limit on open files to the hard one, because each connection and subscriber needs a socket.

@@ -132,7 +132,7 @@ impl Keeper for InProcess {
     }
 
     fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()> {
-        Box::pin(self.node.artifacts.keeps.end_lease(lease, &self.requester))
+        self.node.artifacts.keeps.end_lease(lease, &self.requester)
     }
 
     fn all(&self) -> KeepAnswer<'_> {

@@ -12,6 +12,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use bases::{AdapterVersion, NeededBases, needed_among};
+use futures_util::future::BoxFuture;
 pub use messages::{PruneReason, PruneReport, PruneRequest, PruneRow};
 use rules::PruneRules;
 use straightway_ledger::{Action, Command, ItemId, Ledger, LedgerError, Position, Removal};
@@ -55,45 +56,48 @@ impl Artifacts {
     ///
     /// # Cancel safety
     /// The removal happens wholly or not at all.
-    pub async fn prune(
-        &self,
+    #[inline(never)]
+    pub fn prune<'a>(
+        &'a self,
         request: PruneRequest,
-        operator: &BundleOperator,
-        requester: &Requester,
-    ) -> Result<PruneReport, KeepError> {
-        if request.keep_last.is_none() && request.unused_for_ms.is_none() {
-            return Err(KeepError::Invalid(
-                "say which versions are old, with keep_last or unused_for_ms".into(),
-            ));
-        }
-        let ledger = self.keeps.ledger.clone();
-        if !ledger.has_switched().await? {
-            return Err(KeepError::Busy(
-                "nothing is pruned while the cluster has no ledger; upgrade and start all members",
-            ));
-        }
-        ledger.await_changes().await;
-        let as_of = ledger.copy.read().position().clone();
-        let mut names = Vec::new();
-        for typed in &request.names {
-            names.push(self.name_to_prune(typed).await?);
-        }
-        if names.is_empty() {
-            names.extend(self.keeps.routes().kinds().into_iter().map(ArtifactName::all));
-        }
-        names.retain(|name| RecordKind::of(name.kind.about().name).is_some());
-        let members = self.keeps.cluster().map(|cluster| cluster.members()).unwrap_or_default();
-        let has_models = names.iter().any(|name| name.kind.is_hub());
-        let adapters =
-            if has_models { Box::pin(self.adapters(operator)).await? } else { Vec::new() };
-        let pruning = Arc::new(Pruning { request, names, ledger, as_of, members, adapters });
-        for _ in 0..RETRIES {
-            match self.prune_once(&pruning, requester).await {
-                Err(KeepError::Ledger(LedgerError::Overtaken(_))) => {}
-                outcome => return outcome,
+        operator: &'a BundleOperator,
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<PruneReport, KeepError>> {
+        Box::pin(async move {
+            if request.keep_last.is_none() && request.unused_for_ms.is_none() {
+                return Err(KeepError::Invalid(
+                    "say which versions are old, with keep_last or unused_for_ms".into(),
+                ));
             }
-        }
-        self.prune_once(&pruning, requester).await
+            let ledger = self.keeps.ledger.clone();
+            if !ledger.has_switched().await? {
+                return Err(KeepError::Busy(
+                    "nothing is pruned while the cluster has no ledger; upgrade and start all members",
+                ));
+            }
+            ledger.await_changes().await;
+            let as_of = ledger.copy.read().position().clone();
+            let mut names = Vec::new();
+            for typed in &request.names {
+                names.push(self.name_to_prune(typed).await?);
+            }
+            if names.is_empty() {
+                names.extend(self.keeps.routes().kinds().into_iter().map(ArtifactName::all));
+            }
+            names.retain(|name| RecordKind::of(name.kind.about().name).is_some());
+            let members = self.keeps.cluster().map(|cluster| cluster.members()).unwrap_or_default();
+            let has_models = names.iter().any(|name| name.kind.is_hub());
+            let adapters =
+                if has_models { Box::pin(self.adapters(operator)).await? } else { Vec::new() };
+            let pruning = Arc::new(Pruning { request, names, ledger, as_of, members, adapters });
+            for _ in 0..RETRIES {
+                match self.prune_once(&pruning, requester).await {
+                    Err(KeepError::Ledger(LedgerError::Overtaken(_))) => {}
+                    outcome => return outcome,
+                }
+            }
+            self.prune_once(&pruning, requester).await
+        })
     }
 
     /// Parses a name that `prune` was given. A text is only read as a beginning if no repository has that name.

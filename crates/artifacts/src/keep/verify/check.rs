@@ -1,7 +1,7 @@
 //! [`StemCheck`]: what a check of all replicas under one stem has found.
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use straightway_proxy::keep::Replica;
 use straightway_proxy::redacted;
 
@@ -106,32 +106,36 @@ impl Keeps {
 
     /// For each stem, the oldest check of its file on the members that answer, in milliseconds since the Unix epoch. `None`: a replica
     /// has not been read back yet, or there is none.
-    pub async fn last_checks(&self, stems: &[String]) -> Vec<Option<u64>> {
-        let mut members = self.answering();
-        let mut all = Vec::new();
-        for stems in batches(stems) {
-            let ask = |member| async move {
-                (
-                    member,
-                    self.call(member, MemberCall::LastChecks(stems.to_vec()), ANSWER_TIMEOUT).await,
-                )
-            };
-            let mut oldest = vec![LastCheck::Absent; stems.len()];
-            for (member, answer) in
-                join_all(std::mem::take(&mut members).into_iter().map(ask)).await
-            {
-                let Ok(MemberAnswer::LastChecks(checks)) = answer else { continue };
-                members.push(member);
-                for (oldest, check) in oldest.iter_mut().zip(checks) {
-                    *oldest = check.min(*oldest);
+    #[inline(never)]
+    pub fn last_checks<'a>(&'a self, stems: &'a [String]) -> BoxFuture<'a, Vec<Option<u64>>> {
+        Box::pin(async move {
+            let mut members = self.answering();
+            let mut all = Vec::new();
+            for stems in batches(stems) {
+                let ask = |member| async move {
+                    (
+                        member,
+                        self.call(member, MemberCall::LastChecks(stems.to_vec()), ANSWER_TIMEOUT)
+                            .await,
+                    )
+                };
+                let mut oldest = vec![LastCheck::Absent; stems.len()];
+                for (member, answer) in
+                    join_all(std::mem::take(&mut members).into_iter().map(ask)).await
+                {
+                    let Ok(MemberAnswer::LastChecks(checks)) = answer else { continue };
+                    members.push(member);
+                    for (oldest, check) in oldest.iter_mut().zip(checks) {
+                        *oldest = check.min(*oldest);
+                    }
                 }
+                all.extend(oldest.into_iter().map(|check| match check {
+                    LastCheck::At(seconds) => Some(u64::from(seconds) * 1000),
+                    LastCheck::Never | LastCheck::Absent => None,
+                }));
             }
-            all.extend(oldest.into_iter().map(|check| match check {
-                LastCheck::At(seconds) => Some(u64::from(seconds) * 1000),
-                LastCheck::Never | LastCheck::Absent => None,
-            }));
-        }
-        all
+            all
+        })
     }
 
     /// Has one member read a stem back from its disks. Returns the number of damaged objects.

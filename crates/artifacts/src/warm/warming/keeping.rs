@@ -5,6 +5,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use straightway_mirrors::ArtifactName;
 use tokio::time::{sleep, timeout};
@@ -31,36 +32,39 @@ pub(super) struct KeepLease<'a> {
 
 impl Warming<'_> {
     /// Warms and keeps all targets or keeps none, or releases them. `stop` is first polled when there is a lease to give up.
-    pub async fn run_keeping(
-        &mut self,
-        keeper: &dyn Keeper,
+    #[inline(never)]
+    pub fn run_keeping<'a>(
+        &'a mut self,
+        keeper: &'a dyn Keeper,
         time: KeepTime,
-        stop: impl Future<Output = ()>,
-    ) -> Result<(), WarmError> {
-        let keep_ms = match time {
-            KeepTime::Release => return self.release(keeper).await,
-            KeepTime::Millis(ms) => Some(ms),
-            KeepTime::Forever => None,
-        };
-        self.prepare(true).await?;
-        if self.chosen(|_| true).is_empty() {
-            return Ok(());
-        }
-        let lease = KeepLease { keeper, id: Mutex::default() };
-        let fetched = tokio::select! {
-            biased;
-            () = stop => Err(WarmError::Stopped),
-            fetched = self.fetch_under(&lease) => fetched,
-        };
-        // The node finishes a request whose sender leaves, so a stop from here on could not prevent the keeps.
-        let result = match fetched {
-            Ok(()) => self.keep_all(&lease, keep_ms).await,
-            failed => failed,
-        };
-        if let Some(id) = lease.id.into_inner().filter(|_| self.kept.is_none()) {
-            drop(timeout(RELEASE_TIMEOUT, keeper.end_lease(id)).await);
-        }
-        result
+        stop: BoxFuture<'a, ()>,
+    ) -> BoxFuture<'a, Result<(), WarmError>> {
+        Box::pin(async move {
+            let keep_ms = match time {
+                KeepTime::Release => return self.release(keeper).await,
+                KeepTime::Millis(ms) => Some(ms),
+                KeepTime::Forever => None,
+            };
+            self.prepare(true).await?;
+            if self.chosen(|_| true).is_empty() {
+                return Ok(());
+            }
+            let lease = KeepLease { keeper, id: Mutex::default() };
+            let fetched = tokio::select! {
+                biased;
+                () = stop => Err(WarmError::Stopped),
+                fetched = self.fetch_under(&lease) => fetched,
+            };
+            // The node finishes a request whose sender leaves, so a stop from here on could not prevent the keeps.
+            let result = match fetched {
+                Ok(()) => self.keep_all(&lease, keep_ms).await,
+                failed => failed,
+            };
+            if let Some(id) = lease.id.into_inner().filter(|_| self.kept.is_none()) {
+                drop(timeout(RELEASE_TIMEOUT, keeper.end_lease(id)).await);
+            }
+            result
+        })
     }
 
     async fn fetch_under(&mut self, lease: &KeepLease<'_>) -> Result<(), WarmError> {

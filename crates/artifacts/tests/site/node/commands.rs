@@ -110,11 +110,11 @@ impl Node {
 
     pub(crate) async fn verify(&self, name: String) -> CommandResult<VerifyReport> {
         let verification = self.artifacts.verification(vec![name]).await?;
-        Ok(Box::pin(verification.run(&VerifyProgress::default())).await?)
+        Ok(verification.run(&VerifyProgress::default()).await?)
     }
 
     pub(crate) async fn prune(&self, request: PruneRequest) -> CommandResult<PruneReport> {
-        Ok(Box::pin(self.artifacts.prune(request, &operator(), &REQUESTER)).await?)
+        Ok(self.artifacts.prune(request, &operator(), &REQUESTER).await?)
     }
 
     /// The first half of `cluster remove`.
@@ -159,7 +159,7 @@ impl Node {
         let failures = Failures::default();
         let mut warming = Warming::new(self, self.targets(target)?, &options, &failures);
         match time {
-            Some(time) => warming.run_keeping(self, time, std::future::pending()).await?,
+            Some(time) => warming.run_keeping(self, time, Box::pin(std::future::pending())).await?,
             None => warming.run().await?,
         }
         let summary = warming.summary();

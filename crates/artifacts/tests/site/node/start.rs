@@ -96,7 +96,7 @@ impl Node {
             responses: ResponseStore::new(self.disks.clone()),
             checks_file: PathBuf::new(),
         };
-        Box::pin(SiteLedger::open(storage, None)).await?;
+        SiteLedger::open(storage, None).await?;
         Ok(())
     }
 

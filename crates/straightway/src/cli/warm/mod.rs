@@ -96,7 +96,7 @@ impl WarmArgs {
         }
         let mut warming = Warming::new(&client, targets, &options, &terminal);
         let result = match &keeping {
-            Some((admin, time)) => warming.run_keeping(admin, *time, stop_signal()).await,
+            Some((admin, time)) => warming.run_keeping(admin, *time, Box::pin(stop_signal())).await,
             None => warming.run().await,
         };
         terminal.bar.lock().finish();
