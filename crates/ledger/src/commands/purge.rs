@@ -51,7 +51,7 @@ pub(super) fn purge(catalog: &mut Catalog, purges: impl IntoIterator<Item = Purg
     for (user, purges) in by_user {
         match user {
             KeyUser::Item(id) => catalog.reduce_item(&id, EditScope::All, |item| {
-                item.drop_files(|file| purges.covers(file))
+                item.drop_files(|file| purges.covers(file));
             }),
             KeyUser::Lease(id) => catalog.purge_lease(id, |file| purges.covers(file)),
         }
@@ -78,7 +78,7 @@ pub(super) fn retag(
     }
     for (id, changed) in by_item {
         catalog.edit_item(&id, EditScope::All, |item| {
-            item.retag(&changed.into_iter().collect(), change)
+            item.retag(&changed.into_iter().collect(), change);
         });
     }
 }

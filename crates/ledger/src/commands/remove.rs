@@ -35,7 +35,7 @@ pub(super) fn expire(catalog: &mut Catalog, expiries: Vec<Expiry>) {
     }
     for (id, expired) in holds {
         catalog.reduce_item(&id, EditScope::Holds, |item| {
-            item.end_holds(|hold| expired.contains(hold))
+            item.end_holds(|hold| expired.contains(hold));
         });
     }
 }
@@ -66,7 +66,7 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
     }
     for id in &items {
         catalog.reduce_item(id, EditScope::All, |item| {
-            keys.extend(std::mem::take(item).keys().cloned())
+            keys.extend(std::mem::take(item).keys().cloned());
         });
     }
     release(catalog, &removal.holds);
