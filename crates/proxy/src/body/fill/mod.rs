@@ -12,7 +12,7 @@
 //! the interest in a whole body outlives its client. The first response, the *stream*, takes one slice after the other until a range
 //! request has brought its next one.
 //!
-//! A reader of the whole body withholds its last bytes until the digest is right and its own CRC-64 equals that of the hashed bytes.
+//! A reader of the whole body withholds its last bytes until the digest is right and its own CRC-32C equals that of the hashed bytes.
 //! The head records until when the checked slices were stored, so a slice that is fetched again counts as unverified.
 mod digest;
 mod driver;

@@ -80,7 +80,7 @@ pub(crate) enum DigestCheck {
     NotBegun,
     /// The slices before this one are hashed.
     At(u64),
-    /// The slices have the digest. They have this CRC-64 together, by which a reader knows that it got the same bytes.
+    /// The slices have the digest. They have this CRC-32C together, by which a reader knows that it got the same bytes.
     Right(u64),
     Wrong,
     /// The check was abandoned, because a slice could not be fetched or read.
