@@ -45,7 +45,7 @@ impl ResponseStore {
         if slices != entry.slices || mark != stored.head.headers().get(IMPORTED) {
             let head = with(policy, &stored.head, mark.map(|mark| (IMPORTED, mark.clone())));
             self.renew(&StoredResponse { slices, ..entry }, &head).await;
-            if self.head_of(&stored).await.is_none_or(|entry| entry.slices != slices) {
+            if self.head_of(&stored).await?.is_none_or(|entry| entry.slices != slices) {
                 return Err(CacheError::PreconditionFailed { key: stored.head_key.to_string() });
             }
         }
@@ -72,7 +72,8 @@ impl ResponseStore {
     /// Whether others have completed a body since it was read from its head, or have made it a part of a striped one.
     pub(super) async fn is_adopted(&self, body: &SlicedBody) -> bool {
         let is_changed = |entry: StoredResponse| entry.slices != Some(body.slices);
-        self.has_each_slice(body) || self.head_of(body).await.is_some_and(is_changed)
+        self.has_each_slice(body)
+            || self.head_of(body).await.is_ok_and(|head| head.is_some_and(is_changed))
     }
 
     /// Whether a slice is known to be right, and passes its checksums now.
@@ -89,7 +90,7 @@ impl ResponseStore {
         index: u64,
     ) -> Result<(), CacheError> {
         let unreadable = || CacheError::Corrupt { key: from.key(index) };
-        let slice = self.open_slice(from, index).await.ok_or_else(unreadable)?;
+        let slice = self.try_open_slice(from, index).await?.ok_or_else(unreadable)?;
         let sum = stored_sum(&slice);
         let writer = self.begin_slice(&to.key(index), &to.head, slice.len()).await?;
         let mut writer = writer.with_timeout(SLOW_DISK_TIMEOUT);

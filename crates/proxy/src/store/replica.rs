@@ -142,13 +142,13 @@ impl ResponseStore {
         let store = self.uncounted();
         let unreadable = || StoreError::Unreadable(replica.key.clone());
         let not_striped = || StoreError::NotStriped(replica.key.clone());
-        let entry = store.open_replica(replica).await.ok_or_else(unreadable)?;
+        let entry = store.open_replica(replica).await?.ok_or_else(unreadable)?;
         if !entry.is_striped() {
             let slices =
                 Some(SliceLayout { is_striped: true, ..entry.slices.ok_or_else(not_striped)? });
             store.renew(&StoredResponse { slices, ..entry.clone() }, &entry.head).await;
         }
-        let body = store.open_replica(replica).await.ok_or_else(unreadable)?.sliced();
+        let body = store.open_replica(replica).await?.ok_or_else(unreadable)?.sliced();
         let body = body.filter(|body| body.slices.is_striped).ok_or_else(not_striped)?;
         store.discard_slices(&body, parts).await;
         Ok(())
@@ -158,7 +158,7 @@ impl ResponseStore {
     pub async fn drop_wrong_parts(&self, replica: &Replica, parts: Vec<u64>) {
         let store = self.uncounted();
         let _turn = store.turn_at(replica.name().0).await;
-        let Some(entry) = store.open_replica(replica).await else { return };
+        let Ok(Some(entry)) = store.open_replica(replica).await else { return };
         let sliced = entry.sliced();
         // An import or a download may have brought other bytes of the same version since.
         let is_same = match sliced.as_ref().zip(replica.slices.as_ref()) {
@@ -173,12 +173,13 @@ impl ResponseStore {
         store.flush().await;
     }
 
-    /// Opens a replica's response. `None` if it is gone, was replaced or cannot be read.
-    pub(super) async fn open_replica(&self, replica: &Replica) -> Option<StoredResponse> {
-        self.reopen(&replica.key)
-            .await
-            .ok()?
-            .filter(|entry| version_of(entry) == Some(replica.version))
+    /// Opens a replica's response. `None` if it is gone or was replaced.
+    pub(super) async fn open_replica(
+        &self,
+        replica: &Replica,
+    ) -> Result<Option<StoredResponse>, CacheError> {
+        let entry = self.reopen(&replica.key).await?;
+        Ok(entry.filter(|entry| version_of(entry) == Some(replica.version)))
     }
 
     fn replica_of(&self, entry: &StoredResponse) -> Option<Replica> {

@@ -134,7 +134,7 @@ impl ResponseStore {
         let (_, model) = *sources.first().ok_or(ReplicaError::NotSent)?;
         let Some(slices) = &model.slices else { return copy.store_head(None).await };
         if let Some(local) = local.filter(|local| local.version == model.version) {
-            let body = copy.store.open_replica(local).await.and_then(|entry| entry.sliced());
+            let body = copy.store.open_replica(local).await?.and_then(|entry| entry.sliced());
             return copy.store_slices(&body.ok_or(ReplicaError::Outdated)?, parts).await;
         }
         let (header, end) = copy.pull(None).await?;

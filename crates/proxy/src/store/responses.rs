@@ -342,9 +342,18 @@ impl ResponseStore {
 
     /// Opens a slice. `None` if it is missing or the cache fails.
     pub(crate) async fn open_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
-        let object = self.cache.open_expired(&body.key(index)).await.ok()??;
+        self.try_open_slice(body, index).await.ok()?
+    }
+
+    /// Opens a slice for a caller that reports failures of the cache. `None` if the slice is missing.
+    pub(super) async fn try_open_slice(
+        &self,
+        body: &SlicedBody,
+        index: u64,
+    ) -> Result<Option<Object>, CacheError> {
+        let object = self.cache.open_expired(&body.key(index)).await?;
         let bytes = body.bytes(index);
-        (object.len() == bytes.end - bytes.start).then_some(object)
+        Ok(object.filter(|object| object.len() == bytes.end - bytes.start))
     }
 
     /// As [`Self::open_slice`], long before the slice is read. Call [`Self::is_sound`] just before reading it.
@@ -363,12 +372,15 @@ impl ResponseStore {
     }
 
     /// The head of a sliced body as it is stored now. `None`: it was removed or replaced.
-    pub(crate) async fn head_of(&self, body: &SlicedBody) -> Option<StoredResponse> {
-        self.reopen(&body.head_key).await.ok()?.filter(|entry| entry.is_head_of(body))
+    pub(crate) async fn head_of(
+        &self,
+        body: &SlicedBody,
+    ) -> Result<Option<StoredResponse>, CacheError> {
+        Ok(self.reopen(&body.head_key).await?.filter(|entry| entry.is_head_of(body)))
     }
 
     pub(crate) async fn has_head_of(&self, body: &SlicedBody) -> bool {
-        self.head_of(body).await.is_some()
+        matches!(self.head_of(body).await, Ok(Some(_)))
     }
 
     /// Whether the slices of a body have lost their head for good. That of a kept one may be on a disk that is away.
@@ -535,8 +547,12 @@ fn ttl(head: &Stored) -> Duration {
     head.freshness().lifetime().max(Duration::from_millis(1))
 }
 
+/// Draws a random number. The cause of a failure is logged, because no [`CacheError`] fits it.
 fn random() -> Result<u64, CacheError> {
-    getrandom::u64().map_err(|_| CacheError::Closed)
+    getrandom::u64().map_err(|error| {
+        tracing::error!(%error, "a response is not stored, because the system gives no random number");
+        CacheError::Closed
+    })
 }
 
 pub(super) fn options(head: &Stored) -> StoreOptions {

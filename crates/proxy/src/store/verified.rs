@@ -67,7 +67,7 @@ pub(crate) fn stored_sum(slice: &Object) -> Option<u32> {
 impl ResponseStore {
     /// Notes in the head that the slices which were stored until `newest_ms` are right.
     pub(crate) async fn note_verified(&self, policy: &Policy, body: &SlicedBody, newest_ms: u64) {
-        let Some(current) = self.head_of(body).await else { return };
+        let Ok(Some(current)) = self.head_of(body).await else { return };
         let marked = with(policy, &current.head, Some((VERIFIED, newest_ms.into())));
         self.renew(&current, &marked).await;
     }

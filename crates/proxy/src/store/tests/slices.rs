@@ -276,5 +276,6 @@ async fn a_fill_that_gives_up_leaves_the_kept_body_that_an_import_is_adding_to()
         tokio::join!(member.upload(2).finish(), member.store.give_up_body(&fetched));
     imported.unwrap();
     assert_eq!(member.sources().await, [2, 2, 0, 0]);
-    assert!(member.store.head_of(&fetched).await.unwrap().head.headers().contains_key(IMPORTED));
+    let stored = member.store.head_of(&fetched).await.unwrap().unwrap();
+    assert!(stored.head.headers().contains_key(IMPORTED));
 }
