@@ -161,7 +161,7 @@ async fn store(
         }
     });
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
-    let before = if is_offline { OfflineStock::take(node).await } else { None };
+    let before = if is_offline { Some(OfflineStock::take(node).await) } else { None };
     let request = ImportRequest { operator: &operator, requester, mode, keep, skips_missing };
     let stored = node.artifacts.import(proxy, request, bundle.boxed()).await;
     match &stored {
@@ -171,10 +171,11 @@ async fn store(
         Err(error) => tracing::warn!(%error, "an import has failed"),
     }
     let evicted = match before {
-        Some(before) => before.evicted(node).await,
-        None => (!is_offline).then(BTreeSet::new),
+        Some(Ok(before)) => before.evicted(node).await,
+        Some(Err(cause)) => Err(cause),
+        None => Ok(BTreeSet::new()),
     };
-    let loss = eviction_warning(evicted.as_ref()).inspect(|text| tracing::warn!("{text}"));
+    let loss = eviction_warning(&evicted).inspect(|text| tracing::warn!("{text}"));
     // An import that fails has taken room too.
     let (report, kept) = stored.map_err(Problem::from).map_err(|problem| match &loss {
         Some(loss) => problem.besides(loss),
@@ -192,12 +193,14 @@ async fn store(
     json(&ImportAnswer { report, evicted: evicted.unwrap_or_default(), warnings })
 }
 
-fn eviction_warning(evicted: Option<&BTreeSet<String>>) -> Option<String> {
-    let Some(evicted) = evicted else {
-        return Some("the node could not find out whether the import has evicted other artifacts; check them with ls".to_owned());
-    };
+fn eviction_warning(evicted: &Result<BTreeSet<String>, String>) -> Option<String> {
     let advice = "enlarge the cache with --size, and import them again with --keep";
-    Some(format!("the import has evicted files of {}; {advice}", listed(evicted)?))
+    Some(match evicted {
+        Ok(evicted) => format!("the import has evicted files of {}; {advice}", listed(evicted)?),
+        Err(cause) => format!(
+            "the node could not find out whether the import has evicted other artifacts ({cause}); check them with ls"
+        ),
+    })
 }
 
 fn skip_warning(skipped: &BTreeSet<String>) -> Option<String> {

@@ -6,6 +6,7 @@ use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::probe::InventoryError;
 
 use super::lookup::with_inventory;
+use crate::http::problem::Problem;
 use crate::state::NodeState;
 
 /// The stored versions of the offline mirrors at one moment. Repositories whose names are all kept are left out, because a keep also
@@ -28,24 +29,28 @@ struct StockEntry {
 }
 
 impl OfflineStock {
-    /// Lists the versions that are stored now. `None`: a cache cannot be read.
-    pub(crate) async fn take(node: &NodeState) -> Option<Self> {
+    /// Lists the versions that are stored now. The error tells the operator why a cache cannot be read.
+    pub(crate) async fn take(node: &NodeState) -> Result<Self, String> {
         let listing = with_inventory(node, |inventory| {
             let unkept = |kind| Ok((kind, inventory.with_unkept_names(&ArtifactName::all(kind))?));
             let repositories =
                 inventory.kinds().into_iter().map(unkept).collect::<Result<_, _>>()?;
             Ok((entries_of(inventory, &repositories)?, repositories))
         });
-        let ((entries, repositories), missing) = listing.await.ok()?;
+        let ((entries, repositories), missing) = listing.await.map_err(Problem::into_detail)?;
         let missing_members = missing.iter().map(|member| member.id).collect();
-        Some(Self { repositories, entries, missing_members })
+        Ok(Self { repositories, entries, missing_members })
     }
 
-    /// The versions that have lost content since [`Self::take`]. `None`: a cache cannot be read, or a member has stopped answering.
-    pub(crate) async fn evicted(self, node: &NodeState) -> Option<BTreeSet<String>> {
+    /// The versions that have lost content since [`Self::take`]. The error tells the operator why a cache cannot be read, or which
+    /// member has stopped answering.
+    pub(crate) async fn evicted(self, node: &NodeState) -> Result<BTreeSet<String>, String> {
         let Self { repositories, entries: earlier, missing_members } = self;
         let listing = with_inventory(node, move |inventory| entries_of(inventory, &repositories));
-        let (present, missing) = listing.await.ok()?;
+        let (present, missing) = listing.await.map_err(Problem::into_detail)?;
+        if let Some(member) = missing.iter().find(|member| !missing_members.contains(&member.id)) {
+            return Err(format!("member {}: {}", member.name, member.reason));
+        }
         let shrunk = earlier.into_iter().filter(|(key, old)| {
             present.get(key).is_none_or(|new| {
                 // An import may move a branch or a tag to a smaller version.
@@ -53,8 +58,7 @@ impl OfflineStock {
                     && (new.stored_bytes < old.stored_bytes || old.is_complete && !new.is_complete)
             })
         });
-        let names = shrunk.map(|(_, old)| old.versioned_name).collect();
-        missing.iter().all(|member| missing_members.contains(&member.id)).then_some(names)
+        Ok(shrunk.map(|(_, old)| old.versioned_name).collect())
     }
 }
 

@@ -170,7 +170,7 @@ impl Problem {
     }
 
     /// The explanation.
-    pub(super) fn into_detail(self) -> String {
+    pub(crate) fn into_detail(self) -> String {
         self.detail
     }
 
