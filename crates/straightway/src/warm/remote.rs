@@ -23,9 +23,8 @@ const MAX_ANSWER_BYTES: usize = 128 << 20;
 pub(crate) struct HttpTransport(pub(crate) Client);
 
 impl HttpTransport {
-    /// Tells the admin listener which files of some models were chosen, so that the models count as complete. Returns whether the request
-    /// succeeded.
-    pub(crate) async fn choose(&self, choice: &ChoiceRequest) -> bool {
+    /// Tells the admin listener which files of some models were chosen, so that the models count as complete.
+    pub(crate) async fn choose(&self, choice: &ChoiceRequest) -> Result<(), ClientError> {
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         let body = Full::from(serde_json::to_vec(choice).unwrap_or_default())
@@ -34,7 +33,7 @@ impl HttpTransport {
         self.0
             .expect_success(Method::POST, path, path, headers, Some(body.boxed_unsync()))
             .await
-            .is_ok()
+            .map(drop)
     }
 }
 

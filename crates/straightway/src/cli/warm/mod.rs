@@ -107,12 +107,12 @@ impl WarmArgs {
         // A keep says by itself which files were chosen.
         if let Some(choice) = warming.choice().filter(|_| keeping.is_none()) {
             let admin = listeners::admin(global, self.token_file.as_ref()).await.map(HttpTransport);
-            let is_noted = match admin {
-                Ok(admin) => admin.choose(&choice).await,
-                Err(_) => false,
+            let noted = match admin {
+                Ok(admin) => admin.choose(&choice).await.map_err(Failure::from),
+                Err(failure) => Err(failure),
             };
-            if !is_noted {
-                terminal.warn("ls and export will miss the other files, because the admin listener has not taken the choice; check --admin-url and --token-file");
+            if let Err(Failure::Error(cause)) = noted {
+                terminal.warn(&format!("ls and export will miss the other files, because the admin listener has not taken the choice ({cause}); check --admin-url and --token-file"));
             }
         }
         let summary = warming.summary();
