@@ -41,20 +41,20 @@ pub(crate) async fn survey(
                 }
             },
         );
-        is_whole.then(|| counting.finish())
+        let failed = "the cache file could not be read; try again, and look at the node's log";
+        if is_whole { Ok(counting.finish()) } else { Err(failed.to_owned()) }
     })
     .await
 }
 
 /// Waits for the surveys before, and makes this one. It keeps its turn to its end, even if the future is dropped.
 pub(super) async fn in_turn(
-    survey: impl FnOnce() -> Option<UsageSurvey> + Send + 'static,
+    survey: impl FnOnce() -> Result<UsageSurvey, String> + Send + 'static,
 ) -> Result<UsageSurvey, String> {
     let turn = TURN.acquire().await;
     let done = tokio::task::spawn_blocking(move || {
         let _turn = turn;
         survey()
     });
-    let failed = "the cache file could not be read; try again, and look at the node's log";
-    done.await.ok().flatten().ok_or_else(|| failed.to_owned())
+    done.await.map_err(|error| format!("the survey was interrupted ({error}); try again"))?
 }

@@ -25,7 +25,7 @@ pub(crate) async fn surveys(
     let question = MemberQuestion::Usage { prefix: prefix.clone(), host };
     let (mut surveys, missing) = ask_all(cluster, &question, PATIENCE).await;
     let cluster = cluster.clone();
-    surveys.push(in_turn(move || Some(of_catalogue(&cluster, &prefix))).await?);
+    surveys.push(in_turn(move || Ok(of_catalogue(&cluster, &prefix))).await?);
     Ok((surveys, missing))
 }
 
