@@ -184,7 +184,10 @@ impl Observer for ClusterObserver {
     }
 
     fn open_unlogged(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
-        Box::pin(async move { self.calls.open_pull(&question).await })
+        Box::pin(async move {
+            let opened = self.calls.open_pull(&question).await;
+            opened.inspect_err(|error| tracing::debug!(%error, "this member refuses a pull")).ok()
+        })
     }
 
     fn skipping(&self, index: u64) {

@@ -82,8 +82,15 @@ async fn pull(
         let chunk = pull.next_chunk().await.map_err(reason)?;
         line.extend_from_slice(&chunk.ok_or("its answer is cut off")?);
     }
-    let rest =
-        stream::unfold(pull, |mut pull| async { Some((pull.next_chunk().await.ok()??, pull)) });
+    let rest = stream::unfold(pull, move |mut pull| async move {
+        match pull.next_chunk().await {
+            Ok(chunk) => Some((chunk?, pull)),
+            Err(error) => {
+                tracing::debug!(member, %error, "a transfer from a member has broken off");
+                None
+            }
+        }
+    });
     if matches!(call, MemberCall::Object(_)) {
         return Ok(MemberAnswer::Object(ReplicaObjectStream((decode(&line)?, rest.boxed()))));
     }
@@ -120,16 +127,18 @@ impl CallServer {
     pub(in crate::objects::cluster) async fn open_pull(
         &self,
         message: &[u8],
-    ) -> Option<Box<dyn ChunkSource>> {
-        let (line, bytes) = match self.member.answer(decode(message).ok()?).await.ok()? {
+    ) -> Result<Box<dyn ChunkSource>, CallError> {
+        let call = serde_json::from_slice(message)
+            .map_err(|error| CallError(format!("it cannot read the call: {error}")))?;
+        let (line, bytes) = match self.member.answer(call).await? {
             MemberAnswer::Holdings(holdings) => {
                 (parts::encode_long(holdings).await, stream::empty().boxed())
             }
             MemberAnswer::Object(ReplicaObjectStream((header, bytes))) => (encode(&header), bytes),
-            _ => return None,
+            _ => return Err("it sends only replicas and their lists on this lane".into()),
         };
-        let line = Bytes::from([line.ok()?, b"\n".to_vec()].concat());
-        Some(Box::new(UnhashedChunks(stream::iter([line]).chain(bytes).boxed())))
+        let line = Bytes::from([line?, b"\n".to_vec()].concat());
+        Ok(Box::new(UnhashedChunks(stream::iter([line]).chain(bytes).boxed())))
     }
 
     async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
