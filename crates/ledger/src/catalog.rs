@@ -1,12 +1,15 @@
 //! [`Catalog`]: the state of a ledger with its indexes. Items, tags and leases change only through its methods, which keep both in step.
 use std::collections::BTreeSet;
 
+use straightway_mirrors::Preset;
+
 use crate::effects::Effects;
 use crate::error::LedgerError;
 use crate::index::{KeyUser, KeyUses, PairIndex};
 use crate::names::{ItemId, LeaseId, RepositoryId, TagId, Text};
 use crate::state::{
-    ChangeId, Discard, File, HoldEnd, Item, Lease, LeasePhase, Snapshot, TagEntry, TagHistory,
+    ChangeId, Discard, File, HistoryItem, HoldEnd, Item, Lease, LeasePhase, Snapshot, TagEntry,
+    TagHistory,
 };
 
 /// Most pairs of a key and an item or lease that uses it.
@@ -52,6 +55,18 @@ impl Catalog {
 
     pub(crate) fn item(&self, id: &ItemId) -> Option<&Item> {
         self.state.content.items.get(id)
+    }
+
+    /// The name of an item with the capitals of its holds or records, which its ID lacks if the service ignores case.
+    pub(crate) fn spelled_name(&self, id: &ItemId) -> Text {
+        let name = Text::from(id.to_string());
+        let preset = id.repository().and_then(|repository| repository.mirror.preset());
+        let ignores_case = preset.is_some_and(Preset::ignores_case);
+        let Some(item) = self.item(id).filter(|_| ignores_case) else { return name };
+        let held = item.holds().map(|hold| hold.name.clone());
+        let recorded = item.records().map(|record| Text::from(record.name()));
+        let spelled = held.chain(recorded).find(|other| other.eq_ignore_ascii_case(&name));
+        spelled.unwrap_or(name)
     }
 
     pub(crate) fn lease(&self, id: LeaseId) -> Result<&Lease, LedgerError> {
@@ -140,10 +155,12 @@ impl Catalog {
         let earlier_holds = holds(self);
         let facts = |catalog: &Self| catalog.item(id).map_or(0, Item::fact_count);
         let earlier_facts = facts(self);
+        let name = self.spelled_name(id);
         self.edit_item(id, scope, edit);
         if facts(self) < earlier_facts {
             let tags = self.tags_at(id).map(|tag| tag.1.clone()).collect();
-            self.effects.reduced.insert(id.clone(), tags);
+            let reduced = HistoryItem { name, tags, ..HistoryItem::default() };
+            self.effects.reduced.insert(id.clone(), reduced);
         }
         if holds(self) < earlier_holds {
             self.effects.released.insert(id.clone());

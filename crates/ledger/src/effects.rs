@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::names::{ItemId, Text};
-use crate::state::{Discard, HistoryEntry};
+use crate::state::{Discard, HistoryEntry, HistoryItem};
 
 /// What the caches must do for a change, before they follow the next one. Otherwise a later lease could lose a file to an earlier removal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,8 +24,8 @@ pub struct Effects {
     pub released: BTreeSet<ItemId>,
     /// The items that the ledger no longer has.
     pub ended: BTreeSet<ItemId>,
-    /// The items that have lost a file or a hold, each with the tags that led to it then.
-    pub reduced: BTreeMap<ItemId, BTreeSet<Text>>,
+    /// The items that have lost a file or a hold, each with the name and the tags that it had then.
+    pub reduced: BTreeMap<ItemId, HistoryItem>,
     /// The entries that the change has added to the history.
     pub history: Vec<HistoryEntry>,
 }

@@ -11,8 +11,8 @@ use crate::state::{ChangeId, HistoryAction, HistoryEntry, HistoryItem, HoldLengt
 /// The facts about a command that have to be read before it runs.
 pub(crate) struct PendingReport {
     action: HistoryAction,
-    /// The items that the command concerns, by name.
-    items: BTreeMap<Text, HistoryItem>,
+    /// The items that the command concerns, by [`key_of`] their names.
+    items: BTreeMap<String, HistoryItem>,
     /// The version to which each tag pointed before the command sets it.
     earlier_versions: BTreeMap<TagId, Text>,
 }
@@ -37,6 +37,7 @@ impl PendingReport {
     pub(crate) fn finish(mut self, catalog: &mut Catalog, stamp: Stamp, change: ChangeId) {
         let Stamp { time_ms, token, client, note, .. } = stamp;
         let Note { target, items } = note.map(|note| *note).unwrap_or_default();
+        self.spell_added(catalog);
         for item in items {
             self.item(item.name).tags.extend(item.tags);
         }
@@ -100,16 +101,24 @@ impl PendingReport {
     }
 
     fn item(&mut self, name: Text) -> &mut HistoryItem {
-        let new = |name: &Text| HistoryItem { name: name.clone(), ..HistoryItem::default() };
-        self.items.entry(name).or_insert_with_key(new)
+        let key = key_of(&name);
+        self.items.entry(key).or_insert_with(|| HistoryItem { name, ..HistoryItem::default() })
+    }
+
+    fn spell_added(&mut self, catalog: &Catalog) {
+        for id in &catalog.effects.edited {
+            if let Some(item) = self.items.get_mut(&key_of(&id.to_string())) {
+                item.name = catalog.spelled_name(id);
+            }
+        }
     }
 
     fn add_reduced(&mut self, catalog: &Catalog) {
         // A removal also takes the path of a tag from the versions that stay.
         let is_removal = matches!(self.action, HistoryAction::Removed | HistoryAction::Pruned);
-        for (id, tags) in &catalog.effects.reduced {
+        for (id, reduced) in &catalog.effects.reduced {
             if !is_removal || catalog.effects.ended.contains(id) {
-                self.item(id.to_string().into()).tags.extend(tags.iter().cloned());
+                self.item(reduced.name.clone()).tags.extend(reduced.tags.iter().cloned());
             }
         }
     }
@@ -118,13 +127,23 @@ impl PendingReport {
         let moves = self.earlier_versions.iter().filter_map(|(tag, earlier)| {
             let version = version_of(catalog, tag).filter(|version| version != earlier)?;
             Some(HistoryItem {
-                name: tag.0.version(version).to_string().into(),
+                name: catalog.spelled_name(&tag.0.version(version)),
                 tags: [tag.1.clone()].into(),
                 from: Some(earlier.clone()),
                 keep: None,
             })
         });
         moves.collect()
+    }
+}
+
+/// The text that all spellings of a name share.
+fn key_of(name: &str) -> String {
+    let preset = name.split_once(':').and_then(|(kind, _)| straightway_mirrors::named(kind));
+    if preset.is_some_and(Preset::ignores_case) {
+        name.to_ascii_lowercase()
+    } else {
+        name.to_owned()
     }
 }
 

@@ -89,7 +89,7 @@ pub enum HistoryTarget {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HistoryItem {
-    /// The item's name, as an [`ItemId`](crate::ItemId) is displayed.
+    /// The item's name, as an [`ItemId`](crate::ItemId) is displayed, but with its capitals.
     pub name: Text,
     /// The branches and tags that have led to the item.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]

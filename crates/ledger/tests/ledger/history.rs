@@ -1,8 +1,9 @@
 //! What the history tells, and what it drops.
 use straightway_ledger::{
     Action, Change, Command, Expiry, HistoryAction, HistoryEntry, HistoryItem, HistoryTarget,
-    HoldSelector, Ledger, LedgerId, Note, Owner, Purge, Removal, Stamp,
+    HoldSelector, Ledger, LedgerId, Note, Owner, Purge, Record, Removal, Stamp,
 };
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason};
 
 use crate::kit::{Options as _, Site, adding, id, item, purging, texts};
 
@@ -50,6 +51,33 @@ fn each_command_is_told_in_the_order_of_the_ledger_whatever_the_clock_says() {
         "imported m@1, kept m@2, moved m@2, kept n@1, released m@1, expired m@2, purged n@1, removed m@1"
     );
     assert_eq!(site.history().entries()[2].items[0].from.as_deref(), Some("1"));
+}
+
+#[test]
+fn a_model_has_the_capitals_of_its_hold_or_record() {
+    let mut kept = item("m@1", &["a"]).kept().on_main();
+    kept.hold.as_mut().expect("a hold").name = "huggingface:M@1".into();
+    let mut imported = item("m@2", &["b"]).on_main();
+    let record = ArtifactRecord::new(RecordKind::HuggingFace, "M".to_owned(), "2".to_owned());
+    imported.records.push(Record::new(&record, RecordReason::Imported));
+    let mut site = Site::with(1, [kept, imported]);
+    site.run(Command::Release(vec![HoldSelector::Item(id("m@1"))]));
+    site.remove("m@2");
+    assert_eq!(
+        lines(&site).join(", "),
+        "kept M@1, imported M@2, moved M@2, released M@1, removed M@2"
+    );
+}
+
+#[test]
+fn two_spellings_are_one_version_only_if_the_service_ignores_case() {
+    let mut ledger = Ledger::new(LedgerId(1));
+    run(&mut ledger, Note::default(), adding([item("m@1", &["a"]).kept()]));
+    let stored = ["huggingface:M@1", "npm:A@1", "npm:a@1"]
+        .map(|name| HistoryItem { name: name.into(), ..HistoryItem::default() });
+    let removal = Removal { items: vec![id("m@1")], ..Removal::default() };
+    run(&mut ledger, Note { items: stored.into(), ..Note::default() }, Command::Remove(removal));
+    assert_eq!(lines(&ledger), ["kept m@1", "removed M@1 npm:A@1 npm:a@1"]);
 }
 
 #[test]
