@@ -267,11 +267,12 @@ impl Ledger {
     }
 
     /// For each version of a repository, its arrival or the last move of a tag to it, as by a rollback. The second value orders the
-    /// versions that one change has given the same tag.
+    /// versions that one change has given the same tag, and puts a tagged version after the untagged ones that have come with it.
     pub fn recency(&self, repository: &RepositoryId) -> BTreeMap<ItemId, (Moment, usize)> {
         let mut latest = BTreeMap::new();
         for (id, item) in self.versions(repository) {
-            latest.insert(id.clone(), (item.arrival().unwrap_or_default(), 0));
+            let place = usize::from(self.catalog.tags_at(id).next().is_some());
+            latest.insert(id.clone(), (item.arrival().unwrap_or_default(), place));
         }
         let content = self.content();
         for name in content.tag_names(repository) {

@@ -1,7 +1,7 @@
 //! Arrivals, and what the ledger keeps from `prune`.
 use straightway_ledger::{Action, Command, Item, Removal};
 
-use crate::kit::{DAY_MS, Options as _, Site, id, item, lock, repository};
+use crate::kit::{DAY_MS, Options as _, Site, adding, id, item, lock, repository};
 
 #[test]
 fn a_command_that_overtakes_a_prune_wins() {
@@ -42,4 +42,15 @@ fn a_rollback_makes_a_version_recent_and_leaves_its_arrival() {
     assert_eq!(arrival.time_ms, 9 * DAY_MS);
     let recency = site.recency(&repository("m"));
     assert!(["m@2", "m@1", "m@3"].map(|name| recency[&id(name)]).is_sorted());
+}
+
+#[test]
+fn the_tagged_version_of_a_backup_is_its_newest() {
+    let mut site = Site::new(1);
+    let names = ["m@1", "m@2", "m@3"];
+    let [first, second, third] = names.map(|name| item(name, &["a"]).kept());
+    site.run(adding([first, second.on_main(), third]));
+    let recency = site.recency(&repository("m"));
+    let [first, tagged, third] = names.map(|name| recency[&id(name)]);
+    assert!(first == third && third < tagged, "{recency:?}");
 }
