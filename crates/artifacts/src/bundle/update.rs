@@ -60,7 +60,11 @@ pub(super) fn skip_removed(
         // A version that is still held was lost, and not removed.
         let was_given_up = has_arrived && !is_held;
         let is_old = if is_tagged(record) {
-            has_successor && was_given_up && are_tags_removed(ledger, &repository, record)
+            // With no version left, no tag can stay at the wrong one, so even the default tag is not needed.
+            let is_name_removed =
+                earlier.has_arrived && lacks_file && ledger.versions(&repository).next().is_none();
+            is_name_removed
+                || has_successor && was_given_up && are_tags_removed(ledger, &repository, record)
         } else {
             has_successor || was_given_up
         };
@@ -124,7 +128,7 @@ fn is_tagged(record: &ArtifactRecord) -> bool {
     !record.tags.is_empty() && record.kind.shape() != ArtifactShape::Package
 }
 
-/// Whether the tags of a version were removed with it, as those of a numbered release do. The default tag is always needed.
+/// Whether the tags of a version were removed with it, as those of a numbered release do. The default tag is no such tag.
 fn are_tags_removed(ledger: &Ledger, repository: &RepositoryId, record: &ArtifactRecord) -> bool {
     let default = repository.mirror.preset().and_then(Preset::default_version);
     let mut tags = record.tags.iter().map(String::as_str);

@@ -154,7 +154,7 @@ fn an_update_needs_the_packages_of_its_locks_unless_the_site_has_removed_them() 
 }
 
 #[test]
-fn an_update_skips_a_removed_tag_of_an_image_unless_it_is_the_default_one() {
+fn an_update_skips_a_removed_image_or_tag_but_not_the_default_tag_alone() {
     let sites = Sites::start();
     let old = sites.services.publish(Registry, "demo");
     let new = sites.services.publish(Registry, "demo");
@@ -166,9 +166,13 @@ fn an_update_skips_a_removed_tag_of_an_image_unless_it_is_the_default_one() {
     sites.offline.run(&["rm", &old.versioned()]);
     assert_eq!(sites.import(1).len(), 1);
     sites.offline.run(&["rm", &new.artifact()]);
+    assert_eq!(sites.import(1).len(), 2);
+
+    sites.import(0);
+    sites.offline.run(&["rm", "docker:org/demo:latest"]);
     assert_refused(&sites.offline, &["import", &sites.path(1, "tar")], "docker:org/demo");
     let printed = sites.offline.run(&["import", &sites.path(1, "tar"), "--skip-missing"]);
-    assert!(printed.contains("acme/m") && !printed.contains("docker:"), "{printed}");
+    assert!(printed.contains("acme/m") && printed.matches("docker:").count() == 1, "{printed}");
 }
 
 #[test]
