@@ -254,8 +254,13 @@ fn keep_name(target: &WarmTarget) -> String {
     }
 }
 
-/// Names the versions of the same repository that are kept.
+/// The error of a release that finds no keep. For a name, it lists the kept versions of the same repository.
 fn not_kept(target: &WarmTarget, keeps: &[KeepSummary]) -> WarmError {
+    // Advice to name a version would end the holds of other locks.
+    if lock_of(target).is_some() {
+        let reason = "has no keep to release for this lock file; it was released or removed before, or another lock file has kept it";
+        return WarmError::unusable(&target.to_string(), reason);
+    }
     let is_related = |keep: &&KeepSummary| {
         let both = target.name().zip(keep.name.parse::<ArtifactName>().ok());
         both.is_some_and(|(name, other)| name.kind == other.kind && name.selects(&other.repository))

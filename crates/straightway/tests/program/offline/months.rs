@@ -150,6 +150,7 @@ fn an_update_needs_the_packages_of_its_locks_unless_the_site_has_removed_them() 
     assert_eq!(sites.import(2), [dropped.versioned()]);
     let printed = String::from_utf8(offline.try_run(&release).stdout).unwrap();
     assert!(!printed.contains("steady"), "the update has renewed the lock: {printed}");
+    assert_refused(offline, &release, "has no keep to release for this lock file");
     assert_refused(offline, &["import", &sites.path(3, "tar")], &dropped.versioned());
 }
 
