@@ -4,8 +4,10 @@ mod arrows;
 mod circles;
 mod impls;
 mod links;
+mod namesakes;
 mod source;
 mod text;
+mod tuples;
 
 use std::fs;
 use std::path::Path;
@@ -31,6 +33,7 @@ fn findings(top: &Path, accept_api: bool) -> Vec<String> {
             return found;
         }
     };
+    let mut whole_texts = Vec::new();
     let mut sources = Vec::new();
     for path in files {
         // A listed file that cannot be read was deleted and not yet committed, or is a folder behind a symbolic link.
@@ -39,6 +42,8 @@ fn findings(top: &Path, accept_api: bool) -> Vec<String> {
         found.extend(text::words(&path, &text));
         if has_extension(&path, "rs") {
             found.extend(source::check(&path, &text));
+            found.extend(tuples::check(&path, &text));
+            whole_texts.push((path.clone(), text.to_string()));
             sources.push((path.clone(), source::without_tests(&path, &text)));
         }
         found.extend(links::check(&path, &text, |target| {
@@ -48,6 +53,7 @@ fn findings(top: &Path, accept_api: bool) -> Vec<String> {
     }
     found.extend(circles::check(&sources));
     found.extend(impls::check(&sources));
+    found.extend(namesakes::check(&whole_texts));
     found.extend(api::check(top, &sources, accept_api));
     found
 }
