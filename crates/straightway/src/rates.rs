@@ -73,9 +73,8 @@ mod tests {
     use super::*;
 
     fn rates(requests: &str, burst: Option<u32>) -> RateLimiter {
-        let mut limits = ClientLimits::default();
-        limits.requests = requests.parse().ok();
-        limits.burst = burst;
+        let requests = requests.parse().ok();
+        let limits = ClientLimits { requests, burst, ..ClientLimits::default() };
         *RateLimiter::new(&limits).expect("a limit")
     }
 

@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use http::uri::PathAndQuery;
-use http::{HeaderMap, Request, Response, Version};
+use http::{HeaderMap, Request, Response, StatusCode, Version};
 use rustls::ClientConfig;
 
 pub use body::OriginBody;
@@ -217,13 +217,7 @@ impl OriginClient {
                         let goes_on = origins.len() > 1
                             && outgoing.is_repeatable
                             && route.settings.next_origin.follows(status);
-                        // The origin that has failed may have what this one lacks.
-                        let is_missing = |status| StatusClass::of(status) == StatusClass::Missing;
-                        if !is_missing(status)
-                            || passed_over
-                                .as_ref()
-                                .is_none_or(|earlier| is_missing(earlier.status()))
-                        {
+                        if supersedes(status, passed_over.as_deref().map(Response::status)) {
                             if !goes_on {
                                 let is_from_backup = failed.iter().any(|other| *other < index);
                                 return Ok(marked(response, is_from_backup));
@@ -252,6 +246,13 @@ impl OriginClient {
         }
         Err(last)
     }
+}
+
+/// Whether an origin's answer replaces that of an earlier origin. "Not found" replaces no failure, because the origin that has failed may
+/// have the file.
+fn supersedes(status: StatusCode, earlier: Option<StatusCode>) -> bool {
+    let is_missing = |status| StatusClass::of(status) == StatusClass::Missing;
+    !is_missing(status) || earlier.is_none_or(is_missing)
 }
 
 /// Lets a redirect that the node has made be followed like the answer of the route's first origin for `target`.

@@ -116,11 +116,8 @@ impl Node {
         let renewable = live.certificate.as_ref().map(LoadedCertificate::read).transpose();
         let renewable = renewable.map_err(NodeError::Tls)?.map(RenewableCertificate::new);
         let certificate = renewable.as_deref().map(RenewableCertificate::served);
-        let acceptor = renewable
-            .as_ref()
-            .map(|certificate| certificate.acceptor(listeners.http1_only))
-            .transpose();
-        let acceptor = acceptor.map_err(NodeError::Tls)?;
+        let acceptor = renewable.as_ref().map(|renewable| renewable.acceptor(listeners.http1_only));
+        let acceptor = acceptor.transpose().map_err(NodeError::Tls)?;
         let is_encrypted = acceptor.is_some();
         let encrypted_members = settings.cluster.is_some() && is_encrypted;
         let tls = tls_config(&live.routing.routes, encrypted_members)

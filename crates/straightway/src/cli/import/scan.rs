@@ -101,7 +101,7 @@ impl FolderScan {
                         self.leave_out(&path, "clients cannot ask for this name; rename it");
                     }
                     Ok(metadata) if metadata.is_file() => {
-                        files.push(FoundFile { name, path, promised: None })
+                        files.push(FoundFile { name, path, promised: None });
                     }
                     Ok(metadata) if !metadata.is_dir() => {
                         self.leave_out(&path, "it is a device, a pipe or a socket");
