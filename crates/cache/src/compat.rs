@@ -1,4 +1,4 @@
-//! The names and calls of the design documents, in the shapes that they have there.
+//! A compatibility API with the names and signatures used in the design documents.
 //!
 //! [`RawDiskCache`] is a thin handle of [the cache](crate::RawDiskCache). It differs in three things: it takes a raw descriptor as a
 //! socket, its settings have two fields, and its statistics include those of the zero-copy paths. It has all other methods through

@@ -22,7 +22,7 @@ pub struct CacheBuilder {
     pub(crate) ttl: Duration,
     pub(crate) io: IoMode,
     pub(crate) format: bool,
-    /// Whether the file is formatted even if it holds a sound cache.
+    /// Whether the file is reformatted even if it holds a valid cache.
     pub(crate) erase: bool,
     pub(crate) max_object: Option<u64>,
     pub(crate) average_object: Option<u64>,
@@ -36,22 +36,23 @@ pub struct CacheBuilder {
     pub(crate) pin_wait: Duration,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) observer: Arc<dyn Observer>,
-    /// The memory pools that the cache shares with the other disks of its set. `None`: it creates its own.
+    /// The memory pools shared by all disks of a multi-disk cache. `None`: this cache creates separate pools.
     pub(crate) memory: Option<MemoryPools>,
 }
 
-/// The least memory that the index may take where no limit is given.
+/// The lower bound on the default memory limit of the index, in bytes.
 pub(crate) const LEAST_INDEX_MEMORY: u64 = 64 << 20;
-/// Size of a new cache for which none is given.
+/// The default size of a new cache, in bytes.
 pub(crate) const DEFAULT_SIZE: u64 = 1 << 30;
 
-/// Memory that the index of a file of `size` bytes may take where no limit is given.
+/// The default memory limit of the index for a cache file of `size` bytes.
 pub(crate) fn default_index_memory(size: u64) -> u64 {
     index_memory_for(size, usable_memory())
 }
 
-/// The default memory of the index in bytes, which is enough for a file that is full of objects of 80 KB, which take
-/// two entries each. A small machine with a large disk should evict objects rather than run out of memory.
+/// Computes the default memory limit of the index, in bytes. `size / 2048` is enough for a file full of 80 KB objects, at two entries each.
+/// The limit is capped at a quarter of `system_memory`, so that a small machine with a large disk evicts objects rather than running out of
+/// memory.
 fn index_memory_for(size: u64, system_memory: Option<u64>) -> u64 {
     (size / 2048).min(system_memory.unwrap_or(u64::MAX) / 4).max(LEAST_INDEX_MEMORY)
 }
@@ -81,18 +82,17 @@ impl CacheBuilder {
         }
     }
 
-    /// Size of the file in bytes, metadata included (default: that of an existing cache, and 1 GiB for a new one). A size
-    /// above that of an existing cache makes it larger and keeps its objects; a smaller one is refused. For a block
-    /// device: at most the device's size. The limit is 16 TiB.
+    /// Sets the file size in bytes, including metadata (default: the existing size, or 1 GiB for a new cache). An existing cache can grow
+    /// and keeps its objects, but cannot shrink. The maximum is 16 TiB, or the size of the block device.
     #[must_use]
     pub fn size(mut self, bytes: u64) -> Self {
         self.size = Some(bytes);
         self
     }
 
-    /// Replaces [`Self::size`] by `percent` of a block device, or of the file system's free space, to which the file's
-    /// own blocks count. An existing cache grows to that size as far as it can, and is never refused or erased for its
-    /// size.
+    /// Sizes the cache as `percent` of the block device or of the file system's free space, unless [`Self::size`] is set. Space that the
+    /// cache file already occupies counts as free. An existing cache grows towards that size as far as it can, and is never rejected or
+    /// erased because of its size.
     #[doc(hidden)]
     #[must_use]
     pub fn size_share(mut self, percent: u8) -> Self {
@@ -107,7 +107,7 @@ impl CacheBuilder {
         self
     }
 
-    /// Lifetime of objects stored without one of their own (default: none, they do not expire).
+    /// Sets the lifetime of objects that are stored without an explicit TTL (default: they never expire).
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
@@ -135,8 +135,8 @@ impl CacheBuilder {
         self
     }
 
-    /// Expected mean object size in bytes: fixes for how many objects a new file has room in its index (default: room
-    /// for 1.6 million in a cache of 1 GiB).
+    /// Sets the expected mean object size in bytes, which determines how many objects the index of a new file can hold (default: 1.6
+    /// million objects in a 1 GiB cache).
     #[must_use]
     pub fn average_object(mut self, bytes: u64) -> Self {
         self.average_object = Some(bytes);
@@ -154,8 +154,8 @@ impl CacheBuilder {
         self
     }
 
-    /// Objects up to this many bytes are verified whole before their first byte is served; larger ones window by
-    /// window (default 64 MiB).
+    /// Objects up to this many bytes are fully verified before their first byte is served (default 64 MiB). Larger objects are verified
+    /// piece by piece as they are read.
     #[must_use]
     pub fn verify_ahead(mut self, bytes: u64) -> Self {
         self.verify_ahead = bytes;
@@ -176,7 +176,7 @@ impl CacheBuilder {
         self
     }
 
-    /// Memory for descriptions of recently used objects, in bytes (default 16 MiB).
+    /// Sets the memory for caching the metadata of recently used objects, in bytes (default 16 MiB).
     #[must_use]
     pub fn metadata_cache(mut self, bytes: u64) -> Self {
         self.metadata_cache = bytes;

@@ -1,4 +1,4 @@
-//! [`Engine`], the parts of an open cache. Each part holds what it may touch, and none knows the engine.
+//! [`Engine`], the components of an open cache. Each component holds only its dependencies, and has no reference to the engine.
 //!
 //! ```text
 //! purging -> listing -> writes -> reads -> catalog, disk

@@ -17,9 +17,9 @@ pub enum CacheError {
     /// Content type or tags exceed what an extent header can hold.
     #[error("the {what} is {len} long, over the limit of {limit}; shorten it")]
     MetadataTooLong {
-        /// The part of the description that is too long.
+        /// The name of the metadata field that is too long.
         what: &'static str,
-        /// The length of that part (bytes, or number of tags).
+        /// The field's length in bytes, or the number of tags.
         len: usize,
         /// The greatest allowed value of `len`.
         limit: usize,
@@ -34,7 +34,7 @@ pub enum CacheError {
         /// The greatest allowed length in bytes.
         limit: u64,
     },
-    /// No space could be freed or promised, because it is being written or read.
+    /// No space could be freed or reserved, because writers and readers are using it.
     #[error(
         "no space for {len} bytes: the cache is taken up by objects that are being read or written; retry, or enlarge the cache"
     )]
@@ -65,7 +65,7 @@ pub enum CacheError {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The object changed, or exists, although the caller asked for the opposite.
+    /// The caller's precondition failed: the object has changed, or exists although it was expected to be absent.
     #[error("{key:?} does not meet the precondition of the change; look it up again")]
     PreconditionFailed {
         /// The object's key.
@@ -95,20 +95,20 @@ pub enum CacheError {
         /// The cache file.
         path: PathBuf,
     },
-    /// The file holds something else; it was left untouched.
+    /// The file is not a Straightway cache. It was left untouched.
     #[error("{} is not a Straightway cache; name another file. To overwrite it, see docs/guides/disks.md#start-empty", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,
     },
-    /// One of several disks has objects, and does not belong to the others. It was left untouched.
+    /// One of the configured disks holds objects of a different cache. It was left untouched.
     #[doc(hidden)]
     #[error("{} has been used without the other disks, or is a copy of one; leave it out. To erase all that it stores, delete the file or zero the first MiB of the device", path.display())]
     OtherCache {
         /// The cache file.
         path: PathBuf,
     },
-    /// Going on could erase kept objects, or undo a purge. No disk was changed.
+    /// Using these disks could erase kept objects or undo a purge. No disk was changed.
     #[doc(hidden)]
     #[error("kept content is at stake: {reason}")]
     KeepsAtStake {
@@ -129,7 +129,7 @@ pub enum CacheError {
         /// The cache file.
         path: PathBuf,
     },
-    /// Sizes that do not fit together, given or on disk.
+    /// A size setting is invalid, or conflicts with another setting or with the existing file.
     #[error("{what} is {value}: {reason}")]
     Geometry {
         /// The name of the setting.
@@ -172,7 +172,7 @@ pub enum CacheError {
         "no buffer is available; lower the number of concurrent transfers or raise the pool's limit"
     )]
     Buffer(#[from] straightway_buffer::BufferError),
-    /// Too many purges in a short time: the sweep removes the objects of earlier ones first.
+    /// Too many purges are pending. Retry once background cleanup has removed the objects of earlier purges.
     #[error(
         "too many purges are still being swept (at most {limit}, fewer if they are long); retry, or purge a shorter prefix"
     )]
@@ -186,14 +186,14 @@ pub enum CacheError {
         "the keeps would take {needed} bytes, and this cache can keep {allowed}; release one, or raise --size to {size}"
     )]
     KeepTooLarge {
-        /// Bytes of all keeps with the new one.
+        /// The total bytes that all keeps would reserve, including the new keep.
         needed: u64,
         /// The limit on the bytes of all keeps.
         allowed: u64,
         /// The size to which the file would have to grow.
         size: u64,
     },
-    /// The keeps would exceed a limit other than that on their bytes. Nothing has changed.
+    /// The keeps would exceed a limit other than their total size, such as the number of index entries. Nothing has changed.
     #[doc(hidden)]
     #[error("this would take {needed} {what}, and the limit for keeps is {allowed}; keep less")]
     KeepOverLimit {

@@ -1,4 +1,4 @@
-//! Second forms of the API, under names that the design documents use. [`crate::compat`] has those whose shapes differ.
+//! Alternative methods, under the names used in the design documents. Methods that also need different signatures are in [`crate::compat`].
 //!
 //! Programs written to these names keep working. The cache itself does not need them: [`RawDiskCache::open`] returns an
 //! [`Object`](crate::Object), which does all of this and more.

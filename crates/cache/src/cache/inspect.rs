@@ -10,9 +10,9 @@ use crate::list::measure::each_key;
 use crate::read::Object;
 
 impl RawDiskCache {
-    /// Visits the keys that begin with one of `prefixes`, of which none may begin with another. Blocks.
+    /// Calls `visit` for each key that begins with one of `prefixes`. No prefix may begin with another prefix. Blocks.
     ///
-    /// The key of an expired or purged object is visited as long as the index has it. `false`: keys were missed, because the disk failed.
+    /// Includes expired and purged objects that are still in the index. Returns `false` if a disk error caused keys to be missed.
     #[doc(hidden)]
     pub fn each_key(&self, prefixes: &[String], visit: impl FnMut(&str)) -> bool {
         each_key(&self.engine().listing, prefixes, visit)
@@ -27,13 +27,14 @@ impl RawDiskCache {
         Some(if is_divided { u64::MAX } else { location.size_units() * UNIT_BYTES })
     }
 
-    /// Begins to check the object of a key on the disk, also if it has expired. Does no I/O. `None`: the index has none.
+    /// Prepares a check of the stored object against its checksums, even if the object has expired. Does no I/O. Returns `None` if `key` is
+    /// not in the index.
     #[doc(hidden)]
     pub fn read_back(&self, key: &str) -> Option<ReadBack> {
         ReadBack::of(&self.engine().reads, key)
     }
 
-    /// Whether the object of a key was evicted lately. A restart forgets that.
+    /// Whether the object under `key` was evicted recently. Evictions before the last restart are not remembered.
     #[doc(hidden)]
     pub fn was_evicted(&self, key: &str) -> bool {
         let catalog = &self.engine().catalog;
@@ -50,7 +51,8 @@ impl RawDiskCache {
         }
     }
 
-    /// The object of a key, also if it has expired, with a verified copy of its body if that has 1 to `max_len` bytes. Blocks.
+    /// Opens the object under `key`, even if it has expired. Also returns a verified copy of the body if its length is in `1..=max_len`.
+    /// Blocks.
     #[doc(hidden)]
     pub fn inspect(&self, key: &str, max_len: u64) -> Option<(Object, Option<Bytes>)> {
         let object = self.try_inspect(key).ok()??;

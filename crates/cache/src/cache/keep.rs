@@ -10,10 +10,11 @@ use crate::write::WriteSide;
 use crate::write::keeps::KeepRecords;
 
 impl RawDiskCache {
-    /// Makes a keep, or replaces the one of that name. When this returns, the keep is on the medium, and no object that it covers is
-    /// evicted any more. That includes objects that are stored later. Purges, removals and lifetimes still end them.
+    /// Creates a [`Keep`], which protects objects from eviction, or replaces the keep with the same name. Once this returns, the keep is
+    /// durable and the objects that it covers are no longer evicted, including objects stored later. They can still be purged or removed,
+    /// and they still expire.
     ///
-    /// After an error or a crash, the name has its earlier keep or the new one.
+    /// After an error or a crash, either the previous keep or the new keep is in effect.
     ///
     /// # Errors
     /// [`CacheError::KeepTooLarge`] if all keeps together would take more than [`Self::keep_limit`]. A stem that several keeps have
@@ -28,16 +29,17 @@ impl RawDiskCache {
         self.with_records(move |records, writes| records.put(writes, &keep, limit)).await
     }
 
-    /// Ends a keep, durably. Its objects stay as ordinary ones. `false`: no keep has this name.
+    /// Durably deletes the keep `name`. Its objects stay cached, but lose its protection from eviction. Returns `false` if there is no such
+    /// keep.
     #[doc(hidden)]
     pub async fn release(&self, name: &str) -> Result<bool, CacheError> {
         let name = name.to_owned();
         self.with_records(move |records, writes| records.release(writes, &name)).await
     }
 
-    /// A keep as it was given, read from the disk. `None`: no keep has this name, or it has ended.
+    /// Reads the keep `name` from the disk. Returns `None` if the keep does not exist or has expired.
     ///
-    /// Does not wait for changes. During a change of this name, it returns the earlier keep until the new one is on the medium.
+    /// Does not wait for a concurrent update: the previous keep is returned until its replacement is durable.
     #[doc(hidden)]
     pub async fn read_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
         if self.engine().catalog.keep_table().and_then(|table| table.find(name)).is_none() {
@@ -55,26 +57,26 @@ impl RawDiskCache {
         self.with_records(move |_, writes| KeepRecords::read(writes, &name)).await
     }
 
-    /// The keeps that have not ended, in the order of their names. Never waits for the disk.
+    /// Lists the unexpired keeps, sorted by name. Never waits for the disk.
     #[doc(hidden)]
     pub fn keeps(&self) -> Vec<KeepSummary> {
         self.engine().catalog.keep_table().map(|table| table.summaries()).unwrap_or_default()
     }
 
-    /// The latest end of the keeps that cover a key, as in [`Keep::until_ms`]. `None`: no keep covers it. The key need
-    /// not have an object. Never waits for the disk, and costs one atomic load if there are no keeps.
+    /// Returns the time until which `key` is protected from eviction: the latest [`Keep::until_ms`] among the keeps that cover it, or
+    /// `None` if no keep does. The key need not have an object. Never waits for the disk, and costs one atomic load if there are no keeps.
     #[doc(hidden)]
     pub fn kept_until(&self, key: &str) -> Option<u64> {
         self.engine().catalog.kept_until(key)
     }
 
-    /// The space that the keeps claim: the declared bytes of their distinct stems, with headers and padding.
+    /// The bytes reserved by all keeps: the declared size of each distinct key prefix, plus headers and padding.
     #[doc(hidden)]
     pub fn kept_bytes(&self) -> u64 {
         self.engine().catalog.kept_bytes()
     }
 
-    /// Whether any keep has stems, and so protects objects. A keep without stems only stores its note.
+    /// Whether any keep lists keys to protect from eviction. A keep may also list no keys, and only store caller data in [`Keep::note`].
     pub(crate) fn protects_objects(&self) -> bool {
         self.engine().catalog.keep_table().is_some_and(|table| table.last_end_ms() > 0)
     }
@@ -92,8 +94,8 @@ impl RawDiskCache {
         engine.committer.commit(IndexChange::flush(&engine.catalog), None).await.map(drop)
     }
 
-    /// Runs work on the records of keeps on a thread that may block, one caller at a time. The work goes on if the
-    /// future is dropped.
+    /// Runs `work` on a blocking thread, with exclusive access to the stored keep records. Dropping the future does not cancel work that
+    /// has started.
     async fn with_records<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut KeepRecords, &Arc<WriteSide>) -> Result<T, CacheError> + Send + 'static,

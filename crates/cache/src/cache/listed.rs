@@ -1,4 +1,4 @@
-//! Finds the objects that lists show, by key or by tag.
+//! Lookups by key or tag that find the same objects as a listing.
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 use crate::format::rule::RuleScope;

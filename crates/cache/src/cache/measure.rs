@@ -1,13 +1,13 @@
-//! Tells what takes the space of a cache.
+//! Measures how the cache's space is used.
 use std::time::Duration;
 
 use crate::cache::RawDiskCache;
 use crate::list::measure::measure;
 
 impl RawDiskCache {
-    /// The live bytes of the segments that were hit within the last `time`. Hot objects keep their neighbours, because
-    /// eviction frees whole segments. Segments of kept objects are left out, because they count in
-    /// [`Self::kept_bytes`]. Looks at all segments.
+    /// Estimates the working set: sums the live bytes of all segments that had a hit within the last `time`. Whole segments count, because
+    /// eviction frees whole segments. Segments of kept objects are excluded, because they count in [`Self::kept_bytes`]. Scans all
+    /// segments.
     #[doc(hidden)]
     pub fn bytes_hit_within(&self, time: Duration) -> u64 {
         let segments = &self.engine().catalog.segments;
@@ -19,8 +19,8 @@ impl RawDiskCache {
         ordinary.filter(|segment| was_hit(segment.first)).map(|segment| segment.live_bytes).sum()
     }
 
-    /// Visits each object whose key begins with one of `prefixes`, of which none may begin with another. `visit` gets the key, the
-    /// bytes that the object takes in the file, and its attributes, which may be left out unless it `needs_attributes`. Blocks.
+    /// Calls `visit(key, size_on_disk, attributes)` for each object whose key begins with one of `prefixes`. No prefix may begin with
+    /// another prefix. The attributes may be omitted unless `needs_attributes(key)` is true. Blocks.
     ///
     /// The size of a body without parts is rounded up by at most an eighth, as in [`crate::CacheStats::bytes`]. An expired or purged
     /// object is visited as long as the index has it. `false`: objects were missed, because the disk failed.

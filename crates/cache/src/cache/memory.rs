@@ -5,15 +5,15 @@ use crate::memory::default_setting;
 use crate::memory::system::{group_limit, usable_memory};
 use crate::sys::memory::memory_bytes;
 
-/// The memory for long bodies, in bytes.
+/// Statistics of the in-memory cache for bodies of 64 KiB or more. All values are in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryStats {
     /// The value of [`RawDiskCache::set_memory`].
     pub setting: u64,
-    /// The part of `setting` that frames may take now; less while the system is short of memory.
+    /// The effective memory limit. Lower than `setting` while the system is short of memory.
     pub limit: u64,
-    /// The bytes that frames take now.
+    /// The memory currently allocated for cached bodies.
     pub resident: u64,
     /// The part of `resident` that readers and writers hold.
     pub lent: u64,
@@ -24,11 +24,12 @@ pub struct MemoryStats {
 }
 
 impl RawDiskCache {
-    /// Lets the cache keep bodies of 64 KiB or more in up to `bytes` of memory of its own, in frames of 2 MiB. They are then read
-    /// past the page cache, and stay in memory when they are stored. The default is 0, which leaves all reads to the page cache.
+    /// Sets the size of the in-memory cache for bodies of 64 KiB or more. The memory is allocated in *frames* of 2 MiB. Reads of such
+    /// bodies then bypass the page cache, and newly stored bodies stay in memory. The default is 0, which leaves all reads to the page
+    /// cache.
     ///
-    /// Frames are taken as needed. They leave an eighth of the memory of the machine and of each cgroup available, from 64 MiB to
-    /// 4 GiB, and a thread gives them back when other processes need the memory.
+    /// Frames are allocated on demand. An eighth of the machine's memory and of each cgroup's memory (from 64 MiB to 4 GiB) is left
+    /// available, and a background thread releases frames when other processes need the memory.
     ///
     /// A lower limit gives memory back at once, except frames that readers hold. The call may block for that.
     pub fn set_memory(&self, mut bytes: u64) {
@@ -43,14 +44,16 @@ impl RawDiskCache {
         frames.follow_budget();
     }
 
-    /// A value for [`Self::set_memory`] that suits a server: the cache's size, up to the limit of the process's cgroups less the eighth,
-    /// or without a limit up to half of the machine's memory. It is 0 for a cache of up to 1 GiB, without direct I/O, on tmpfs, and
-    /// where only the page cache can be sent without a copy.
+    /// Suggests a value for [`Self::set_memory`] on a server: the cache's size, capped at the cgroup memory limit minus the reserve
+    /// described there. Without a cgroup limit, the cap is half of the machine's memory.
+    ///
+    /// Returns 0 if the cache is at most 1 GiB, has no direct I/O or is on tmpfs, or if zero-copy sends work only from the page cache.
     pub fn suggested_memory(&self) -> u64 {
         suggested_memory(self.size_for_frames())
     }
 
-    /// The size of the file, or 0 if frames would only cost memory or copies.
+    /// The file size on which [`Self::suggested_memory`] is based. Returns 0 if caching bodies in process memory has no benefit for this
+    /// file, for example on tmpfs.
     pub(crate) fn size_for_frames(&self) -> u64 {
         let disk = &self.engine().disk;
         let info = self.info();
@@ -59,7 +62,7 @@ impl RawDiskCache {
         if pays { disk.layout.size } else { 0 }
     }
 
-    /// The state of the memory that [`Self::set_memory`] allows.
+    /// Returns statistics of the in-memory body cache (see [`Self::set_memory`]).
     pub fn memory_stats(&self) -> MemoryStats {
         let frames = self.engine().disk.frames();
         MemoryStats {
@@ -72,8 +75,8 @@ impl RawDiskCache {
         }
     }
 
-    /// An empty buffer for a long body that has `written` bytes, and of which `left` are missing if that is known. `None`: a short
-    /// buffer serves as well.
+    /// Allocates a buffer for receiving more of a large body. `written` bytes have arrived, and `left` bytes remain, if known. Returns
+    /// `None` if an ordinary small buffer is just as good.
     ///
     /// # Errors
     /// The system has no memory.
@@ -86,7 +89,7 @@ impl RawDiskCache {
         self.engine().disk.body_buffer(written, left)
     }
 
-    /// Whether a slice lies in a frame. Compares addresses only.
+    /// Whether `slice` points into the in-memory body cache (see [`Self::set_memory`]). Compares addresses only.
     #[doc(hidden)]
     pub fn is_in_frame(&self, slice: &[u8]) -> bool {
         self.engine().disk.frames().contains(slice)

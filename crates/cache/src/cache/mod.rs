@@ -45,7 +45,7 @@ use crate::threads::CacheThreads;
 use crate::write::object::{Expect, ObjectWriter, StoreOptions, Stored};
 use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
-/// Objects whose removals are under way at once in [`RawDiskCache::discard`].
+/// Maximum number of removals that [`RawDiskCache::discard`] commits in one batch.
 const DISCARDED_TOGETHER: usize = 64;
 
 /// A cache in one preallocated file or block device. Clones share it; the last one dropped stops its threads.
@@ -108,7 +108,7 @@ impl RawDiskCache {
         Self::start(opened)
     }
 
-    /// A cache whose device refuses writes where the test asks for it.
+    /// Opens a cache on a device into which the test can inject I/O errors.
     #[cfg(test)]
     pub(crate) fn on_faulty_device(
         builder: CacheBuilder,
@@ -233,10 +233,11 @@ impl RawDiskCache {
         self.0.engine.reads.open(key).await
     }
 
-    /// Opens an object again as [`Self::open_expired`] does, but at once: without its key, and without looking for its description.
+    /// Reopens a previously opened object. Like [`Self::open_expired`], but synchronous, because `known` already holds the object's
+    /// metadata.
     ///
-    /// `None`: the key does not lead to this object any more, or some of the object has to be read first. The caller then opens the
-    /// key as usual.
+    /// Returns `None` if the object is no longer the current version of its key, or if a disk read is needed first. The caller should then
+    /// open the key as usual.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -266,8 +267,7 @@ impl RawDiskCache {
             && catalog.index.find(description.hash).is_some_and(is_there)
     }
 
-    /// Removes an object. When this returns, the removal is on the medium: no crash brings the object back.
-    /// `false`: there was none.
+    /// Durably removes an object: once this returns, no crash brings the object back. Returns `false` if `key` had no object.
     ///
     /// If the disk fails or the future is dropped, no lookup finds the object either, and the removal is repeated with the next change.
     /// A crash before that brings the object back.
@@ -337,13 +337,13 @@ impl RawDiskCache {
         crate::purge::start(&self.0.engine.purging, what).await
     }
 
-    /// Repeats the removals and purges that have failed, to make them durable.
+    /// Retries failed removals and purges, to make them durable.
     #[doc(hidden)]
     pub async fn settle_purges(&self) -> Result<(), CacheError> {
         overdue::settle(&self.engine().purging).await
     }
 
-    /// Whether a key may have an object, or an upload that gives it one. Never waits for the disk.
+    /// Whether `key` may have a stored object or an upload in progress. Never waits for the disk.
     #[doc(hidden)]
     pub fn may_hold(&self, key: &str) -> bool {
         let catalog = &self.engine().catalog;
@@ -363,18 +363,18 @@ impl RawDiskCache {
         Ok(self.0.engine.reads.peek(key).await?.is_some())
     }
 
-    /// An object's description. Counts neither as a hit nor as a use.
+    /// Returns an object's metadata, without counting a hit or affecting the eviction order.
     pub async fn stat(&self, key: &str) -> Result<Option<ObjectMeta>, CacheError> {
         Ok(self.0.engine.reads.peek(key).await?.map(|description| description.meta.clone()))
     }
 
-    /// As [`Self::contains`], but also finds an expired object that its writer
-    /// [keeps](ObjectWriter::keep_when_expired). Counts neither as a lookup nor as a use.
+    /// As [`Self::contains`], but also finds an expired object that was stored with [`ObjectWriter::keep_when_expired`]. Does not count as
+    /// a lookup or affect the eviction order.
     pub async fn contains_expired(&self, key: &str) -> Result<bool, CacheError> {
         self.0.engine.reads.contains_expired(key).await
     }
 
-    /// As [`Self::contains`], and counts as a use: objects in use are kept when their space is reclaimed.
+    /// As [`Self::contains`], but also marks the object as recently used, so that it is less likely to be evicted.
     pub async fn touch(&self, key: &str) -> Result<bool, CacheError> {
         self.0.engine.reads.touch(key).await
     }
@@ -395,13 +395,13 @@ impl RawDiskCache {
         self.iter_from(0)
     }
 
-    /// Continues an earlier walk at its cursor.
+    /// Resumes an iteration from `cursor`, a value of [`ObjectIter::cursor`].
     pub fn iter_from(&self, cursor: u64) -> ObjectIter {
         ObjectIter::new(self.0.engine.reads.clone(), cursor)
     }
 
-    /// As [`Self::iter_from`], for objects whose keys begin with `prefix`. Others may be among them. If few objects
-    /// match, only those are read.
+    /// As [`Self::iter_from`], for objects whose keys begin with `prefix`. The iterator may also yield other objects, so the caller must
+    /// filter. If few objects match, only the matching objects are read.
     pub async fn iter_prefix(&self, prefix: &str, cursor: u64) -> ObjectIter {
         let listing = self.0.engine.listing.clone();
         let prefix = prefix.to_owned();
@@ -414,8 +414,8 @@ impl RawDiskCache {
         walk.await.unwrap_or_else(|| self.iter_from(cursor))
     }
 
-    /// At most `at_most` keys that begin with `prefix` and come after `after`, in the order of their bytes. Objects that have expired
-    /// or were purged may be among them. `None`: the sorted keys are incomplete after a crash, and are being collected.
+    /// Lists up to `at_most` keys that begin with `prefix` and sort after `after`, in byte order. May include keys of expired or purged
+    /// objects. Returns `None` while the sorted key index is being rebuilt after a crash.
     pub async fn sorted_keys(
         &self,
         prefix: &str,
@@ -458,7 +458,8 @@ impl RawDiskCache {
         &self.0.engine.disk.memory.short
     }
 
-    /// An empty buffer for a body of which `left` bytes are missing, if they fill it. The device takes such buffers at less cost.
+    /// Allocates a large buffer for a body with `left` bytes still to come. Large buffers are cheaper to write to the device. Returns
+    /// `None` if the remaining bytes would not fill the buffer.
     ///
     /// # Errors
     /// The system has no memory.
@@ -494,13 +495,13 @@ impl RawDiskCache {
         })
     }
 
-    /// The unfinished operations of the disk.
+    /// Returns the tracker of pending disk operations, which detects a stalled disk.
     #[doc(hidden)]
     pub fn disk_watch(&self) -> DiskWatch {
         self.engine().disk.device.file().map(|file| file.watch.clone()).unwrap_or_default()
     }
 
-    /// Gives an idle disk an operation that changes nothing, so that [`Self::disk_watch`] notices a frozen file system. Does not wait.
+    /// Starts an empty write if the disk is idle, so that [`Self::disk_watch`] notices a frozen file system. Does not wait.
     #[doc(hidden)]
     pub fn probe_disk(&self) {
         let disk = &self.engine().disk;
@@ -529,14 +530,14 @@ impl RawDiskCache {
         space.map.segments().map(info).collect()
     }
 
-    /// Memory that the descriptions of objects currently take, in bytes.
+    /// The memory currently used for cached object metadata, in bytes.
     pub fn metadata_cache_bytes(&self) -> u64 {
         self.0.engine.catalog.descriptions.weight()
     }
 
-    /// The range of a slice in the cache file, if it is part of the mapping. Compares addresses only. A body in parts
-    /// lies in several places, so its range is a marker beyond the end of the file, which [`Self::try_sendfile`]
-    /// resolves.
+    /// Returns the file range behind `slice`, or `None` if `slice` does not point into the memory-mapped cache file. Compares addresses
+    /// only. A body stored in several parts is not contiguous, so it gets a virtual range beyond the end of the file, which
+    /// [`Self::try_sendfile`] resolves.
     pub fn locate(&self, slice: &[u8]) -> Option<FileRange> {
         self.0
             .engine
@@ -562,7 +563,7 @@ impl RawDiskCache {
         self.0.engine.disk.io_error(what, source)
     }
 
-    /// Counts a transfer of a slice of this cache that the caller made.
+    /// Records in the statistics that the caller itself sent `bytes` cached bytes by the method `path`.
     pub fn record(&self, path: ReadPath, bytes: u64) {
         self.zero_copy().record(path, bytes);
     }

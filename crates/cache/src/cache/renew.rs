@@ -1,4 +1,4 @@
-//! Gives a stored object a new description without writing its body again.
+//! Updates a stored object's metadata without rewriting its body.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use crate::write::queue::ExtentContent;
 use crate::write::tail::BodyTail;
 
 impl RawDiskCache {
-    /// Gives a stored object new attributes and a new lifetime, which starts now (the cache's own if `None`). The rest
-    /// of its description stays, including the time of storing. The body is copied only if it has less than 64 KiB or
-    /// version 0.1 stored it. Observers are not notified.
+    /// Replaces a stored object's attributes and restarts its lifetime with `ttl` (`None`: the cache's default). Other metadata is
+    /// unchanged, including the time of storing. The body is copied only if it is smaller than 64 KiB or was stored by version 0.1.
+    /// Observers are not notified.
     ///
     /// The change is not flushed. A crash may bring back the former description, but never another body.
     ///
@@ -37,8 +37,8 @@ impl RawDiskCache {
         self.renew_with_tags(object, attributes, ttl, object.meta().tags.clone()).await
     }
 
-    /// As [`Self::renew`], and the object has these tags from now on. If they differ from its own, any purge of a prefix or a tag during
-    /// the call makes it fail with [`CacheError::PreconditionFailed`].
+    /// As [`Self::renew`], but also replaces the object's tags. If the tags change, any concurrent prefix or tag purge makes the call fail
+    /// with [`CacheError::PreconditionFailed`].
     #[doc(hidden)]
     pub async fn renew_with_tags(
         &self,
@@ -88,9 +88,9 @@ impl RawDiskCache {
         self.engine().reads.open_expired(key, true).await
     }
 
-    /// As [`Self::open_expired`], for one of several objects that have `whole_len` bytes together and are opened long
-    /// before they are read. That length decides whether the object is verified now. Otherwise the caller should begin
-    /// its read with [`Object::verify_ahead`].
+    /// As [`Self::open_expired`], for an object that holds one slice of a larger body and is opened long before it is read. `whole_len`,
+    /// the length of the larger body, decides whether the checksums are verified now. If they are not, the caller should call
+    /// [`Object::verify_ahead`] before reading.
     #[doc(hidden)]
     pub async fn open_slice(
         &self,
@@ -100,7 +100,7 @@ impl RawDiskCache {
         self.engine().reads.open_slice(key, whole_len).await
     }
 
-    /// As [`Self::open_expired`]. Unless `is_use`, it counts neither as a lookup nor as a use.
+    /// As [`Self::open_expired`]. If `is_use` is false, the call does not count as a lookup or affect the eviction order.
     #[doc(hidden)]
     pub async fn find_expired(
         &self,
@@ -111,7 +111,7 @@ impl RawDiskCache {
     }
 }
 
-/// Copies a large body that lies in one extent into parts.
+/// Copies a large, contiguously stored body into separately stored parts, so that a new header can refer to it.
 async fn divide(engine: &Engine, object: &Object) -> Result<BodyClaim, CacheError> {
     let description = object.description();
     let mut parts =

@@ -1,4 +1,4 @@
-//! Drops the objects of a cache that may have missed purges, except those that its keeps show to be still valid.
+//! Clears a cache that may have missed purges, except for kept objects that are known to be still valid.
 use std::io;
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::error::CacheError;
 use crate::list::walk::walk;
 
-/// Removals that are committed together.
+/// Maximum number of removals that are committed in one batch.
 const BATCH: usize = 1024;
 
 /// A predicate that gets an object's key and tags, and returns `true` if the object stays.
@@ -15,8 +15,8 @@ const BATCH: usize = 1024;
 pub type SpareTest = Arc<dyn Fn(&str, &[&str]) -> bool + Send + Sync>;
 
 impl RawDiskCache {
-    /// Durably drops all objects that are not spared, also those that lists leave out, and logs how many and `why`. Reads every header.
-    /// The work goes on if the future is dropped.
+    /// Durably removes every object for which `is_spared` returns `false`, including objects hidden from listings. Logs the count, with
+    /// `why` as the reason. Reads every object header. Removal continues if the future is dropped.
     ///
     /// # Errors
     /// Some of the objects may still be there.
@@ -36,7 +36,8 @@ impl RawDiskCache {
         Ok(())
     }
 
-    /// Drops the objects that are not spared, and returns their number and bytes. `None`: the disk has failed. Blocks.
+    /// Removes every object for which `is_spared` returns `false`. Returns `(objects, bytes)` removed, or `None` after a disk error.
+    /// Blocks.
     fn drop_others(&self, is_spared: &SpareTest) -> Option<(u64, u64)> {
         let engine = self.engine();
         let commit = |hashes: &mut Vec<u64>| {

@@ -16,8 +16,8 @@ use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
 /// Limit on the bytes of the file that one call sends. Callers check before each call that they are in memory.
 pub(crate) const PART_BYTES: usize = 256 * 1024;
-/// Limit on the bytes of one `sendfile` call while memory is not short. It covers a whole part of a body. When memory
-/// is short, the system may drop pages between the check and their turn in a long call.
+/// Maximum length of one `sendfile` call, enough for a whole stored part of a large body. Under memory pressure [`PART_BYTES`] applies
+/// instead, because the kernel might drop verified pages before a long call reaches them.
 const WHOLE_PART_BYTES: usize = 2 << 20;
 /// Limit on the slices that one call sends.
 const MOST_SLICES: usize = 16;
@@ -41,11 +41,12 @@ impl std::fmt::Debug for SendOutcome {
 }
 
 impl RawDiskCache {
-    /// Sends slices in order to a socket, without waiting for it or for the disk; may send less. Mapped bytes leave only from verified
-    /// pages. Others are verified by their object: `object`, or one that was [lent](Object::lend).
+    /// Sends `slices` in order, without waiting for the socket or the disk; may send less. Memory-mapped bytes are sent only from pages
+    /// whose checksums were verified. Other pages are verified first, which needs the object that owns them: either `object`, or an object
+    /// registered by [`Object::lend`].
     ///
-    /// With [`ReadPath::Sendfile`], bytes in frames leave by reference too. With [`ReadPath::Pread`], the caller has chosen no way. Long
-    /// runs of mapped or framed bytes then leave by reference, and are counted here.
+    /// With [`ReadPath::Sendfile`], bytes in the in-memory body cache are sent zero-copy too. [`ReadPath::Pread`] leaves the choice to this
+    /// method, which then sends long runs of cached bytes zero-copy and records them in the statistics.
     ///
     /// # Errors
     /// As for [`Self::try_send`].
@@ -92,7 +93,8 @@ impl RawDiskCache {
         Ok(SendOutcome::Sent(sent))
     }
 
-    /// Sends the slices up to the first run in frames, and that run by reference. `None`: copying suits better, and nothing was sent.
+    /// Sends the first consecutive slices that point into the in-memory body cache zero-copy, after sending any slices before them
+    /// normally. Returns `None`, with nothing sent, if the caller should copy instead.
     fn send_framed(
         &self,
         socket: BorrowedFd<'_>,
@@ -129,8 +131,8 @@ impl RawDiskCache {
         }
     }
 
-    /// The part of the cache file that [`Self::try_send`] would send next of these slices. `None`: no slice lies in the
-    /// mapping, so sending them cannot wait for the disk.
+    /// Returns the range of the cache file that [`Self::try_send`] would send next from `slices`. Returns `None` if no slice is
+    /// memory-mapped, in which case sending cannot wait for the disk.
     pub fn next_part(&self, slices: &[IoSlice<'_>]) -> Option<FileRange> {
         self.first_mapped(slices).map(|(_, part)| part)
     }
@@ -173,8 +175,8 @@ impl RawDiskCache {
         sent
     }
 
-    /// As [`Self::try_send`], if [`Self::next_part`] is not in memory: a thread that may block reads that part of `object`,
-    /// verifies it and sends it. No other thread waits, even if the system drops the pages again right after the read.
+    /// The alternative to [`Self::try_send`] when [`Self::next_part`] is not in memory. A blocking thread reads, verifies and sends that
+    /// range of `object`. No other thread waits for the disk, even if the kernel drops the pages again right after the read.
     ///
     /// The result is the number of bytes sent. It is 0 if the part was only read, because the socket was full.
     pub fn send_from_disk(
@@ -218,13 +220,14 @@ impl RawDiskCache {
         sendfile(&self.engine().reads, socket, range)
     }
 
-    /// Whether stores wait because all space is pinned. Overdue pins are [revoked](Object::is_revoked) then.
+    /// Whether writers are waiting because all space is pinned. Readers that have held a pin for too long are then
+    /// [revoked](Object::is_revoked).
     #[doc(hidden)]
     pub fn is_short_of_space(&self) -> bool {
         self.engine().catalog.is_short_of_space()
     }
 
-    /// A verified copy of a mapped range from [`Self::locate`], or of its first part. The copy pins nothing. `object` is as for
+    /// Copies and verifies a `range` from [`Self::locate`]; may return only a prefix. The copy pins no disk space. `object` is as for
     /// [`Self::send_verified`].
     #[doc(hidden)]
     pub fn copy_mapped(
@@ -258,7 +261,7 @@ impl RawDiskCache {
     }
 }
 
-/// Sends the slices before the one at `index`, and of that one as much as `part` says.
+/// Sends `slices[..index]`, followed by the first `part.len` bytes of `slices[index]`. May send less.
 fn send_part(
     reads: &ReadSide,
     socket: BorrowedFd<'_>,
@@ -290,7 +293,7 @@ fn send_part(
     send_slices(socket, head, false)
 }
 
-/// Sends part of the file by reference.
+/// Sends a range of the cache file with `sendfile`.
 fn sendfile(reads: &ReadSide, socket: BorrowedFd<'_>, part: FileRange) -> io::Result<usize> {
     let file = reads.disk.device.file().ok_or(io::ErrorKind::Unsupported)?;
     let part = reads.joined.resolve(part).ok_or(io::ErrorKind::InvalidInput)?;
@@ -303,7 +306,7 @@ struct FromDisk {
     /// The object that the part is expected to belong to.
     object: Option<Object>,
     part: Option<FileRange>,
-    /// The bytes that are sent before the part: the head of an answer, or the framing of a range.
+    /// Bytes to send before the file range, such as response headers or a multipart boundary.
     before: Vec<u8>,
     /// A duplicate of the socket. `None`: the system had no descriptor for the duplicate, so the part is only read.
     socket: Option<OwnedFd>,

@@ -24,11 +24,11 @@ use crate::zero_copy::ReadPath;
 
 /// Bytes that are copied at a time: the largest pooled buffer.
 const COPY_BYTES: u64 = 64 * 1024;
-/// A writable socket takes this many bytes, however small its buffer is.
+/// The minimum number of bytes that a writable socket is assumed to accept, however small its send buffer is.
 const LEAST_ROOM_BYTES: usize = 1024;
-/// How long blocking sockets get no `sendfile` after one has made it wait.
+/// How long `sendfile` is avoided on blocking sockets after a call has blocked.
 const SENDFILE_PAUSE: Duration = Duration::from_secs(1);
-/// The failed operation in errors.
+/// The operation name used in error messages.
 pub(crate) const SENDING: &str = "sending an object";
 
 /// The state that the transfers of a cache share.
@@ -110,7 +110,7 @@ impl<'a> SocketTransfer<'a> {
         Ok(self.sent)
     }
 
-    /// Sends some of the next bytes. The outer error is that of reading, and the inner one that of the socket.
+    /// Sends the next piece of the body. The outer `Result` reports cache read errors, and the inner `Result` reports socket errors.
     async fn send_next(&mut self) -> Result<io::Result<usize>, CacheError> {
         if self.copy.is_empty() {
             if let Some(mapped) = self.verified_slice().await? {
@@ -121,8 +121,8 @@ impl<'a> SocketTransfer<'a> {
         Ok(self.send(&self.copy, ReadPath::Pread).inspect(|bytes| self.copy.advance(*bytes)))
     }
 
-    /// The next bytes in the mapping, if they may be sent before the next `await`. `None`: they have to be copied, because pages are not
-    /// tracked here, or because the system has dropped them again right after the read.
+    /// Returns the next bytes as a verified, memory-mapped slice, which must be sent before the next `await`. Returns `None` if the bytes
+    /// must be copied instead, because verified pages cannot be tracked on this system or the kernel has already dropped them again.
     async fn verified_slice(&self) -> Result<Option<Bytes>, CacheError> {
         if self.way == ReadPath::Pread {
             return Ok(None);
@@ -137,7 +137,7 @@ impl<'a> SocketTransfer<'a> {
         Ok(self.object.slices().and_then(|slices| slices.slice(next)))
     }
 
-    /// The next range to send, inside one window.
+    /// The next body range to send. It has at most `most_bytes` bytes, and does not cross the end of [`Object::window_at`].
     fn next(&self, most_bytes: u64) -> Range<u64> {
         self.sent..self.object.window_at(self.sent).end.min(self.sent + most_bytes)
     }
@@ -172,7 +172,8 @@ impl<'a> SocketTransfer<'a> {
         sent
     }
 
-    /// Counts the transfer under each way that it took. Copies were counted when they were read.
+    /// Adds the bytes sent by `sendfile` and from the memory mapping to the statistics. Copied bytes were already counted when they were
+    /// read.
     fn record(&self) {
         let is_empty = self.object.is_empty();
         for (way, bytes) in
@@ -185,7 +186,7 @@ impl<'a> SocketTransfer<'a> {
     }
 }
 
-/// The way by which this cache sends the bytes of a transfer.
+/// Chooses how `cache` sends bodies: by `sendfile`, from the memory mapping, or by copying.
 fn way_of(cache: &RawDiskCache) -> ReadPath {
     if !cache.engine().reads.tracks_pages() {
         return ReadPath::Pread;
@@ -194,7 +195,7 @@ fn way_of(cache: &RawDiskCache) -> ReadPath {
     if by_reference { ReadPath::Sendfile } else { ReadPath::Mapped }
 }
 
-/// The bytes that a socket is expected to take without a wait. Fails with [`io::ErrorKind::WouldBlock`] if it is full.
+/// Estimates how many bytes `socket` accepts without blocking. Fails with [`io::ErrorKind::WouldBlock`] if its send buffer is full.
 ///
 /// A writable socket has a third of its buffer free, unless `TCP_NOTSENT_LOWAT` or a lack of memory limits it further.
 fn room_bytes(socket: BorrowedFd<'_>) -> io::Result<usize> {

@@ -2,11 +2,11 @@
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 
-/// The most marks of use that an entry of the index can have.
+/// The maximum value of an index entry's use count.
 const ALL_MARKS: u64 = 3;
 
 impl RawDiskCache {
-    /// Gives the object of a key all marks of use, so that eviction takes other objects first. Never waits for the disk.
+    /// Sets the object's use count to the maximum, so that other objects are evicted first. Never waits for the disk.
     #[doc(hidden)]
     pub fn favor(&self, key: &str) {
         let catalog = &self.engine().catalog;

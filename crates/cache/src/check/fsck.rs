@@ -21,13 +21,14 @@ use crate::format::{BLOCK_BYTES as BLOCK_LEN, FormatError, crc32c, part};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FsckReport {
-    /// Objects whose header and body are sound.
+    /// The number of objects with an intact header and body.
     pub objects: u64,
-    /// Bytes in the bodies of the sound objects.
+    /// The total body size of the intact objects, in bytes.
     pub bytes: u64,
     /// Damaged objects.
     pub damaged: Vec<FsckDamage>,
-    /// Descriptions of damaged metadata. The second copies replaced it, unless objects are missing.
+    /// One message for each piece of damaged metadata. Metadata is stored twice, so the check uses the other copy. Objects may be missing
+    /// if both copies are damaged.
     pub metadata_damage: Vec<String>,
     /// Bytes of the data area.
     pub capacity: u64,
@@ -168,7 +169,7 @@ struct Check<'a> {
     superblock: &'a Superblock,
     rules: &'a [PurgeRule],
     report: FsckReport,
-    /// Hashes of undamaged parts.
+    /// The key hashes of the intact body parts found so far. Large bodies are stored in several parts.
     parts: HashSet<u64>,
     chunk: Vec<u8>,
 }

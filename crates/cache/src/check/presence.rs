@@ -12,13 +12,13 @@ use crate::sys::identity::FileIdentity;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Presence {
-    /// The path leads to the file, which was never found shorter than it was.
+    /// The path still refers to the same file, and no truncation has been seen.
     InPlace,
     /// The path leads nowhere, because the file was deleted or moved, or its device is gone.
     Missing,
     /// The path leads to another file or device.
     Replaced,
-    /// The file was found shorter. The missing bytes are lost, even if the file has grown again since.
+    /// The file was truncated. The missing bytes are lost, even if the file has grown again since.
     Truncated {
         /// The smallest length found, in bytes.
         len: u64,

@@ -1,7 +1,7 @@
 //! [`ReadBack`]: reads one object from the disk itself, in steps, and compares it with its checksums.
 //!
-//! It uses neither the page cache nor frames nor known descriptions. Those would hide damage on the disk, and give way to bytes that no
-//! client wants. Nothing is pinned between two steps, so the caller may rest as long as it likes.
+//! The check bypasses the page cache, the in-memory body cache and the metadata cache. They would hide damage on the disk, and the check
+//! would fill them with data that no client wants. Nothing is pinned between steps, so the caller may pause for any time.
 use std::io::{self, IoSliceMut};
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,10 +21,11 @@ use crate::read::pin::PinGuard;
 use crate::state::description::Description;
 
 const CHUNK: u64 = CHUNK_BYTES as u64;
-/// Most bytes of a body in one extent that a step reads. Only earlier formats have longer ones.
+/// Maximum number of bytes that one [`ReadBack::step`] reads from a contiguously stored body. Only older formats store longer bodies
+/// contiguously.
 const STEP_BYTES: u64 = 32 * CHUNK;
 
-/// The check of one stored copy of an object. It does not count as a use.
+/// An incremental check of one stored object against its checksums. Does not affect the eviction order.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct ReadBack {
@@ -44,11 +45,11 @@ enum StepFailure {
     Gone,
     Damaged,
     Unreadable(io::Error),
-    /// A failure that says nothing about the bytes on the disk.
+    /// An error that does not indicate damage on the disk, such as a failed buffer allocation.
     Other(CacheError),
 }
 
-/// A pinned extent, with the blocks of it that were read last.
+/// A buffered reader for one extent (a stored header and body). Pins the extent, so that its space is not reused.
 struct ExtentReader<'a> {
     reads: &'a ReadSide,
     version: Version,
@@ -74,8 +75,8 @@ impl ReadBack {
         })
     }
 
-    /// From now on, bytes that the disk fails to read count as damaged, if the disk can read the start of the file
-    /// before and after.
+    /// Treats read errors as damage from now on, so that an unreadable object is dropped. To rule out a failure of the whole disk, this
+    /// applies only if the superblock is readable before and after the error.
     pub fn drop_if_unreadable(&mut self) {
         self.drops_unreadable = true;
     }
@@ -91,12 +92,12 @@ impl ReadBack {
         self.hash ^ self.location.unit() ^ self.location.seq_bits().reverse_bits()
     }
 
-    /// The offset in the body at which the next step begins. `None`: the whole object is sound.
+    /// The body offset at which the next [`Self::step`] begins. `None` once the whole object has passed the check.
     pub fn position(&self) -> Option<u64> {
         self.position
     }
 
-    /// Goes on at the [position](Self::position) of an earlier check of the same copy.
+    /// Resumes from the [position](Self::position) that an earlier check with the same [`Self::copy_id`] has reached.
     pub fn seek(&mut self, position: u64) {
         self.position = Some(position);
     }
@@ -243,8 +244,8 @@ impl<'a> ExtentReader<'a> {
         if is_sound { Ok(range) } else { Err(StepFailure::Damaged) }
     }
 
-    /// Reads at most one chunk of the file. Reads ahead up to the offset `ahead` and no further, because a bad sector
-    /// in the next extent must not count as damage to this one.
+    /// Reads `range` of the file, at most 64 KiB. Read-ahead stops at the offset `ahead`, so that a bad sector in the next object does not
+    /// count as damage to this object.
     fn bytes(&mut self, range: Range<u64>, ahead: u64) -> Result<&[u8], StepFailure> {
         let index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
         if range.start < self.start || range.end - self.start > self.blocks.len() as u64 {

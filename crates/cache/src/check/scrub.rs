@@ -23,7 +23,7 @@ impl ScrubControl {
         self.changed.notify_all();
     }
 
-    /// Waits; `false` when it is time to stop.
+    /// Sleeps for `length` or until stopped. Returns `false` if the scrubber must stop.
     fn pause(&self, length: Duration) -> bool {
         let mut stopped = self.stopped.lock();
         if !*stopped && !length.is_zero() {

@@ -1,4 +1,4 @@
-//! A device for tests, which refuses reads, and refuses or holds up writes, where a test asks for it.
+//! A fault-injecting device for tests. It fails reads, and fails or blocks writes, in chosen ranges.
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) struct FaultyDevice {
 }
 
 impl FaultyDevice {
-    /// A device that writes everywhere until [`Self::refuse`].
+    /// Wraps `inner`, with no faults injected yet.
     pub(crate) fn new(inner: Arc<dyn Device>) -> Arc<Self> {
         Arc::new(Self {
             inner,

@@ -1,4 +1,4 @@
-//! A cache file or block device: one descriptor for reading through the page cache, one for writing past it.
+//! A cache file or block device, with one descriptor for buffered reads and one for direct I/O.
 use std::fs::{File, Metadata, TryLockError};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::ops::Range;
@@ -23,7 +23,7 @@ use crate::sys::ring::Descriptors;
 use crate::sys::{page_cache, send};
 use crate::zero_copy::FileRange;
 
-/// A fixed number of persistent bytes. Calls block. Short reads and writes are errors.
+/// Fixed-size persistent storage. Calls block. Short reads and writes are errors.
 pub(crate) trait Device: Send + Sync + 'static {
     /// Size in bytes.
     fn len(&self) -> u64;
@@ -31,14 +31,13 @@ pub(crate) trait Device: Send + Sync + 'static {
     /// Reads through the page cache.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
-    /// Fills the start of the buffer with the bytes that are in memory, up to the first that is not. `None`: not supported
-    /// here, and nothing was read.
+    /// Reads without waiting for the disk, stopping at the first byte that is not in the page cache. Returns the number of bytes read, or
+    /// `None` if such reads are unsupported.
     fn read_now(&self, _buffer: &mut [u8], _offset: u64) -> io::Result<Option<usize>> {
         Ok(None)
     }
 
-    /// Fills buffers one behind the other, with `O_DIRECT` if the system supports it. Addresses, lengths and offset are multiples
-    /// of 4096.
+    /// Reads consecutive bytes into `buffers`, with `O_DIRECT` if supported. Addresses, lengths and `offset` must be multiples of 4096.
     fn read_direct(&self, buffers: &mut [IoSliceMut<'_>], mut offset: u64) -> io::Result<()> {
         for buffer in buffers {
             self.read_at(buffer, offset)?;
@@ -59,7 +58,7 @@ pub(crate) trait Device: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Returns once everything written is on the medium.
+    /// Flushes all completed writes to stable storage.
     fn sync(&self) -> io::Result<()>;
 
     /// The file behind the device. `None`: the device is not a file.
@@ -89,7 +88,8 @@ pub(crate) struct CacheFile {
     /// when it drops a page.
     verified: Option<VerifiedPages>,
     size: u64,
-    /// Whether bytes in a socket's queue keep their value when their space is rewritten: the result of `io/probe.rs`.
+    /// Whether `sendfile` is safe on this file, meaning that overwriting the file does not change bytes already queued on a socket. Tested
+    /// by `io/probe.rs`.
     sends_by_reference: AtomicBool,
     read_now: ReadNow,
     pub(crate) watch: DiskWatch,
@@ -258,12 +258,12 @@ impl CacheFile {
         self.mapping.as_ref()?.slice(usize::try_from(offset).ok()?, len)
     }
 
-    /// Ranges of the file as one slice of memory.
+    /// Maps several file ranges side by side, so that they form one contiguous slice.
     pub(crate) fn join(&self, ranges: &[FileRange]) -> io::Result<JoinedMapping> {
         JoinedMapping::new(&self.buffered, ranges)
     }
 
-    /// The range in the file of a slice of memory, if it is part of the mapping.
+    /// Returns the file range behind `slice`, or `None` if `slice` does not point into the file's memory mapping.
     pub(crate) fn locate(&self, slice: &[u8]) -> Option<FileRange> {
         let offset = self.mapping.as_ref()?.locate(slice)?;
         Some(FileRange { offset: offset as u64, len: slice.len() as u64 })
@@ -286,12 +286,12 @@ impl CacheFile {
         self.verified.is_some()
     }
 
-    /// Whether a range is in memory, in the very pages that passed [`Self::verify`].
+    /// Whether `range` has passed [`Self::verify`] and its pages have stayed in the page cache since.
     pub(crate) fn is_verified(&self, range: FileRange) -> bool {
         self.verified.as_ref().is_some_and(|verified| verified.contains(&offsets(range)))
     }
 
-    /// Records a range as verified if `check` accepts the bytes that it reads there. Blocks.
+    /// Runs `check`, which should read `range` and compare its checksums. Marks `range` as verified if `check` succeeds. Blocks.
     pub(crate) fn verify<E>(
         &self,
         range: FileRange,
@@ -304,8 +304,8 @@ impl CacheFile {
         }
     }
 
-    /// Lets the verified pages of a range count as not used yet. The system keeps those that were used twice for longer, and an
-    /// object that is read once must not displace objects in demand.
+    /// Tells the kernel to treat the pages of `range` as not yet accessed. The kernel favours pages that were accessed twice, so verifying
+    /// and then sending an object once could otherwise displace hot objects.
     pub(crate) fn forget_use(&self, range: FileRange) {
         if let Some(verified) = &self.verified {
             verified.forget_use(&offsets(range));
@@ -317,7 +317,8 @@ impl CacheFile {
         page_cache::will_need(&self.buffered, offset, len);
     }
 
-    /// Brings `wanted` into memory by reading the whole folio at `start`, which contains it. Blocks. Returns whether that worked.
+    /// Loads `wanted` into the page cache by reading the enclosing 2 MiB at `start` as one folio (a large page). Blocks. Returns `true` on
+    /// success.
     ///
     /// A write to any byte of the folio drops all of it.
     pub(crate) fn read_folio(&self, start: u64, wanted: FileRange) -> bool {
@@ -338,7 +339,7 @@ impl CacheFile {
         })
     }
 
-    /// Allows or forbids [`Self::sendfile`], which is forbidden until the probe allows it.
+    /// Enables or disables [`Self::sendfile`]. It is disabled until the startup test in `io/probe.rs` has shown that it is safe.
     pub(crate) fn allow_sendfile(&self, safe: bool) {
         self.sends_by_reference.store(safe, Ordering::Relaxed);
     }
@@ -356,7 +357,7 @@ impl CacheFile {
         self.queue_by_reference(socket, range)
     }
 
-    /// As [`Self::sendfile`], for the probe itself.
+    /// As [`Self::sendfile`], but without the safety check. Used by the startup test that decides whether `sendfile` is safe.
     pub(crate) fn queue_by_reference(
         &self,
         socket: BorrowedFd<'_>,

@@ -10,7 +10,7 @@ use crate::sys::page_cache::{is_memory, read_without_waiting};
 #[derive(Debug, Default)]
 pub(super) struct ReadNow(AtomicU8);
 
-/// No read has been refused.
+/// `RWF_NOWAIT` is assumed to work, because the file system has not rejected it so far.
 const SUPPORTED: u8 = 0;
 /// The file system does not support `RWF_NOWAIT` (FUSE, for example), so any read may wait.
 const UNSUPPORTED: u8 = 1;
@@ -18,8 +18,8 @@ const UNSUPPORTED: u8 = 1;
 const IN_MEMORY: u8 = 2;
 
 impl ReadNow {
-    /// Reads the bytes that are in memory, up to the first missing one. Returns their number. `None`: not supported
-    /// here, and nothing was read.
+    /// Reads without waiting for the disk, stopping at the first byte that is not in the page cache. Returns the number of bytes read, or
+    /// `None` if such reads are unsupported.
     pub(super) fn read(
         &self,
         file: &File,

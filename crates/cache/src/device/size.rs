@@ -10,8 +10,8 @@ use crate::sys::file::{allocated_bytes, free_bytes};
 /// Computed sizes are rounded down to a multiple of this many bytes, which every block size divides.
 const STEP: u64 = 1 << 20;
 
-/// `percent` of a block device, or of the free space of the file system of `path`. The blocks that the file has already count as free,
-/// so the result is the same at the next start.
+/// Computes `percent` of the block device at `path`, or of the free space on its file system, in bytes. Space that the cache file already
+/// occupies counts as free, so the result is the same after a restart.
 pub(crate) fn share_of_space(path: &Path, percent: u8) -> io::Result<u64> {
     let space = match block_device_len(path) {
         Some(len) => len,
@@ -20,7 +20,7 @@ pub(crate) fn share_of_space(path: &Path, percent: u8) -> io::Result<u64> {
     Ok(whole_steps((space / 100).saturating_mul(u64::from(percent)).min(MAX_FILE_BYTES)))
 }
 
-/// The size in bytes, up to `share`, to which an existing cache can grow.
+/// Caps the desired size `share`, in bytes, at the size to which the existing file can grow. Logs a warning if the cap applies.
 pub(crate) fn reachable(share: u64, layout: &FileLayout, path: &Path) -> u64 {
     let limit = whole_steps(layout.max_size());
     if share > limit {
@@ -30,7 +30,7 @@ pub(crate) fn reachable(share: u64, layout: &FileLayout, path: &Path) -> u64 {
     share.min(limit)
 }
 
-/// The text that tells the operator what to do about a `size` above the `limit` of the file at `path`.
+/// Builds the error message for a requested `size` above `limit`, the size to which the file at `path` can grow.
 pub(crate) fn beyond_limit(path: &Path, size: u64, limit: u64) -> String {
     let limit_mib = limit >> 20;
     let path = path.display();
@@ -41,7 +41,7 @@ pub(crate) fn beyond_limit(path: &Path, size: u64, limit: u64) -> String {
     )
 }
 
-/// The largest size up to `bytes` that fits every block size.
+/// Rounds `bytes` down to a multiple of [`STEP`], so that it is valid for every block size.
 fn whole_steps(bytes: u64) -> u64 {
     bytes - bytes % STEP
 }

@@ -23,29 +23,31 @@ use crate::sys::mapping::Mapping;
 use crate::sys::memory::{memory_bytes, page_bytes};
 use crate::sys::page_map::{PageMap, table_span};
 
-/// Bytes of the file that one bit stands for. Extents begin at multiples of it.
+/// The number of file bytes covered by one bit of the verification bitmap. Stored objects are aligned to this size.
 const BIT_BYTES: usize = 64;
-/// Bytes of the file that one word of bits stands for. Pages are multiples of it.
+/// The number of file bytes covered by one `u64` of the verification bitmap. The page size is a multiple of this size.
 const WORD_BYTES: usize = 64 * BIT_BYTES;
-/// Tables that are examined for each new one. With more than one, the tables without pages are released faster than new ones come.
+/// How many existing page tables are checked for release whenever a new table is tracked. More than 1, so that empty tables are released
+/// faster than tables are added.
 const SWEEP: usize = 2;
 
-/// The verified bytes of a mapped file. Ranges are offsets in the file.
+/// Tracks which bytes of a mapped file have passed their checksums and stayed in the page cache since. Ranges are file offsets.
 #[derive(Debug)]
 pub(crate) struct VerifiedPages {
     witness: Mapping,
-    /// The mapping that readers get. Its page tables are released together with those of the witness.
+    /// The file mapping that readers use. Its page tables are released together with those of `witness`, the private mapping that detects
+    /// dropped pages.
     shared: Arc<Mapping>,
     page_map: PageMap,
     writers: OtherWriters,
     /// Bytes that a page table covers.
     span: usize,
-    /// The distance of the file's first byte from the start of its page table.
+    /// The offset of the mapping's start within the address range of its first page table: `address % span`.
     skew: usize,
     tables: RwLock<BTreeMap<usize, Arc<VerifiedBits>>>,
     /// The keys of `tables`, in the order in which they are examined.
     order: Mutex<VecDeque<usize>>,
-    /// Limit on the tables: they may cover twice the machine's memory.
+    /// Maximum number of tracked page tables: enough to map twice the machine's memory.
     max_tables: usize,
 }
 
@@ -53,9 +55,10 @@ pub(crate) struct VerifiedPages {
 #[derive(Debug)]
 struct VerifiedBits {
     words: Box<[AtomicU64]>,
-    /// [`OtherWriters::count`] when the bits were last cleared. They are void once it has changed.
+    /// The value of [`OtherWriters::count`] when the bits were last cleared. If the count has changed since, another process may have
+    /// written to the file, and the bits are invalid.
     writers: AtomicU64,
-    /// Held from clearing bits to setting them, so that no other thread maps a page again during its check.
+    /// Held throughout a verification, so that no other thread can map a dropped page again while that page is being checked.
     checking: Mutex<()>,
 }
 
@@ -83,14 +86,14 @@ impl VerifiedPages {
         if works { Ok(pages) } else { Err(io::ErrorKind::Unsupported.into()) }
     }
 
-    /// Whether the range is in memory, in the very pages that passed [`Self::verify`]. Does not wait for the disk.
+    /// Whether `range` has passed [`Self::verify`] and its pages have stayed in the page cache since. Does not wait for the disk.
     pub(crate) fn contains(&self, range: &Range<usize>) -> bool {
         // In this order, because bits are cleared before entries are made.
         range.is_empty() || (self.has_entries(range) && self.has_bits(range))
     }
 
-    /// Brings the range into memory, and records it if `check` accepts the bytes that it reads from the page cache. Blocks. Waits
-    /// for other checks nearby.
+    /// Loads `range` into the page cache, runs `check`, and marks `range` as verified if `check` succeeds. Blocks, and waits for other
+    /// checks in the same page tables.
     pub(crate) fn verify<E>(
         &self,
         file: &File,
@@ -116,8 +119,8 @@ impl VerifiedPages {
         })
     }
 
-    /// Calls `read`, which brings a large folio into memory, while no check is under way there. Such a folio gets all its entries at
-    /// once, so it must not replace a dropped one between [`Self::clear_dropped`] and the making of entries.
+    /// Calls `read`, which loads a folio (a large page), while no verification of that range is running. All pages of a folio are mapped at
+    /// once. A folio reloaded just after [`Self::clear_dropped`] would therefore make stale bits look valid.
     pub(crate) fn between_checks<T>(
         &self,
         file: &File,
@@ -127,7 +130,7 @@ impl VerifiedPages {
         self.with_tables(file, folio, |_| read())
     }
 
-    /// Calls `work` with the tables that a range touches, each with its number and locked for checking.
+    /// Locks the bitmap of each page table that overlaps `range`, and calls `work` with the `(table number, bitmap)` pairs.
     fn with_tables<T>(
         &self,
         file: &File,
@@ -140,7 +143,7 @@ impl VerifiedPages {
         work(&tables)
     }
 
-    /// Lets the pages of a range count as not used yet.
+    /// Tells the kernel to treat the pages of `range` as not yet accessed, so that verification does not make them look hot.
     pub(crate) fn forget_use(&self, range: &Range<usize>) {
         self.witness.forget_use(range.start, range.len());
     }
@@ -190,17 +193,17 @@ impl VerifiedPages {
         }
     }
 
-    /// Whether one cheap call shows that all pages of a range have a page table entry, as those of a large folio do.
+    /// Whether all pages of `range` are mapped, as far as one cheap system call can tell. If `false`, the caller must scan page by page.
     fn is_full(&self, range: &Range<usize>) -> bool {
         self.witness.get(range).and_then(|mapped| self.page_map.has_all(mapped)) == Some(true)
     }
 
-    /// As [`PageMap::scan`]. Returns whether the system answered.
+    /// Runs [`PageMap::scan`] on a range of the file. Returns `false` if the scan failed.
     fn scan(&self, range: &Range<usize>, found: impl FnMut(usize, bool)) -> bool {
         self.witness.get(range).is_some_and(|mapped| self.page_map.scan(mapped, found).is_ok())
     }
 
-    /// The table of this number, which is made if there is none.
+    /// Returns the bitmap for page table `number`, creating the bitmap if necessary.
     fn table(&self, file: &File, number: usize) -> Arc<VerifiedBits> {
         if let Some(table) = self.tables.read().get(&number) {
             return table.clone();
@@ -255,7 +258,7 @@ impl VerifiedPages {
         (number * self.span).saturating_sub(self.skew)..end.min(self.witness.len())
     }
 
-    /// The bits of a range in one table, each with the index of its word.
+    /// Yields `(word index, bit mask)` for the bits that cover `range` in the bitmap of page table `number`.
     fn bits(&self, number: usize, range: &Range<usize>) -> impl Iterator<Item = (usize, u64)> {
         let within = |at: usize| (at + self.skew).saturating_sub(number * self.span).min(self.span);
         let first = within(range.start) / BIT_BYTES;

@@ -11,14 +11,16 @@ use tokio::time::{Sleep, sleep};
 
 use crate::error::CacheError;
 
-/// How long a wait lasts although the disk is stalled already. A frozen file system still answers reads.
+/// The minimum time that a caller waits, even if the disk is already stalled. A frozen file system blocks writes, but reads may still
+/// succeed.
 const GRACE: Duration = Duration::from_millis(100);
-/// A wait ends after this many times its timeout even if the disk answers, because its queue is then too long.
+/// A caller gives up after `QUEUE_FACTOR * timeout` even if the disk is making progress, because the I/O queue is then too long.
 const QUEUE_FACTOR: u32 = 5;
-/// The most that the time between two readings of a [`RunningClock`] counts.
+/// Maximum time by which a [`RunningClock`] advances between two readings. Longer gaps are treated as pauses of the process.
 const MAX_STEP: Duration = Duration::from_millis(300);
 
-/// A clock that stands still while its readers do not run, as in a stopped process, a paused virtual machine or a busy thread.
+/// A clock that advances only while it is read regularly. It skips most of the time during which the process is stopped, the virtual
+/// machine is paused or the thread is busy.
 #[derive(Debug, Default)]
 struct RunningClock {
     last_read: Option<Instant>,
@@ -34,21 +36,21 @@ impl RunningClock {
     }
 }
 
-/// The unfinished reads, writes and flushes of a cache file. Clones share them.
+/// Detects a stalled disk by tracking the pending reads, writes and flushes of a cache file. Clones share the state.
 ///
-/// The disk is *stalled* for a caller if one of them is older than the caller's timeout. So the first callers wait for the timeout, and
-/// later ones do not. Operations age only while a caller waits or calls [`Self::tick`], so a pause of the process is no stall.
+/// The disk is *stalled* if a pending operation is older than the caller's timeout, so only the first callers wait for the full timeout.
+/// Operations age only while a caller waits or calls [`Self::tick`], so a paused process is not mistaken for a stall.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct DiskWatch(Arc<Mutex<Unfinished>>);
 
 #[derive(Debug, Default)]
 struct Unfinished {
-    /// When each unfinished operation began, by its number. Threads and the depth of the ring limit how many there are.
+    /// The start time of each pending operation, by sequence number. Bounded by the number of I/O threads and the `io_uring` queue depth.
     began: BTreeMap<u64, Duration>,
     next: u64,
     clock: RunningClock,
-    /// The watches of several disks, if this one stands for them.
+    /// The per-disk watches that this watch aggregates. Empty for the watch of a single disk.
     parts: Vec<DiskWatch>,
 }
 
@@ -65,7 +67,7 @@ impl Drop for WatchedOperation {
     }
 }
 
-/// One wait for the disk, for callers that poll. It begins at its first [`DiskWatch::poll_stalled`].
+/// The timer state that a caller passes to [`DiskWatch::poll_stalled`]. The timer starts at the first poll.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct DiskWait(Option<(RunningClock, Pin<Box<Sleep>>)>);
@@ -89,12 +91,13 @@ impl DiskWatch {
         Some(unfinished.clock.read().saturating_sub(began))
     }
 
-    /// Makes a watch without operations of its own stand for those of these disks.
+    /// Makes this watch aggregate the per-disk watches in `parts`. This watch must not track operations itself.
     pub(crate) fn follow(&self, parts: Vec<Self>) {
         self.0.lock().parts = parts;
     }
 
-    /// Lets operations age while no caller waits for them. To be called four times a second.
+    /// Advances the clock that measures pending operations, so that a stall is detected even while no caller waits. Call it four times a
+    /// second.
     pub fn tick(&self) {
         let mut unfinished = self.0.lock();
         unfinished.clock.read();
@@ -106,7 +109,8 @@ impl DiskWatch {
         self.oldest().is_some_and(|age| age >= timeout)
     }
 
-    /// Awaits the future that `work` makes, and drops it if the disk is stalled. A change that it has queued may still take effect.
+    /// Awaits the future returned by `work`, and cancels it if the disk stalls for `timeout`. A change that is already queued may still
+    /// take effect.
     ///
     /// # Errors
     /// [`CacheError::Stalled`], and those of the future.
@@ -150,7 +154,8 @@ impl DiskWatch {
     }
 }
 
-/// How long a wait goes on at least, given its own age and that of the oldest unfinished operation.
+/// Computes how much longer a caller should wait for the disk. `waited` is its wait so far, and `oldest` is the age of the oldest pending
+/// operation. Zero means give up.
 fn time_left(waited: Duration, oldest: Duration, timeout: Duration) -> Duration {
     let until_stalled = timeout.saturating_sub(oldest).max(GRACE.saturating_sub(waited));
     until_stalled.min((timeout * QUEUE_FACTOR).saturating_sub(waited))

@@ -25,7 +25,7 @@ impl OtherWriters {
         }
     }
 
-    /// A number that grows after each writer. Asks the system at most once in a timer tick.
+    /// Returns a counter that increases after another writer has closed the file. Polls the kernel at most once per timer tick.
     pub(super) fn count(&self) -> u64 {
         let now_ms = tick_ms();
         if let Some(events) = &self.events

@@ -54,7 +54,7 @@ impl Disks {
         side_by_side(self.among(elsewhere).map(DiskSlot::flush).collect()).await.map(drop)
     }
 
-    /// Returns once the changes are visible that the disks have accepted so far.
+    /// Waits until all changes already queued on any disk are visible to lookups.
     pub async fn wait_for_changes(&self) -> Result<(), CacheError> {
         // Changes are applied in order, and no object has this key.
         let nothing = ["\0nothing".to_owned()];
@@ -129,8 +129,8 @@ impl Disks {
         self.only().is_none() && self.home(key, self.holders(key) | slot.bit).bit != slot.bit
     }
 
-    /// Registers a purge, and returns the mask of the disks that must apply it. The purge of a key leaves out the disks
-    /// that cannot have the key, so that it does not depend on them.
+    /// Registers a purge as in progress, and returns the bit mask of the disks that must apply it. A single-key purge skips disks that
+    /// cannot hold the key, so that their failures do not affect it.
     fn begin_purge(&self, what: &Purge) -> (u64, PurgeGuard<'_>) {
         let _placing = self.0.placing.lock();
         let mask = match what {

@@ -1,30 +1,31 @@
-//! Divides the bytes of a keep among the disks. Each is charged what it holds, and the rest goes where there is room.
+//! Divides a keep's reserved bytes among the disks. Each disk reserves the bytes that it already stores, and the rest is reserved on disks
+//! with room.
 use std::collections::BTreeMap;
 
 use super::set::DiskSlot;
 use crate::error::CacheError;
 use crate::format::keep::Keep;
 
-/// Keys that are listed at a time.
+/// The page size for listing keys.
 const PAGE: usize = 1024;
 
-/// The bytes of each stem on one disk.
+/// A byte count for each stem (a key prefix that a keep protects).
 pub(super) type StemBytes = BTreeMap<String, u64>;
 
-/// One disk's part of a keep.
+/// The share of a keep's bytes that one disk reserves.
 #[derive(Debug)]
 pub(super) struct DiskCharge {
     pub(super) stems: StemBytes,
-    /// The bytes that existing keeps claim on this disk for the same stems.
+    /// The bytes that existing keeps already reserve on this disk for the same key prefixes.
     pub(super) claimed: u64,
     capacity: u64,
     limit: u64,
-    /// The further bytes that the disk can keep.
+    /// The additional bytes that this disk can reserve for keeps.
     room: u64,
 }
 
 impl DiskCharge {
-    /// Charges a disk for the bytes that it already holds under the wanted stems.
+    /// Computes a disk's initial share: the bytes that it already stores under each key prefix in `wanted`, up to the wanted amount.
     pub(super) async fn of(slot: &DiskSlot, wanted: &StemBytes) -> Result<Self, CacheError> {
         let mut stems = StemBytes::new();
         for (stem, bytes) in wanted {
@@ -41,7 +42,7 @@ impl DiskCharge {
         sum(self.stems.values().copied())
     }
 
-    /// Returns the keep with each stem's bytes set to this disk's share.
+    /// Returns `keep` with the reserved bytes of each key prefix set to this disk's share.
     pub(super) fn applied_to(&self, mut keep: Keep) -> Keep {
         for declared in &mut keep.stems {
             declared.bytes = self.stems.get(&declared.stem).copied().unwrap_or(0);
@@ -57,7 +58,7 @@ impl DiskCharge {
     }
 }
 
-/// The distinct stems of a keep.
+/// Maps each key prefix of `keep` to its declared size. For a duplicate prefix, the largest size wins.
 pub(super) fn stems_of(keep: &Keep) -> StemBytes {
     let mut stems = StemBytes::new();
     for declared in &keep.stems {
@@ -67,8 +68,8 @@ pub(super) fn stems_of(keep: &Keep) -> StemBytes {
     stems
 }
 
-/// Divides the bytes that no disk holds yet among the disks, and returns whether they fit. Bytes that do not fit are
-/// charged only with `charges_excess`.
+/// Distributes the `wanted` bytes that are not stored yet among `disks`, and returns whether they all fit. Bytes that do not fit are
+/// reserved anyway if `charges_excess` is true.
 pub(super) fn spread(disks: &mut [DiskCharge], wanted: &StemBytes, charges_excess: bool) -> bool {
     let held = |stem| sum(disks.iter().filter_map(|disk| disk.stems.get(stem).copied()));
     let missing: Vec<_> =
@@ -102,7 +103,7 @@ fn divide(disks: &mut [DiskCharge], stem: &str, bytes: u64, weight: fn(&DiskChar
     }
 }
 
-/// The bytes of the bodies under a stem, up to `at_most`.
+/// Sums the body lengths of the key `stem` and of all keys that begin with `{stem}#` on one disk. The result is capped at `at_most`.
 async fn held(slot: &DiskSlot, stem: &str, at_most: u64) -> Result<u64, CacheError> {
     let prefix = format!("{stem}#");
     let mut keys = vec![stem.to_owned()];

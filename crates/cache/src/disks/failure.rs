@@ -1,4 +1,4 @@
-//! Gives up a disk that fails or does not answer while the others work.
+//! Takes a disk out of service if it fails or stalls while other disks work.
 use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,13 +9,14 @@ use super::membership::describe;
 use super::set::{DiskSlot, Disks};
 use crate::error::CacheError;
 
-/// A disk is given up after this many failed checks in a row. That costs its objects, so a hiccup must not be enough.
+/// A disk is taken out of service after this many consecutive failed health checks. Its cached objects are then lost, so a brief fault must
+/// not be enough.
 pub(super) const MAX_FAILED_CHECKS: u32 = 30;
 /// A disk fails a check if an operation has been unfinished for this long.
 const STALL: Duration = Duration::from_secs(2);
 
 impl Disks {
-    /// Checks the disks, and gives up those that keep failing. To be called once a second.
+    /// Checks the health of all disks, and takes persistently failing disks out of service. Call it once a second.
     pub async fn check(&self) {
         let slots: Vec<&DiskSlot> = self.active().collect();
         if slots.len() < 2 {
@@ -63,7 +64,8 @@ impl Disks {
     }
 }
 
-/// Checks that a disk is not stalled. Reads and flushes it only after I/O errors or unflushed drops.
+/// Checks the health of one disk, and fails if it is stalled. After new I/O errors, also tests a read and a flush. Flushes too if objects
+/// were dropped from the index since the last flush.
 async fn examine(slot: &DiskSlot) -> Result<(), CacheError> {
     let watch = slot.cache.disk_watch();
     // One operation must stay unfinished through all checks. A disk that is only slow finishes each of them.
@@ -81,7 +83,7 @@ async fn examine(slot: &DiskSlot) -> Result<(), CacheError> {
     watch.limit(STALL, || slot.flush()).await
 }
 
-/// Reads the superblock, because a disk that fails all reads may still flush.
+/// Tests that the disk is readable by reading its superblock. A flush alone proves too little, because it can succeed while all reads fail.
 async fn probe(slot: &DiskSlot) -> Result<(), CacheError> {
     let engine = slot.cache.engine();
     let reads = engine.reads.clone();

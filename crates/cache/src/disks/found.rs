@@ -50,7 +50,7 @@ impl FoundDisk {
         self.slot.cache.kept_bytes() > 0
     }
 
-    /// Whether a disk is a member of this one's set, or has been one.
+    /// Whether this disk's membership list has the disk `id` as a current or former member.
     pub(super) fn knows(&self, id: u64) -> bool {
         self.roster.as_ref().is_some_and(|roster| roster.names(id))
     }
@@ -70,7 +70,7 @@ impl FoundDisk {
         if self.builder.format { Ok(()) } else { Err(CacheError::OtherCache { path }) }
     }
 
-    /// Formats the disk, which gives it a new number.
+    /// Reformats and reopens the disk, which erases its objects and gives it a new ID.
     pub(super) async fn emptied(
         self,
         purges: &Arc<PendingPurges>,

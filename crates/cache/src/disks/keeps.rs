@@ -1,4 +1,4 @@
-//! Keeps on several disks. Each disk has the whole record, and claims its own part of the bytes.
+//! Keeps in a multi-disk cache. Each disk stores the whole keep record, but reserves only its share of the bytes.
 use super::charges::{DiskCharge, spread, stems_of};
 use super::set::{DiskSlot, Disks, side_by_side};
 use crate::cache::RawDiskCache;
@@ -10,8 +10,9 @@ impl Disks {
         self.put_keep(keep, true).await
     }
 
-    /// As [`Self::keep`], for a keep that asks for no more than was granted before. It is not refused for its bytes, so a purge can edit
-    /// it while a disk is away. Call it when the objects are stored, and when a disk has joined or left.
+    /// As [`Self::keep`], but skips the size limit, so that a purge can update a keep while a disk is absent. `keep` must not reserve more
+    /// than was granted before. Also call this to redistribute the reservation once the objects are stored, and after a disk joins or
+    /// leaves.
     pub async fn amend(&self, keep: Keep) -> Result<(), CacheError> {
         self.put_keep(keep, false).await
     }
@@ -26,7 +27,7 @@ impl Disks {
         Ok(was_kept)
     }
 
-    /// The keep as one disk has it, with that disk's share of the bytes.
+    /// Reads the keep `name` from the first disk that has it. The byte counts in the result are only that disk's share.
     pub async fn read_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
         let disks: Vec<&RawDiskCache> = self.each().collect();
         let mut outcome = Ok(None);
@@ -61,7 +62,7 @@ impl Disks {
         self.sum(RawDiskCache::kept_bytes)
     }
 
-    /// As [`Self::kept_bytes`], but 0 if the keeps only store notes.
+    /// As [`Self::kept_bytes`], but 0 if no keep lists any keys to protect.
     pub fn protected_bytes(&self) -> u64 {
         if self.each().any(RawDiskCache::protects_objects) { self.kept_bytes() } else { 0 }
     }
@@ -70,12 +71,12 @@ impl Disks {
         self.sum(RawDiskCache::keep_limit)
     }
 
-    /// The size of the regions, for [`Self::claim_of`].
+    /// The size of a region (the cache file's unit of allocation) on the first disk, in bytes. Pass it to [`Self::claim_of`].
     pub fn region_size(&self) -> u64 {
         self.first().info().region_size
     }
 
-    /// The part of [`Self::keep_limit`] that a stem of this length takes.
+    /// Computes how many bytes count against [`Self::keep_limit`] when `len` body bytes are kept, including headers and padding.
     pub fn claim_of(region_size: u64, len: u64) -> u64 {
         crate::state::keeps::KeepLimits::footprint_in(region_size, len).bytes
     }

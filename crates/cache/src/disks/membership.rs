@@ -19,9 +19,9 @@ use crate::config::CacheBuilder;
 use crate::error::CacheError;
 use crate::frames::pools::MemoryPools;
 
-/// How long a disk may take for a write of the roster.
+/// The timeout for writing the roster (the list of member disks) to one disk.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout for steps that the set can do without: writing the witness file, and closing a disk that was given up.
+/// The timeout for optional steps: writing the extra copy of the disk list, and closing a failed disk.
 const SHORT_WAIT: Duration = Duration::from_secs(2);
 
 /// The disks that cannot be used, with their errors.
@@ -37,11 +37,11 @@ impl Disks {
         Self::open_with(builders, witness, rank, DiskPolicy::default()).await
     }
 
-    /// Opens the disks. Those that have missed changes lose all but their kept objects. A disk that is missing or fails is left out,
-    /// unless all are.
+    /// Opens several disks as one cache. A disk that missed changes while it was absent loses all but its kept objects. Missing or failing
+    /// disks are skipped, as long as one disk works.
     ///
-    /// `witness` is a file for a further copy of the roster. It tells that a disk was away even if no other disk is there to say so.
-    /// Also returns whether the first disk is the one that was first before.
+    /// `witness` is the path of a file with an extra copy of the list of member disks. It reveals an outdated disk even if no other disk is
+    /// present. The returned `bool` is true if the first disk is the same as in the previous run.
     ///
     /// # Errors
     /// Those of [`CacheBuilder::open`] that other settings would avoid, [`CacheError::OtherCache`] and [`CacheError::KeepsAtStake`].
@@ -119,7 +119,7 @@ impl Disks {
         Ok((disks, is_same_first))
     }
 
-    /// Begins to use a further disk, unless it is in use. If it has belonged to the set before, only its kept objects stay.
+    /// Adds a disk to the running cache, unless it is already in use. A disk that was a member before loses all but its kept objects.
     ///
     /// # Errors
     /// As for [`Self::open`]. One that was known to be absent and still fails is no error.
@@ -144,12 +144,12 @@ impl Disks {
         Ok(())
     }
 
-    /// Forgets the disks that are not in use, unless they are still wanted.
+    /// Removes from the list of unavailable disks every path for which `is_wanted` returns `false`.
     pub fn retain_absent(&self, is_wanted: impl Fn(&Path) -> bool) {
         self.0.absent.lock().retain(|(path, _)| is_wanted(path));
     }
 
-    /// Closes all disks. Only those in use can fail.
+    /// Closes all disks. Errors from disks that were already taken out of service are ignored.
     pub async fn close(&self) -> Result<(), CacheError> {
         let active = self.arrangement();
         let [in_use, given_up]: [Vec<_>; 2] =
@@ -157,7 +157,7 @@ impl Disks {
         join(side_by_side(in_use), timeout(SHORT_WAIT, join_all(given_up))).await.0.map(drop)
     }
 
-    /// Writes a roster to the disks of `mask`, and to the witness.
+    /// Writes `roster`, the list of member disks, to the disks in `mask` and to the file that holds its extra copy.
     pub(super) async fn record(&self, mask: u64, roster: &Roster) -> Result<(), CacheError> {
         let work: Vec<_> = self.among(mask).map(|slot| record(slot, roster)).collect();
         side_by_side(work).await?;
@@ -213,7 +213,8 @@ impl Disks {
         self.record(self.arrangement() & !before, roster).await
     }
 
-    /// Begins to use a disk that has these keys, at a moment when no other disk has one of them.
+    /// Puts a returning disk that holds `keys` into service. First removes from it each key that another disk stores or is uploading, so
+    /// that no key has two versions.
     async fn join_with(&self, slot: DiskSlot, mut keys: Vec<String>) -> Result<(), CacheError> {
         loop {
             let replaced: Vec<String> = {
@@ -287,7 +288,7 @@ async fn open_all(
     Ok((found, faults))
 }
 
-/// The secret of the set to which a disk belongs, or a new one.
+/// Returns the [`Disks::secret`] recorded on `disk`, or new random bytes if `disk` is `None`.
 fn secret_of(disk: Option<&FoundDisk>) -> Result<[u8; 16], CacheError> {
     let mut secret = [0; 16];
     match disk {
@@ -298,8 +299,8 @@ fn secret_of(disk: Option<&FoundDisk>) -> Result<[u8; 16], CacheError> {
     }
 }
 
-/// Whether an error is the fault of the disk. Other errors stop the start, because going on would cost the objects of a
-/// sound disk.
+/// Whether `error` means that the disk itself has failed, so that startup may continue without it. Other errors abort startup, because
+/// skipping a healthy disk would lose its objects.
 fn is_failure(path: &Path, error: &CacheError) -> bool {
     match error {
         CacheError::Io { source, .. } => {
@@ -315,7 +316,7 @@ fn is_failure(path: &Path, error: &CacheError) -> bool {
     }
 }
 
-/// The text of an error, followed by that of its cause.
+/// Formats an error as `"{error}: {source}"`, or without the source if there is none.
 pub(super) fn describe(error: &CacheError) -> String {
     match std::error::Error::source(error) {
         Some(cause) => format!("{error}: {cause}"),
@@ -323,8 +324,8 @@ pub(super) fn describe(error: &CacheError) -> String {
     }
 }
 
-/// Writes the merged roster to each disk that has left the set. This comes first, because a disk that is about to be
-/// emptied may hold the only record that another one has left.
+/// Writes the merged membership list to each disk in `found` that had left the set. Must run before any disk is erased, because that disk
+/// may hold the only record of another disk's departure.
 async fn tell_departed(found: &[FoundDisk], known: &Roster) {
     let departed = found.iter().filter(|disk| known.departed.contains(&disk.slot.id));
     let next_roster = known.with_members(found.iter().map(|disk| disk.slot.id).collect());
@@ -333,8 +334,8 @@ async fn tell_departed(found: &[FoundDisk], known: &Roster) {
     drop(join_all(work).await);
 }
 
-/// Takes back the outdated disks, and copies the keeps to all. Returns the disks in their order, and moves those that
-/// fail to `faults`.
+/// Removes stale objects from the `outdated` disks, and copies the current keeps to all disks. Returns the usable disks in their original
+/// order, and adds failing disks to `faults`.
 async fn bring_up_to_date(
     found: Vec<FoundDisk>,
     outdated: &[bool],
@@ -361,7 +362,8 @@ async fn bring_up_to_date(
     Ok(ready.into_values().collect())
 }
 
-/// Writes the same roster to all disks. Disks that fail are left out of the roster.
+/// Writes the same membership list to all `slots`, and returns the list. A disk whose write fails is moved to `faults` and recorded as
+/// departed.
 async fn agree(slots: &mut Vec<DiskSlot>, mut roster: Roster, faults: &mut Faults) -> Roster {
     // Members first, or a disk that has been alone, for the reason given in `admit`.
     let members = roster.members.clone();

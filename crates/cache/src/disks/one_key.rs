@@ -1,4 +1,4 @@
-//! Changes of one key, and its spare.
+//! Writes and removals of a single key in a multi-disk cache.
 //!
 //! The *home* of a key is the disk that ranks highest among those that have it or an upload of it. All changes go there. A *spare* is a
 //! copy of an object without a body, on a disk of lower rank. It is removed durably before the key changes, so both always have the same
@@ -16,7 +16,8 @@ use crate::state::rules::UploadTicket;
 use crate::write::object::{Expect, ObjectWriter, StoreOptions};
 use crate::write::queue::ExtentContent;
 
-/// A change of a key that is about to begin. While it exists, the key stays on its home disk and gets no spare copy.
+/// A guard that holds the disk chosen for a change to a key. While the guard exists, the key stays on that disk (`home`) and is not copied
+/// to another disk.
 struct Placed<'a> {
     home: &'a DiskSlot,
     /// The bit mask of the other disks that have the key.
@@ -69,9 +70,10 @@ impl Disks {
         placed.home.cache.remove_if(key, expect).await
     }
 
-    /// Gives the object of a key a spare copy on another disk, if the object has no body. The spare takes over if the
-    /// object's disk is lost. Lists leave it out until it is renewed, because its lifetime is zero. Nothing happens
-    /// while the key is being changed, or if no disk ranks lower.
+    /// Stores a backup copy (a *spare*) of a metadata-only object on a second disk, for use if the first disk is lost. The copy is stored
+    /// as expired, so listings omit it until it is renewed.
+    ///
+    /// Does nothing if the object has a body, if the key is being changed, or if its disk is the last in the key's placement order.
     pub async fn add_spare(&self, key: &str) -> Result<(), CacheError> {
         if self.only().is_some() {
             return Ok(());
@@ -95,7 +97,7 @@ impl Disks {
         packer.store(content, ExpectedExtent::Is(None), upload, None, true).await.map(drop)
     }
 
-    /// Whether a key lies on one disk, and another one could have its spare. Never waits for the disk.
+    /// Whether `key` is on exactly one disk, and another disk could take a backup copy (see [`Self::add_spare`]). Never waits for the disk.
     pub fn lacks_spare(&self, key: &str) -> bool {
         self.only().is_none() && {
             let claimants = self.claimants(key);
@@ -127,12 +129,13 @@ impl Disks {
         }
     }
 
-    /// Removes the spare of a key, if it has one.
+    /// Removes the backup copy that [`Self::add_spare`] made of `key`, if any.
     pub(super) async fn remove_spare(&self, key: &str) -> Result<(), CacheError> {
         self.clear_others(key, &self.place(key)).await
     }
 
-    /// Flushes the disks of `mask` from which a crash could bring back an object that their indexes have lost.
+    /// Flushes each disk in `mask` that has dropped objects from its index since its last flush, so that a crash cannot bring those objects
+    /// back.
     pub(super) async fn flush_drops(&self, mask: u64) -> Result<(), CacheError> {
         let work: Vec<_> = self
             .among(mask)
@@ -164,7 +167,8 @@ impl Disks {
         Placed { home, others: (claimants | by_rank.bit) & !home.bit, _upload: upload }
     }
 
-    /// Chooses the disk for a new kept object, among those on which its keep has claimed space. `None`: there is no such claim.
+    /// Chooses the disk for a new kept object, among the disks on which a keep has reserved space for `key`. Returns `None` if no disk has
+    /// such a reservation.
     fn home_of_kept(&self, key: &str) -> Option<&DiskSlot> {
         let claims = self
             .active()
@@ -174,7 +178,7 @@ impl Disks {
         ranked.max_by(|first, other| first.0.total_cmp(&other.0)).map(|(_, slot)| slot)
     }
 
-    /// Removes a key from the other disks. Returns once no crash can bring the key back on another disk than its home.
+    /// Durably removes `key` from all disks except `placed.home`.
     async fn clear_others(&self, key: &str, placed: &Placed<'_>) -> Result<(), CacheError> {
         let mut work = Vec::new();
         for slot in self.among(placed.others) {
@@ -212,8 +216,8 @@ impl Disks {
         self.highest(key, self.active().filter(|slot| self.rank(key, slot) < rank))
     }
 
-    /// The disk that has a known object. Uses only the index, because the purge rules of one disk must not judge the
-    /// description of another.
+    /// Finds the disk that stores the previously opened object `known`. Checks only the indexes, because one disk's purge rules are not
+    /// valid for another disk's objects.
     fn slot_of(&self, known: &Known) -> Option<&DiskSlot> {
         self.active().find(|slot| slot.catalog().index.find(known.0.hash).is_some())
     }

@@ -1,4 +1,4 @@
-//! [`DiskPolicy`]: what the user of a set of disks decides about kept objects.
+//! [`DiskPolicy`]: how a multi-disk cache treats kept objects when disks leave and return.
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -11,16 +11,18 @@ use crate::error::CacheError;
 use crate::format::keep::Keep;
 use crate::read::Object;
 
-/// How a set treats disks that have been away.
+/// How a multi-disk cache treats a disk that returns after an absence.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct DiskPolicy {
-    /// Chooses the objects that stay on a disk that returns, from the keeps on that disk and the present ones. The disk has missed purges,
-    /// so a purge of a kept object must change its keep first. By default, the objects of unchanged keeps stay.
+    /// Builds the predicate that selects which objects survive on a returning disk. The arguments are the keeps stored on that disk and the
+    /// current keeps. By default, objects of unchanged keeps survive. The disk has missed purges, so purging a kept object must first
+    /// change its keep.
     pub spared: fn(&[Keep], &[Keep]) -> SpareTest,
-    /// Whether an object only says that the real one is missing. It gives way to an older version on a disk that returns.
+    /// Returns whether an object is only a placeholder for a missing object. If a returning disk has the real object, that object replaces
+    /// the placeholder although it is older.
     pub is_stopgap: fn(&Object) -> bool,
-    /// Whether the keeps are also recorded elsewhere, so that the set may start without all disks that had them.
+    /// Whether the keeps are also recorded outside the cache. If so, the cache may start even if every disk that stored them is missing.
     pub has_other_record: bool,
     /// The function that opens a disk. The simulator replaces it.
     pub(crate) open: fn(CacheBuilder) -> BoxFuture<'static, Result<RawDiskCache, CacheError>>,

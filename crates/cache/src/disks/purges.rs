@@ -1,4 +1,4 @@
-//! The purges that are under way on several disks. The observer hears of each once, when the last disk has applied it.
+//! Tracks purges in progress on several disks, so that the observer is notified only once, when the last disk has applied the purge.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -29,7 +29,7 @@ pub(super) struct PurgeGuard<'a> {
     number: u64,
 }
 
-/// The observer of one disk.
+/// Forwards one disk's events to the shared observer. A purge is forwarded only by the last disk that applies it.
 #[derive(Debug)]
 struct DiskObserver {
     source: u64,
@@ -38,7 +38,7 @@ struct DiskObserver {
 }
 
 impl PendingPurges {
-    /// The observer for a further disk, and the number by which [`Self::begin`] knows that disk.
+    /// Wraps `observer` for a newly opened disk. Also returns the ID that identifies this disk in calls to [`Self::begin`].
     pub(super) fn observe(
         self: &Arc<Self>,
         observer: Arc<dyn Observer>,
@@ -63,7 +63,8 @@ impl PendingPurges {
         })
     }
 
-    /// Notes that a disk has applied a purge. Returns whether no other disk is awaited, which also holds once the caller has left.
+    /// Records that the disk `source` has applied the purge `what`. Returns `true` if it was the last disk to do so, or if the purge is no
+    /// longer tracked because its caller stopped waiting.
     fn is_last(&self, source: u64, what: &Purge) -> bool {
         let mut under_way = self.under_way.lock();
         let found = under_way

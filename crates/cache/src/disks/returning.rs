@@ -15,17 +15,17 @@ use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::error::CacheError;
 use crate::format::keep::Keep;
 
-/// The set that a disk is about to join.
+/// The state of the multi-disk cache that is needed to bring a joining disk up to date.
 pub(super) struct JoinContext<'a> {
-    /// The keeps in force.
+    /// The current keeps, which the joining disk must adopt.
     pub(super) keeps: &'a [Keep],
     pub(super) purges: &'a Arc<PendingPurges>,
     pub(super) policy: DiskPolicy,
 }
 
 impl JoinContext<'_> {
-    /// Drops the objects that a disk may not serve after an absence, and gives the disk a new number. Also returns the
-    /// keys that it still has.
+    /// Prepares a returning disk for use: removes objects that may have been purged or replaced during its absence, and assigns a new disk
+    /// ID. Returns the disk and its remaining keys.
     pub(super) async fn take_back(
         &self,
         mut disk: FoundDisk,
@@ -57,8 +57,8 @@ impl JoinContext<'_> {
         Ok((disk, keys))
     }
 
-    /// Gives a disk exactly the keeps in force. Every disk needs them, because it may be the only one that is there
-    /// when another returns.
+    /// Replaces the keeps on `slot` with the current keeps. Every disk stores all keeps, because it may be the only disk present when an
+    /// outdated disk returns.
     pub(super) async fn copy_keeps(&self, slot: &DiskSlot) -> Result<(), CacheError> {
         for keep in self.keeps {
             if !slot
@@ -82,7 +82,7 @@ impl JoinContext<'_> {
     }
 }
 
-/// The keeps that any of these disks has, by name.
+/// Reads the keeps of all `slots`, sorted and deduplicated by name.
 pub(super) async fn keeps_of(slots: Vec<&DiskSlot>) -> Result<Vec<Keep>, CacheError> {
     let mut keeps = BTreeMap::new();
     for slot in slots {
@@ -96,7 +96,8 @@ pub(super) async fn keeps_of(slots: Vec<&DiskSlot>) -> Result<Vec<Keep>, CacheEr
     Ok(keeps.into_values().collect())
 }
 
-/// Whether a disk has the latest version of a key. Removes earlier ones from the others: spares, and those of another disk that was away.
+/// Returns whether `slot` has a newer version of `key` than all `others`. Removes the older versions that it finds on `others`, such as
+/// backup copies or leftovers on another returning disk.
 async fn prevails(
     slot: &DiskSlot,
     others: &[&DiskSlot],
@@ -121,8 +122,8 @@ async fn prevails(
     Ok(true)
 }
 
-/// The sort key of a key's version on one disk: the time of its store, and `false` for a spare, which so sorts before
-/// its original. `None`: the disk has no object, or only a stopgap.
+/// Returns `(stored_ms, is_original)` for the object under `key`, to compare its versions on different disks. A backup copy thus sorts
+/// before its original. Returns `None` if the disk has no object, or only a [placeholder](DiskPolicy::is_stopgap).
 async fn recency(
     slot: &DiskSlot,
     key: &str,

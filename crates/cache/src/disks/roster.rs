@@ -1,7 +1,7 @@
 //! The roster: which disks belong together, and which have left. Each disk has a copy in its superblock.
 //!
-//! A disk that returns gets a new number, so a number that has left never belongs to the set again. Rosters therefore need no order:
-//! whatever any copy says has left, has left.
+//! A returning disk gets a new ID, so a departed ID never becomes a member again. Copies of the roster can therefore be merged in any
+//! order: an ID has departed if any copy says so.
 use std::io::{self, IoSliceMut, Write as _};
 use std::path::Path;
 
@@ -11,33 +11,34 @@ use crate::format::superblock::Superblock;
 use crate::format::{BLOCK_BYTES, FieldReader, FormatError};
 use crate::open::write_superblock;
 
-/// Limit on the departed disks that a roster remembers. An earlier one counts as foreign, so its objects are not served either.
+/// Maximum number of former member disks that are remembered. A forgotten disk is treated as part of another cache, so its stale objects
+/// are still not served.
 const MAX_DEPARTED: usize = 400;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Roster {
     /// The value of [`super::Disks::secret`].
     pub(super) secret: [u8; 16],
-    /// The numbers of the disks in use, in their order.
+    /// The IDs of the disks in use, in order.
     pub(super) members: Vec<u64>,
-    /// The numbers of the disks that have missed changes, the latest one last.
+    /// The IDs of the disks that have left the set and so missed changes, in order of departure.
     pub(super) departed: Vec<u64>,
-    /// The number of the disk that holds this copy. `None`: the disk still has the number that it got when it was formatted.
+    /// The ID of the disk that stores this copy of the list. `None`: the disk still has the ID that it got when it was formatted.
     pub(super) disk_id: Option<u64>,
-    /// When the last keep of the disks ends, in milliseconds since the Unix epoch. 0: they have none. Set only in the
-    /// witness file.
+    /// When the last keep expires, in milliseconds since the Unix epoch, or 0 if there are no keeps. Set only in the copy that
+    /// [`Self::write_file`] stores outside the disks.
     pub(super) kept_until_ms: u64,
 }
 
 impl Roster {
-    /// Merges another copy of the roster into this one. Its members count as those of this one, so
-    /// [`Self::with_members`] notices if they are missing.
+    /// Adds the member and departed disks of `other` to this list. A later [`Self::with_members`] then marks a missing member of either
+    /// list as departed.
     pub(super) fn merge(&mut self, other: &Self) {
         add_new(&mut self.members, &other.members);
         add_new(&mut self.departed, &other.departed);
     }
 
-    /// A roster with these members, in which all other present members count as departed.
+    /// Returns a copy with `members` as its member disks. Previous members that are not in `members` are marked as departed.
     pub(super) fn with_members(&self, members: Vec<u64>) -> Self {
         let mut departed = self.departed.clone();
         add_new(&mut departed, self.members.iter().filter(|id| !members.contains(id)));
@@ -69,12 +70,13 @@ impl Roster {
         written.map_err(|source| cache.io_error("writing the list of disks", source))
     }
 
-    /// Reads the roster from the witness file, which has no secret. `None`: the file is missing or unreadable. Blocks.
+    /// Reads the copy of the disk list that [`Self::write_file`] wrote. Returns `None` if the file is missing or unreadable. Blocks.
     pub(super) fn read_file(path: &Path) -> Option<Self> {
         Self::decode(&std::fs::read(path).ok()?).ok()
     }
 
-    /// Replaces the witness file. Makes its folder and none above, because that may be a mount point without its disk. Blocks.
+    /// Atomically writes an extra copy of the disk list to `path`, with `secret` zeroed. Creates the parent directory but no higher ones,
+    /// because those may belong on a disk that is not mounted. Blocks.
     pub(super) fn write_file(&self, path: &Path) -> io::Result<()> {
         let path = std::path::absolute(path)?;
         let folder = path.parent().unwrap_or(&path);

@@ -1,4 +1,5 @@
-//! Sends slices of several disks. A mapped slice belongs to a disk by its address, and any disk can send a frame.
+//! Sends cached bytes from several disks. A memory-mapped slice is sent by the disk whose mapping contains it. Any disk can send from the
+//! shared in-memory body cache.
 use std::io::{self, IoSlice};
 
 use bytes::Bytes;
@@ -48,7 +49,7 @@ impl Disks {
         slot.cache.send_verified(object, socket, &slices[..end], way)
     }
 
-    /// A verified copy of a mapped slice, or of its first part. `object` is as for [`Self::send_verified`].
+    /// Copies and verifies a memory-mapped `slice`; may return only a prefix. `object` is as for [`Self::send_verified`].
     pub fn copy_mapped(
         &self,
         object: Option<Object>,
@@ -61,7 +62,8 @@ impl Disks {
         async move { copying.ok_or(CacheError::Closed)?.await }
     }
 
-    /// The manager that chooses the way for an object, and so has to learn its cost. All have the same settings.
+    /// Returns the zero-copy manager of `object`'s disk, or of the first disk for `None`. That manager chooses how the object is sent, so
+    /// measured costs must be reported to it. All disks have the same settings.
     #[inline]
     pub fn zero_copy<'a>(&'a self, object: Option<&'a Object>) -> &'a ZeroCopyManager {
         match object {

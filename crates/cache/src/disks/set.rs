@@ -16,15 +16,16 @@ use crate::error::CacheError;
 use crate::read::Object;
 use crate::state::catalog::Catalog;
 
-/// Limit on the disks that a set opens while it exists.
+/// Maximum number of disks that one [`Disks`] can open over its lifetime, including disks that have since failed.
 #[doc(hidden)]
 pub const MAX_DISKS: usize = 64;
 
-/// A function that ranks a disk for a key, from the disk's number and weight. The disk of the highest rank gets the key.
+/// A placement function: `(key, disk seed, disk weight) -> score`. A new key is stored on the disk with the highest score.
 #[doc(hidden)]
 pub type DiskRankFn = fn(&str, u64, u64) -> f64;
 
-/// One or more caches that act as one. Clones share them. Methods without documentation of their own are those of [`RawDiskCache`].
+/// One or more cache files that act as a single cache. Clones share the state. Undocumented methods behave like the [`RawDiskCache`]
+/// methods of the same name.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Disks(pub(super) Arc<DiskSetState>);
@@ -40,20 +41,21 @@ pub(super) struct DiskSetState {
     active: AtomicU64,
     pub(super) rank: DiskRankFn,
     pub(super) policy: DiskPolicy,
-    /// Held from the choice of a key's disk until an upload there shows that choice to others.
+    /// Held while a disk is chosen for a key and the upload is registered there, so that concurrent writers of the key choose the same
+    /// disk.
     pub(super) placing: Mutex<()>,
     pub(super) purges: Arc<PendingPurges>,
     pub(super) watch: DiskWatch,
     pub(super) secret: [u8; 16],
-    /// The current roster. Locked while a disk joins or leaves.
+    /// The list of current and former member disks. Locked while a disk joins or leaves.
     pub(super) roster: tokio::sync::Mutex<Roster>,
-    /// Held while a keep is changed on one disk after the other.
+    /// Serializes changes to keeps, because each change must be applied to every disk.
     pub(super) keeping: tokio::sync::Mutex<()>,
-    /// The path of the witness, a file with a further copy of the roster.
+    /// The path of a file with an extra copy of the list of member disks.
     pub(super) witness: Option<PathBuf>,
     /// The disks that could not be opened or were given up, with the reasons.
     pub(super) absent: Mutex<Vec<(PathBuf, String)>>,
-    /// The bytes of memory for the frames of all disks together. `None`: the default.
+    /// The size of the in-memory body cache that all disks share, in bytes. `None`: the default.
     pub(super) memory: Mutex<Option<u64>>,
 }
 
@@ -69,18 +71,18 @@ pub struct CacheRevision {
 #[derive(Debug)]
 pub(super) struct DiskSlot {
     pub(super) cache: RawDiskCache,
-    /// A random number that is drawn when the disk is formatted. The disk's rank for each key is computed from it.
+    /// A random number, fixed when the disk is formatted. Passed to the [`DiskRankFn`] that decides which disk stores a key.
     pub(super) seed: u64,
-    /// The disk's number in the roster, which is the seed until the disk returns from an absence.
+    /// The disk's ID in the membership list. Initially equal to `seed`; a disk that returns after an absence gets a new ID.
     pub(super) id: u64,
-    /// The disk's bit in masks of disks.
+    /// The single bit that represents this disk in a bit mask of disks.
     pub(super) bit: u64,
     /// The number by which [`PendingPurges`] knows the disk.
     pub(super) source: u64,
-    /// Held by a write of the roster, which may outlast its caller.
+    /// Serializes writes of the membership list to this disk. The blocking write holds the lock itself, because it may continue after its
+    /// caller has timed out.
     pub(super) recording: Arc<tokio::sync::Mutex<()>>,
-    /// The value of [`Self::drops`] at the last flush that the set asked for. `flushed_errors` is the count of I/O
-    /// errors at that flush.
+    /// The value of [`Self::drops`] at the last [`Self::flush`]. `flushed_errors` is the I/O error count at the same moment.
     pub(super) flushed_drops: AtomicU64,
     pub(super) flushed_errors: AtomicU64,
     /// The number of checks in a row that the disk has failed.
@@ -103,12 +105,12 @@ impl From<RawDiskCache> for Disks {
 }
 
 impl Disks {
-    /// The first disk that was opened. It may have been given up since.
+    /// The first disk that was opened. It may since have been taken out of service.
     pub fn first(&self) -> &RawDiskCache {
         &self.0.first.cache
     }
 
-    /// The disk that has the object of a key. Without an object, it is any disk.
+    /// Returns the disk that stores `key`, or an unspecified disk if the key is not stored.
     #[inline]
     pub fn disk_of(&self, key: &str) -> &RawDiskCache {
         match self.only() {
@@ -117,7 +119,8 @@ impl Disks {
         }
     }
 
-    /// As [`Self::disk_of`], and marks the key's spare as used, which no reader opens.
+    /// As [`Self::disk_of`], but also marks the key's backup copy on another disk as used. Readers never open that copy, so it would
+    /// otherwise be evicted.
     #[inline]
     pub fn disk_to_read(&self, key: &str) -> &RawDiskCache {
         if let Some(only) = self.only() {
@@ -144,8 +147,8 @@ impl Disks {
         self.0.active.load(Ordering::SeqCst)
     }
 
-    /// A value that differs after each store, removal, eviction and purge. It has to be taken before the objects are
-    /// read. Takes no lock.
+    /// Returns a value that changes with each store, removal, eviction and purge. To detect changes reliably, call this before reading the
+    /// objects. Takes no lock.
     pub fn revision(&self) -> CacheRevision {
         let arrangement = self.arrangement();
         let changes = self.active().map(|slot| {
@@ -156,7 +159,7 @@ impl Disks {
         CacheRevision { arrangement, changes: changes.sum() }
     }
 
-    /// Whether the set has one disk, and knows of no other one that it has had.
+    /// Whether the cache has exactly one disk, and no record of any former disk.
     pub fn has_been_alone(&self) -> bool {
         self.only().is_some() && !self.has_lost_disk()
     }
@@ -166,7 +169,7 @@ impl Disks {
         !self.0.roster.try_lock().is_ok_and(|roster| roster.departed.is_empty())
     }
 
-    /// The unfinished operations of all disks in use.
+    /// Returns the stall detector, which tracks pending operations on all disks in use.
     pub fn watch(&self) -> &DiskWatch {
         &self.0.watch
     }
@@ -226,7 +229,7 @@ impl Disks {
         self.0.watch.follow(self.each().map(RawDiskCache::disk_watch).collect());
     }
 
-    /// The disk of a set that has never had another one.
+    /// Returns the only disk, or `None` if a second disk has joined since the cache was opened.
     #[inline]
     pub(super) fn only(&self) -> Option<&RawDiskCache> {
         if self.0.is_several.load(Ordering::SeqCst) { None } else { Some(&self.0.first.cache) }
@@ -259,7 +262,8 @@ impl Disks {
         self.active().filter(|slot| test(slot.catalog())).fold(0, |mask, slot| mask | slot.bit)
     }
 
-    /// The disk that ranks highest for a key among `holders`, or among all if there are none.
+    /// Returns the disk with the highest placement score for `key` among the bit mask `holders`. If `holders` is 0, chooses among all disks
+    /// in use.
     pub(super) fn home(&self, key: &str, holders: u64) -> &DiskSlot {
         let mask = if holders == 0 { self.arrangement() } else { holders };
         let mut slots = self.among(mask);
@@ -311,7 +315,7 @@ impl DiskSlot {
         self.cache.info().capacity
     }
 
-    /// The bytes that keeps claim on this disk for the stem that covers a key.
+    /// The bytes that keeps reserve on this disk for the key prefix that covers `key`, or 0 if no keep covers `key`.
     pub(super) fn claim_for(&self, key: &str) -> u64 {
         let catalog = self.catalog();
         let Some(table) = catalog.keep_table() else {
@@ -325,8 +329,8 @@ impl DiskSlot {
         Arc::ptr_eq(object.reads(), &self.cache.engine().reads)
     }
 
-    /// A count that grows when an object leaves the index before the journal says so: a damaged one, or one for which
-    /// the index has no room.
+    /// The number of objects dropped because of a checksum failure or a full index. Such removals may reach the journal late, so a change
+    /// in this count calls for a flush.
     pub(super) fn drops(&self) -> u64 {
         let counters = &self.catalog().counters;
         counters.checksum_failures.read() + counters.index_evictions.read()
@@ -347,7 +351,7 @@ impl DiskSlot {
     }
 }
 
-/// Does the work of several disks side by side, and all of it even if some fails.
+/// Runs all futures concurrently to completion, even if some fail. Returns their results, or the first error.
 pub(super) async fn side_by_side<T, F: Future<Output = Result<T, CacheError>>>(
     work: Vec<F>,
 ) -> Result<Vec<T>, CacheError> {

@@ -37,7 +37,7 @@ impl Disks {
         self.sum(|disk| disk.info().capacity)
     }
 
-    /// The limit on an object's length in bytes. It is that of the smallest disk, because any disk may get the object.
+    /// The maximum object size in bytes: the lowest limit among the disks, because an object may be placed on any disk.
     pub fn max_object(&self) -> u64 {
         match self.only() {
             Some(only) => only.info().max_object,
@@ -96,7 +96,8 @@ impl Disks {
         self.first().memory_stats()
     }
 
-    /// Sets the memory that the disks share. `None`: the default for those in use, now and whenever one joins or leaves.
+    /// Sets the size of the in-memory body cache that the disks share. `None` selects a default, which is recomputed whenever a disk joins
+    /// or leaves.
     pub fn set_memory(&self, bytes: Option<u64>) {
         *self.0.memory.lock() = bytes;
         self.apply_memory_setting();
@@ -122,7 +123,7 @@ impl Disks {
         in_use.chain(absent).collect()
     }
 
-    /// Checks [`RawDiskCache::presence`] of each disk, and calls `note` with its path, the last result and the new one.
+    /// Checks [`RawDiskCache::presence`] for each disk, and calls `note(path, previous, current)` with the result.
     pub async fn look_for_files(
         &self,
         note: fn(&std::path::Path, Presence, Presence),

@@ -1,4 +1,4 @@
-//! Decides at a start which disks are up to date, and which keeps hold. Changes nothing.
+//! Decides at startup which disks are up to date and which keeps are valid. Changes nothing.
 use std::cmp::Reverse;
 use std::path::Path;
 
@@ -8,9 +8,9 @@ use super::roster::Roster;
 use crate::error::CacheError;
 use crate::format::keep::Keep;
 
-/// The rosters found at a start, from which the state of each disk is judged.
+/// The disk membership lists found at startup, used to decide which disks are outdated.
 pub(super) struct RosterEvidence<'a> {
-    /// All copies of the roster, merged.
+    /// The union of all copies of the disk membership list.
     pub(super) known: &'a Roster,
     pub(super) witnessed: &'a Roster,
     pub(super) witness: &'a Path,
@@ -21,7 +21,8 @@ impl RosterEvidence<'_> {
         self.known.departed.contains(&disk.slot.id)
     }
 
-    /// Whether a disk of the last run is there. It has another number if it has returned while another witness was in use.
+    /// Whether `found` includes a disk that continues the previous run: either a member from that run, or an up-to-date disk that lists
+    /// such a member. The second case covers a disk that got a new ID while the node used another data directory.
     pub(super) fn has_successor(&self, found: &[FoundDisk]) -> bool {
         let continues = |disk: &FoundDisk, id: u64| {
             disk.slot.id == id || !self.has_left(disk) && disk.knows(id)
@@ -29,7 +30,8 @@ impl RosterEvidence<'_> {
         found.iter().any(|disk| self.witnessed.members.iter().any(|id| continues(disk, *id)))
     }
 
-    /// The disk by which the others are judged: one that the witness knows, or else one with keeps, or else one of the largest set.
+    /// Chooses the reference disk, whose membership list decides which other disks belong to the cache. Prefers a member from the previous
+    /// run, then a disk with keeps, then the disk that lists the most other disks in `found`. Empty and departed disks are never chosen.
     pub(super) fn anchor<'a>(&self, found: &'a [FoundDisk]) -> Option<&'a FoundDisk> {
         let used = found
             .iter()
@@ -42,7 +44,7 @@ impl RosterEvidence<'_> {
         })
     }
 
-    /// For each disk whether its objects may have missed purges.
+    /// Returns one flag per disk in `found`, which is true if that disk may have missed purges.
     pub(super) fn outdated(&self, found: &[FoundDisk]) -> Result<Vec<bool>, CacheError> {
         let anchor = self.anchor(found);
         let judge = |(at, disk): (usize, &FoundDisk)| {
@@ -56,7 +58,8 @@ impl RosterEvidence<'_> {
         found.iter().enumerate().map(judge).collect()
     }
 
-    /// The keeps in force. An error if a disk with keeps has returned, and no disk can say what was purged meanwhile.
+    /// Determines the valid keeps from the disks in `found`. Fails if a disk with keeps has returned, and no other disk can show what was
+    /// purged during its absence.
     pub(super) async fn keeps(&self, found: &[FoundDisk]) -> Result<Vec<Keep>, CacheError> {
         let anchor = self.anchor(found);
         let (mut returned, mut current): (Vec<_>, Vec<_>) =
@@ -92,8 +95,8 @@ impl RosterEvidence<'_> {
     }
 }
 
-/// Whether the history of `disk` continues that of the departed disk `left`. If `left` has run without a member of
-/// `disk`'s set, the two histories have forked.
+/// Whether `disk` has seen every change that the departed disk `left` has seen. False if `disk` never knew `left`, or if their histories
+/// have diverged because `left` was used without one of `disk`'s members.
 fn has_outlived(disk: &FoundDisk, left: &FoundDisk) -> bool {
     let mut missed = left.roster.iter().flat_map(|roster| &roster.departed);
     disk.roster.as_ref().is_some_and(|roster| {

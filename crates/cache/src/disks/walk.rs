@@ -3,8 +3,8 @@ use crate::error::CacheError;
 use crate::list::iter::ObjectIter;
 use crate::meta::ObjectMeta;
 
-/// An [`ObjectIter`] over all disks. The disks take turns in the order of their hashes, so one cursor holds for all,
-/// also after one has joined or left.
+/// An [`ObjectIter`] over all disks. Entries are merged in key hash order, so a single cursor works for all disks, even after a disk joins
+/// or leaves.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct DiskWalk {
@@ -40,7 +40,7 @@ impl DiskWalk {
         self.cursor
     }
 
-    /// The index of the disk's walk whose next entry has the lowest hash.
+    /// Returns the index in `walks` of the iterator whose next key hash is lowest, or `None` if all iterators are exhausted.
     fn lowest(&mut self) -> Option<usize> {
         let next = self.walks.iter_mut().enumerate();
         next.filter_map(|(at, walk)| Some((walk.next_hash()?, at))).min().map(|(_, at)| at)

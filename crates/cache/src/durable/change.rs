@@ -12,7 +12,7 @@ use crate::state::claim::{BodyClaim, NewPart};
 use crate::state::description::Description;
 use crate::state::rules::{PurgeTally, UploadTicket};
 
-/// The current extent that a key must have for a change to take effect.
+/// The precondition of an index change: the location that the key must currently point to. `Is(None)` requires the key to be absent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ExpectedExtent {
     Any,
@@ -36,20 +36,20 @@ pub(crate) type CommitReply = oneshot::Sender<Result<CommitOutcome, CacheError>>
 /// A change to the index.
 #[derive(Debug)]
 pub(crate) enum IndexChange {
-    /// Points a key to a new extent. `upload` is dropped when the change is rejected, or after the object is in the
-    /// index. Until then, a purge covers it.
+    /// Points a key to a newly written object. `upload` lets concurrent purges cover the object, and is held until the object is in the
+    /// index or the change is rejected.
     Insert {
         description: Arc<Description>,
         current: ExpectedExtent,
         upload: UploadTicket,
-        /// The new parts of the object's body, if any. The last of them are committed with the object.
+        /// The newly written parts of a large body, if any. Parts that are not in the index yet are committed together with the object.
         claim: Option<BodyClaim>,
         /// Whether the new object takes over the body of the object that it replaces.
         renews: bool,
     },
-    /// Inserts parts of a body whose record is committed later, or a blob.
+    /// Inserts parts of a large body before the object itself is committed. Also used for the cache's internal data.
     Parts(Vec<NewPart>),
-    /// Removes parts whose record is gone, by their hashes.
+    /// Removes the body parts of an object that no longer exists, by their key hashes.
     DropParts(Vec<u64>),
     Move {
         hash: u64,
@@ -66,7 +66,7 @@ pub(crate) enum IndexChange {
         seq: u64,
         first: u32,
     },
-    /// Puts a purge rule in force. The committer sets the generation of the rule.
+    /// Activates a prefix or tag purge. The committer assigns `rule.generation`, the purge's sequence number.
     Purge {
         rule: PurgeRule,
         tally: Arc<PurgeTally>,
@@ -74,7 +74,7 @@ pub(crate) enum IndexChange {
 }
 
 impl IndexChange {
-    /// A change that only forces a flush of all earlier ones. It removes a key that no object has.
+    /// Creates a no-op change that forces all earlier changes to be flushed. It removes a key that cannot exist.
     pub(crate) fn flush(catalog: &Catalog) -> Self {
         Self::Remove {
             hash: catalog.hash("\0flush"),
@@ -96,16 +96,18 @@ impl IndexChange {
 /// did so, a later store of the key could be reported first, and a cancelled caller would lose the event.
 #[derive(Debug)]
 pub(crate) enum RemovalCause {
-    /// The object is covered by a purge that is durable and was reported.
+    /// Background cleanup after a prefix or tag purge. The purge itself is already durable, and observers were notified of it.
     Swept,
-    /// The caller no longer uses the key. Neither flushed nor reported.
+    /// The caller no longer needs the object. The removal does not flush the journal, and observers are not notified.
     Discarded,
-    /// One of the object's parts is evicted. Reported, but not flushed, because the rest of the object is a miss after a crash.
+    /// The object is evicted because a part of its body is. Observers are notified. The journal is not flushed, because an incomplete
+    /// object is still a miss if a crash brings it back.
     Evicted { key: String },
-    /// A removal or purge by a client has failed, and is repeated. Flushed, but not reported, because the client got an error.
+    /// The retry of a client's failed removal or purge. The journal is flushed. Observers are not notified, because the client got an
+    /// error.
     Overdue,
-    /// A client removes the key. `live`: a readable object was found.
+    /// A client removes the key. `live` is true if the key had a readable object.
     Removed { key: String, live: bool },
-    /// A client purges the key. `live`: an object that lists show was found.
+    /// A client purges the key. `live` is true if the key had an object that appears in listings.
     Purged { key: String, live: bool },
 }

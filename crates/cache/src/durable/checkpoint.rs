@@ -17,7 +17,8 @@ use crate::format::location::Location;
 use crate::format::units::BLOCK_BYTES;
 use crate::segment::reserve::SegmentAllocator;
 
-/// If only marks of use have changed, a checkpoint waits one more [`INTERVAL`] for this many entries of the index.
+/// Makes checkpoints of a large index less frequent when only use counts have changed. Such a checkpoint is delayed by
+/// `entries / ENTRIES_PER_ROUND` times [`INTERVAL`].
 const ENTRIES_PER_ROUND: u64 = 1 << 20;
 
 /// The longest time between two checkpoints while anything changes.
@@ -26,7 +27,7 @@ const INTERVAL: Duration = Duration::from_mins(1);
 /// Delay before a failed checkpoint is tried again.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// Bytes of pages that one call writes.
+/// The size of the buffer in which checkpoint pages are collected for one write, in bytes.
 const WRITE_BYTES: usize = 1 << 20;
 
 /// The checkpoint thread: returns once the journal is stopped.
@@ -45,7 +46,7 @@ pub(crate) fn run(durable: &DurableState) {
     }
 }
 
-/// Whether a checkpoint would save anything. `rounds` counts the calls since the last one.
+/// Decides whether to write a checkpoint now. Updates `rounds`, the number of calls since the last checkpoint.
 fn is_wanted(durable: &DurableState, rounds: &mut u64) -> bool {
     let catalog = &durable.catalog;
     // A checkpoint also drops the rules of purges whose sweep has ended, so it may be needed without any new change.
@@ -57,7 +58,7 @@ fn is_wanted(durable: &DurableState, rounds: &mut u64) -> bool {
     is_wanted
 }
 
-/// Writes one checkpoint into the slot of the older one, while the cache is in use.
+/// Writes a checkpoint while the cache is in use, overwriting the older of the two stored checkpoints.
 pub(crate) fn write(durable: &DurableState) -> io::Result<()> {
     // The index may have parts whose record is not committed yet. If the process is killed, the next start searches for
     // them.

@@ -1,11 +1,11 @@
-//! The position of the journal's ring, and how the committer and the checkpoints wait for each other.
+//! Tracks the used range of the journal's ring buffer, and coordinates the committer with the checkpoint thread.
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-/// Blocks kept free between the head and the oldest needed block.
+/// The number of blocks kept free between the journal's write position and the oldest block that recovery still needs.
 const MARGIN_BLOCKS: u64 = 16;
 /// How long the journal may wait for checkpoints to make room.
 const ROOM_WAIT: Duration = Duration::from_secs(30);
@@ -21,13 +21,14 @@ pub(crate) struct ResumePoint {
     pub(crate) newest: u64,
     /// The number of the newest checkpoint.
     pub(crate) number: u64,
-    /// Whether blocks of an interrupted run lie ahead. Both checkpoints must then be rewritten before the journal is.
+    /// Whether the existing journal cannot simply be continued, for example because an interrupted write left stray blocks after its end.
+    /// If so, both checkpoints must be rewritten before the next journal write.
     pub(crate) gap: bool,
     /// Whether changes may be missing in the middle of the journal, so that no entry of the index can be trusted.
     pub(crate) lost: bool,
 }
 
-/// The position of the journal's ring.
+/// Tracks the write position of the journal's ring buffer, and the blocks that checkpoints still need.
 #[derive(Debug)]
 pub(crate) struct Journal {
     pub(crate) epoch: u64,
@@ -80,7 +81,8 @@ impl Journal {
         self.head.store(head, Ordering::Release);
     }
 
-    /// Notes that a checkpoint that starts at `start` is on the medium. The one before it is now the oldest.
+    /// Records that checkpoint `number`, whose replay begins at journal block `start`, is durable. Journal blocks from before the previous
+    /// checkpoint can now be reused.
     pub(crate) fn checkpointed(&self, number: u64, start: u64) {
         let mut retention = self.retention.lock();
         retention.number = number;
@@ -94,7 +96,7 @@ impl Journal {
         self.retention.lock().number + 1
     }
 
-    /// Waits until a checkpoint is requested. `false`: it is time to stop.
+    /// Waits until a checkpoint is requested or `at_most` has passed. Returns `false` if the checkpoint thread must stop.
     pub(crate) fn wait_until_wanted(&self, at_most: Duration) -> bool {
         let deadline = Instant::now() + at_most;
         let mut retention = self.retention.lock();
@@ -113,14 +115,13 @@ impl Journal {
         self.moved.notify_all();
     }
 
-    /// Whether a checkpoint is useful: there were changes since the newest one, or the journal is full until the oldest
-    /// one is replaced.
+    /// Whether a new checkpoint is needed, because the journal has grown since the last checkpoint or is full.
     pub(crate) fn is_behind(&self) -> bool {
         let retention = self.retention.lock();
         self.head() > retention.newest || retention.full
     }
 
-    /// Ends the checkpoint thread's waiting.
+    /// Wakes the checkpoint thread and tells it to stop.
     pub(crate) fn stop(&self) {
         self.retention.lock().stop = true;
         self.moved.notify_all();

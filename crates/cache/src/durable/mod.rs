@@ -1,4 +1,4 @@
-//! The order of changes, and how it survives a crash.
+//! Orders index changes and makes them crash-safe: the journal, checkpoints and recovery.
 pub(crate) mod change;
 pub(crate) mod checkpoint;
 pub(crate) mod commit;

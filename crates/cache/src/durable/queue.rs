@@ -15,12 +15,12 @@ pub(crate) struct QueuedChange {
     pub(super) reply: CommitReply,
     /// Keeps the new extent's segment from being reclaimed until the index points to it.
     pub(super) held: Option<HeldSpace>,
-    /// The change's place in the queue. It belongs to the change and not to its caller, who may give up while the
-    /// change is queued.
+    /// The permit that bounds the queue length. Held here rather than by the caller, because the caller may be cancelled while the change
+    /// is still queued.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// The sending end of the committer's queue, and the journal's position.
+/// A handle to the committer, the thread that journals and applies index changes. Holds the queue's sender and the journal position.
 #[derive(Debug)]
 pub(crate) struct Committer {
     sender: Sender<QueuedChange>,
@@ -43,7 +43,7 @@ impl QueuedChange {
         drop(self.reply.send(Err(error)));
     }
 
-    /// A change of the committer's own, for which no caller waits.
+    /// Wraps an internally generated change whose result is discarded.
     pub(super) fn unanswered(change: IndexChange) -> Self {
         Self { change, reply: oneshot::channel().0, held: None, _permit: None }
     }
@@ -57,8 +57,8 @@ impl std::fmt::Debug for QueuedChange {
 
 /// Limit on the changes that callers may have under way.
 const MAX_CHANGES: usize = 1024;
-/// Limit on the changes that [`Committer::commit_together`] has in the queue. It is below the size of the queue, so that
-/// network threads need not wait for a place.
+/// Maximum number of changes that [`Committer::commit_together`] queues at a time. Less than the queue's capacity, so that network threads
+/// do not block on a full queue.
 const MAX_TOGETHER: usize = 256;
 
 impl Committer {

@@ -8,8 +8,8 @@ use crate::keys::KeyIndex;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 
-/// The state with which the committer and the checkpoints bring changes of the catalog to the disk. It reads no object,
-/// so it never waits for a reader or for space.
+/// The state shared by the committer and checkpoint threads, which persist index changes. These threads read no objects, so they never wait
+/// for readers or for free space.
 #[derive(Debug)]
 pub(crate) struct DurableState {
     pub(crate) disk: Arc<Disk>,

@@ -1,16 +1,17 @@
-//! The allowance for copies of used objects, which bounds the bytes that eviction adds to the writes.
+//! Limits write amplification: the bytes that eviction may copy to save recently used objects.
 use crate::format::units::CHUNK_BYTES;
 
-/// A token bucket of bytes. It starts full, so that a hot set can be saved from the first scan.
+/// A token bucket that limits how many bytes eviction may copy to save recently used objects. It starts full, so that hot objects survive
+/// the first scan.
 #[derive(Debug)]
 pub(super) struct CopyAllowance {
     bytes: u64,
     full: u64,
 }
 
-/// The allowance grows by this percentage of the evicted bytes.
+/// The refill rate of the [`CopyAllowance`] token bucket, as a percentage of the evicted bytes.
 const RATE_PERCENT: u64 = 2;
-/// The greatest allowance, as a percentage of the cache's capacity.
+/// The size of the [`CopyAllowance`] token bucket, as a percentage of the cache's capacity.
 const FULL_PERCENT: u64 = 25;
 
 impl CopyAllowance {
@@ -19,12 +20,13 @@ impl CopyAllowance {
         Self { bytes: full, full }
     }
 
-    /// Notes that a segment of `bytes` bytes is evicted.
+    /// Refills the token bucket for the eviction of a segment of `bytes` bytes.
     pub(super) fn earn(&mut self, bytes: u64) {
         self.bytes = self.full.min(self.bytes + bytes * RATE_PERCENT / 100);
     }
 
-    /// Whether `bytes` bytes may be copied to keep an object of `object_bytes` bytes that has `uses` marks of use.
+    /// Tries to take `bytes` from the token bucket, to save an object from eviction by copying. `object_bytes` is the object's full size,
+    /// and `uses` is its use count (0 to 3). Returns whether the copy is allowed.
     pub(super) fn spend(&mut self, bytes: u64, object_bytes: u64, uses: u64) -> bool {
         // The less a copy promises, the more of the allowance it must leave to others.
         let is_small = object_bytes < CHUNK_BYTES as u64;

@@ -17,14 +17,14 @@ use crate::segment::space::{Segment, SegmentClass};
 use crate::state::description::Description;
 use crate::write::pack::PackBuffer;
 
-/// Copies objects for the reclaimer.
+/// Copies surviving objects out of a segment before the segment is freed.
 pub(crate) struct Evacuator<'a> {
     eviction: &'a Arc<EvictionContext>,
-    /// Small objects on their way to another segment.
+    /// The write buffer that batches the copies of small objects.
     pack: PackBuffer,
 }
 
-/// An object that was copied and not yet moved in the index.
+/// An object that was copied, but whose index entry still points to the old location.
 struct Copied {
     hash: u64,
     from: Location,
@@ -39,8 +39,9 @@ impl<'a> Evacuator<'a> {
         Ok(Self { eviction, pack: PackBuffer::new(&eviction.disk, std::sync::Arc::default())? })
     }
 
-    /// Copies the extents that a segment's turn has chosen. Kept objects go to segments of their own. Others go to a
-    /// segment of the same kind if this is a compaction, and otherwise to the main queue. Extents that do not fit stay.
+    /// Copies the extents in `turn.copies` to other segments, and updates the index. Kept objects go to dedicated segments. Other objects
+    /// go to the main eviction queue, except that compaction leaves large objects in their current queue. Extents are skipped if there is
+    /// no free space.
     pub(super) fn run(&mut self, turn: &SegmentTurn<'_>) {
         let disk = &self.eviction.disk;
         let segment = &turn.segment;
@@ -138,7 +139,8 @@ impl<'a> Evacuator<'a> {
         Ok(Some(Copied { hash, from, to, held, object }))
     }
 
-    /// Whether an object has expired. A part expires with its object, which is dropped first.
+    /// Whether the object stored at `at` has expired. For a part of a large body, checks the owning object, and also removes that object
+    /// from the index if it has expired.
     fn has_expired(&self, description: &Description, at: Location) -> bool {
         let is_over = |description: &Description| {
             description.meta.is_expired(self.eviction.catalog.clock.now_ms())

@@ -1,4 +1,4 @@
-//! Reads the descriptions of a segment's objects. Small objects share reads, because a segment may have 100,000 of them.
+//! Reads the headers of a segment's objects. Reads of small objects are batched, because a segment may hold 100,000 of them.
 use std::sync::Arc;
 
 use crate::evict::EvictionContext;
@@ -11,12 +11,12 @@ use crate::state::description::Description;
 /// Bytes of small objects that are read at once.
 const WINDOW_BYTES: u64 = 256 * 1024;
 
-/// Reads headers of a draining segment, in the order of the file.
+/// A buffered reader for the object headers of a segment that is being evicted. Expects ascending file offsets.
 pub(super) struct HeaderReader<'a> {
     eviction: &'a EvictionContext,
     segment: &'a Segment,
     window: Vec<u8>,
-    /// The bytes of the file whose headers the window should have.
+    /// The file range for which the read buffer `window` was last filled.
     covered: std::ops::Range<u64>,
 }
 
@@ -25,7 +25,7 @@ impl<'a> HeaderReader<'a> {
         Self { eviction, segment, window: Vec::new(), covered: 0..0 }
     }
 
-    /// The description of the extent at a location. `None`: the header is damaged.
+    /// Reads the metadata of the object or body part at `at`. Returns `None` if its header is damaged or unreadable.
     pub(super) fn describe(&mut self, at: Location) -> Option<Arc<Description>> {
         let version = Version { unit: at.unit(), seq: self.segment.seq };
         let known = self.eviction.catalog.descriptions.find(version);

@@ -1,7 +1,8 @@
 //! Finds the objects of a segment that keeps cover, and remembers the segments that are full of them.
 //!
-//! The index has only hashes, so a turn reads the keys from the headers. A segment that is nearly all kept is then *set aside*: it has no
-//! turn, and costs no read, until one of its stems is released or removals have made it sparse.
+//! The index holds only hashes, so eviction must read the keys from the object headers. A segment that is nearly full of kept objects is
+//! then *set aside*: eviction skips it without reading it, until one of its *stems* (kept key prefixes) is released or removals have made
+//! it sparse.
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::state::catalog::Catalog;
 use crate::state::description::Description;
 use crate::state::keeps::{Footprint, KeepTable};
 
-/// A segment is set aside if copying its kept objects would win back at most its size divided by this number.
+/// Eviction skips a segment with kept objects if compacting it would free at most `segment size / SET_ASIDE_PART` bytes.
 const SET_ASIDE_PART: u64 = 16;
 
 /// The segments that are set aside, which eviction skips because they are nearly full of kept objects.
@@ -22,22 +23,22 @@ pub(super) struct KeptSegments<'a> {
     /// The keeps as of the last [`Self::follow_keeps`]. `None`: there were none.
     table: Option<Arc<KeepTable>>,
     by_leader: HashMap<u32, KeptContent>,
-    /// The [weight](Self::weight) of each stem's objects in the segments that are set aside, by the stem's hash.
+    /// The space used under each kept key prefix in the skipped segments, by the prefix's hash. Measured by [`Self::weight`].
     weights: HashMap<u64, u64>,
-    /// The sum of [`Self::excess_of`] over all stems.
+    /// The total space that kept key prefixes use beyond their allowances: the sum of [`Self::excess_of`].
     excess: u64,
-    /// The weight by which stems exceed their declared bytes within the tolerated margin. It counts only once the cache
-    /// has run out of room.
+    /// The total space that kept key prefixes use above their declared sizes, but within the margin that [`Self::excess_of`] allows. Zero
+    /// until the cache runs out of space.
     used_margins: u64,
 }
 
 /// The kept objects of one segment.
 #[derive(Debug, Default)]
 pub(super) struct KeptContent {
-    /// The hash of each stem, with the weight of its objects in the segment.
+    /// `(prefix hash, space used in this segment)` for each kept key prefix. Space is measured by [`KeptSegments::weight`].
     stems: Vec<(u64, u64)>,
     bytes: u64,
-    /// The live bytes of the whole segment when it was set aside.
+    /// The live bytes of the whole segment at the time when it was excluded from eviction.
     live_bytes: u64,
 }
 
@@ -73,8 +74,8 @@ impl<'a> KeptSegments<'a> {
         self.forget_doubtful(&released);
     }
 
-    /// Takes back the room that stems use beyond their declared bytes, as far as the margins of other stems need it.
-    /// Called when a writer waits and no space can be freed.
+    /// Tightens the limit on keeps that use far more space than they declared, so that their segments can be evicted again. The limit drops
+    /// by the space that keeps use within their allowed margins. Called when a writer is waiting and no space can be freed.
     pub(super) fn shed_excess(&mut self) {
         // Readers that pin all other segments are no reason to give up an object.
         if self.excess > self.catalog.keeps.limits.bytes / 16 && self.fill_file() {
@@ -83,7 +84,7 @@ impl<'a> KeptSegments<'a> {
         }
     }
 
-    /// Whether the segments that are set aside take five sixths of the file, which is well above what keeps may claim.
+    /// Whether segments excluded from eviction take more than 5/6 of the file, which is well above the 3/4 that keeps may reserve.
     fn fill_file(&self) -> bool {
         let map = &self.catalog.segments.space.lock().map;
         let segments = self.by_leader.keys().filter_map(|leader| map.segment(*leader));
@@ -117,10 +118,10 @@ impl<'a> KeptSegments<'a> {
         }
     }
 
-    /// Protects the kept objects of a turn.
+    /// Finds the kept objects in the segment that is being evicted, and marks them in `turn` as required to survive.
     ///
-    /// Stems may cover more than was declared, as far as the limit on keeps has room. Beyond that, further objects under such stems are
-    /// ordinary ones, because they could otherwise fill the cache for good.
+    /// A kept key prefix may use more space than was declared while the overall limit on keeps has room. Beyond that, its further objects
+    /// are not protected, because they could otherwise fill the cache permanently.
     pub(super) fn judge(&mut self, turn: &mut SegmentTurn<'_>) -> KeptContent {
         self.forget(turn.segment.first);
         let catalog = self.catalog;
@@ -155,7 +156,7 @@ impl<'a> KeptSegments<'a> {
         KeptContent { stems: stems.into_iter().collect(), bytes, live_bytes }
     }
 
-    /// Whether so much of a segment is kept that it should stay.
+    /// Whether kept objects fill so much of `segment` that eviction should skip it.
     pub(super) fn is_nearly_all(&self, segment: &Segment, content: &KeptContent) -> bool {
         let bytes = u64::from(segment.regions) * self.catalog.layout.region_size;
         content.bytes > 0 && self.gain_beside(segment, content.bytes) <= bytes / SET_ASIDE_PART
@@ -173,7 +174,8 @@ impl<'a> KeptSegments<'a> {
         map.contents.note_changed(leader);
     }
 
-    /// Puts a segment of kept objects on probation, because they were released or have too many others between them.
+    /// Moves a segment of kept objects to the probation queue, where eviction normally begins. Used when its objects are no longer kept, or
+    /// are mixed with too many ordinary objects.
     pub(super) fn demote(&self, leader: u32) {
         let map = &mut self.catalog.segments.space.lock().map;
         if let Some(segment) = map.segment_mut(leader).filter(|segment| segment.kind.is_kept()) {
@@ -186,7 +188,8 @@ impl<'a> KeptSegments<'a> {
         }
     }
 
-    /// The bytes that copying a segment's kept objects would win back. `None`: it is not set aside.
+    /// The bytes that would be freed by copying the kept objects out of `segment`. Returns `None` if `segment` is not one of the segments
+    /// that eviction skips.
     pub(super) fn gain(&self, segment: &Segment) -> Option<u64> {
         let content = self.by_leader.get(&segment.first)?;
         let removed = content.live_bytes.saturating_sub(segment.live_bytes);
@@ -212,8 +215,8 @@ impl<'a> KeptSegments<'a> {
         self.catalog.segments.space.lock().map.contents.note_changed(leader);
     }
 
-    /// Converts a footprint to one number for both limits on keeps. It is the greater of its bytes and its index
-    /// entries, with the entries scaled to the limit on bytes.
+    /// Combines disk usage and index usage into one number, since keeps have a limit on each:
+    /// `max(bytes, entries * (byte limit / entry limit))`.
     fn weight(&self, footprint: Footprint) -> u64 {
         let limits = &self.catalog.keeps.limits;
         footprint.bytes.max(footprint.entries.saturating_mul(limits.bytes / limits.entries.max(1)))
@@ -234,7 +237,8 @@ impl<'a> KeptSegments<'a> {
         self.weight(self.catalog.keeps.limits.footprint(declared.unwrap_or(0)))
     }
 
-    /// The amount by which `weight` exceeds a stem's allowance, which is 125 % of its declared bytes plus four small objects.
+    /// Returns how far the used space `weight` exceeds the allowance of the kept key prefix with the hash `stem`. The allowance is 125 % of
+    /// the declared size, plus room for four small objects.
     fn excess_of(&self, stem: u64, weight: u64) -> u64 {
         let small_object = self.weight(self.catalog.keeps.limits.footprint(0));
         weight.saturating_sub(self.declared_weight(stem) / 4 * 5 + 4 * small_object)

@@ -1,4 +1,4 @@
-//! The order in which segments are freed. It is kept up to date segment by segment, so a choice never looks at all.
+//! The order in which segments are freed. It is updated incrementally, so choosing a segment needs no full scan.
 use std::collections::{BTreeSet, HashMap};
 
 use crate::state::ghosts::QueueSnapshot;
@@ -9,20 +9,20 @@ pub(super) struct SegmentStanding {
     /// The segment's position in the order of eviction. Smaller is older.
     pub(super) age: u64,
     pub(super) is_main: bool,
-    /// Whether the segment is full of kept objects. It is in no queue then.
+    /// Whether the segment is full of kept objects, and therefore in neither eviction queue.
     pub(super) is_set_aside: bool,
     pub(super) bytes: u64,
     pub(super) live_bytes: u64,
-    /// Bytes that copying the segment's live objects should win back.
+    /// The estimated bytes that compacting the segment would free.
     pub(super) gain_bytes: u64,
 }
 
-/// The next step towards free space.
+/// The segments chosen to be freed next, each identified by its first region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ReclaimChoice {
     /// Segments without live objects.
     Dead(Vec<u32>),
-    /// A segment whose live objects are copied, so that nothing is evicted.
+    /// A segment with much dead space. It is compacted, so no object is evicted.
     Sparse(u32),
     /// The oldest segment of a queue.
     Oldest(u32),
@@ -31,11 +31,12 @@ pub(super) enum ReclaimChoice {
 /// The limits within which the next segments to free are chosen.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ChoiceLimits {
-    /// Limit on the dead segments of a choice.
+    /// Maximum number of dead segments (without live objects) to choose at once.
     pub(super) at_most: usize,
-    /// Free bytes for the copies from a sparse segment.
+    /// The free bytes available for compaction. A segment with more live bytes is not compacted.
     pub(super) room: u64,
-    /// While probation has less than this percentage of the used space, the main queue is evicted first.
+    /// The target size of the probation queue (new objects), as a percentage of the used space. Below the target, eviction takes from the
+    /// main queue (reused objects) first.
     pub(super) probation_percent: u64,
 }
 
@@ -43,24 +44,24 @@ pub(super) struct ChoiceLimits {
 #[derive(Debug, Default)]
 pub(super) struct ReclaimOrder {
     standings: HashMap<u32, SegmentStanding>,
-    /// The probation queue and the main queue, each with the age and the leader of its segments.
+    /// The two eviction queues: probation (new objects) and main (reused objects). Each entry is a segment's `(age, first region)`.
     queues: [BTreeSet<(u64, u32)>; 2],
     queue_bytes: [u64; 2],
     dead: BTreeSet<u32>,
-    /// The sparse segments, each as its gain in thousandths and its leader.
+    /// The segments worth compacting, as `(reclaimable share in thousandths, first region)`.
     sparse: BTreeSet<(u64, u32)>,
 }
 
-/// A segment is sparse from this gain on, in thousandths. Each byte gained then costs at most three that are copied.
+/// A segment is worth compacting if that frees at least this many thousandths of it. At most three bytes are then copied per byte freed.
 const SPARSE_PERMILLE: u64 = 250;
-/// The gain in thousandths from which a segment that is set aside counts as sparse. It is lower, because the dead space
-/// would otherwise stay for good.
+/// Replaces [`SPARSE_PERMILLE`] for segments full of kept objects. It is lower because such segments are never evicted, so only compaction
+/// recovers their dead space.
 const SPARSE_KEPT_PERMILLE: u64 = 125;
-/// Limit on the sparse segments that a choice passes over because their objects have no room.
+/// Maximum number of compaction candidates examined in search of one whose live objects fit into the free space.
 const SPARSE_TRIED: usize = 64;
 
 impl ReclaimOrder {
-    /// Enters, changes or removes a segment.
+    /// Inserts or updates the segment that starts at region `leader`. Removes the segment if `standing` is `None`.
     pub(super) fn set(&mut self, leader: u32, standing: Option<SegmentStanding>) {
         if let Some(old) = self.standings.remove(&leader) {
             if self.queues[usize::from(old.is_main)].remove(&(old.age, leader)) {
@@ -83,7 +84,8 @@ impl ReclaimOrder {
         }
     }
 
-    /// Chooses among the segments for which `is_idle` holds: dead ones, else the sparsest, else the oldest.
+    /// Chooses what to free next among the segments for which `is_idle` returns `true`. Prefers segments without live objects, then the
+    /// best candidate for compaction, then the oldest segment.
     pub(super) fn choose(
         &self,
         wish: ChoiceLimits,

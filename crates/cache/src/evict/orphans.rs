@@ -1,4 +1,4 @@
-//! Removes parts whose object is gone.
+//! Removes orphans: stored parts of large bodies whose object no longer exists.
 use std::sync::Arc;
 
 use crate::durable::change::IndexChange;
@@ -8,7 +8,7 @@ use crate::read::Object;
 use crate::state::description::Description;
 use crate::state::orphans::{Orphan, OrphanSearch};
 
-/// Parts that are removed together.
+/// Maximum number of body parts in one index change.
 const TOGETHER: usize = 128;
 
 /// The thread that removes orphaned parts. Returns after [`OrphanQueue::stop`](crate::state::orphans::OrphanQueue::stop).
@@ -55,8 +55,8 @@ pub(crate) fn settle(eviction: &EvictionContext) {
 }
 
 impl OrphanSearch {
-    /// Reads some more records. After the last one, removes the parts that no record names. Bodies written since the
-    /// start are not affected. `Some`: there are more records.
+    /// Reads the next batch of large objects' headers, and returns `Some(self)` if more remain. After the last batch, removes the body
+    /// parts that no header refers to. Bodies written since startup are not affected.
     fn go_on(mut self, eviction: &Arc<EvictionContext>) -> Option<Self> {
         let some = self.records.len().saturating_sub(TOGETHER);
         for (hash, location) in self.records.drain(some..) {

@@ -1,9 +1,8 @@
-//! The objects that parts belong to. An object is used, kept and evicted as a whole, although its parts lie in many
-//! segments.
+//! Finds the large object that owns a body part. An object is used, kept and evicted as a whole, although its parts lie in many segments.
 //!
-//! A read marks only the object's record. When the reclaimer meets a part without marks, it hands the record's marks
-//! to all parts. Each part then pays for its own turns, so an object loses one mark in a round, however many segments
-//! it has.
+//! A read raises only the use count of the object's *record* (its separately stored header). When eviction finds a part with a count of 0,
+//! it moves the record's count to all parts. Each part's count is then decremented separately, so an object loses one use per eviction
+//! cycle, however many segments it spans.
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -19,7 +18,7 @@ use crate::state::description::Description;
 /// An entry of the index: the hash of a key, and the location of its extent.
 pub(super) type IndexEntry = (u64, Location);
 
-/// An object with parts in a segment.
+/// A large object with parts of its body in the segment that is being freed.
 #[derive(Debug)]
 pub(super) struct PartOwner {
     pub(super) record: Arc<Description>,
@@ -27,30 +26,30 @@ pub(super) struct PartOwner {
     pub(super) parts: Vec<IndexEntry>,
 }
 
-/// An object in parts that is about to be evicted.
+/// A large object, stored in several parts, that is about to be evicted.
 #[derive(Debug)]
 pub(super) struct VictimObject {
     pub(super) record: Arc<Description>,
-    /// The object's parts in all segments, and its record.
+    /// The index entries of the object's header and of its body parts in all segments.
     pub(super) extents: Vec<IndexEntry>,
 }
 
 impl VictimObject {
-    /// Whether all parts of the object have marks of use.
+    /// Whether every part of the body has a nonzero use count.
     pub(super) fn is_used(&self) -> bool {
         let mut parts = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Part);
         parts.all(|(_, at)| at.freq() > 0)
     }
 
-    /// The removal of the record, which must precede those of the parts.
+    /// Builds the index change that removes the object's header. It must be committed before [`Self::removals_of_parts`].
     pub(super) fn removal(&self) -> IndexChange {
         let current = ExpectedExtent::Is(Some(self.record.location()));
         let why = RemovalCause::Evicted { key: self.record.meta.key.clone() };
         IndexChange::Remove { hash: self.record.hash, current, why }
     }
 
-    /// The removals of the parts. They are not left to the thread for orphans, because the reclaimer's next choice must
-    /// see their space as dead.
+    /// Builds the index changes that remove the body parts. Background cleanup would remove them too late: their space must count as dead
+    /// when eviction chooses the next segment.
     pub(super) fn removals_of_parts(&self) -> Vec<IndexChange> {
         let parts = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Part);
         let hashes: Vec<u64> = parts.map(|(hash, _)| *hash).collect();
@@ -59,7 +58,7 @@ impl VictimObject {
 }
 
 impl EvictionContext {
-    /// The record of a part's object, if the object still has this part.
+    /// Opens the object whose body includes `part`. Returns `None` if that object was removed or replaced.
     pub(super) fn owner_of(&self, part: &Description) -> Option<Object> {
         let hash = owner_hash(part)?;
         let now = self.catalog.index.find(hash).filter(|now| now.role() == ExtentRole::Divided)?;
@@ -95,7 +94,7 @@ impl EvictionContext {
         owners
     }
 
-    /// Moves the marks of use from an object's record to all its parts.
+    /// Moves the use count from a large object's header to all parts of its body. A part with a higher count is unchanged.
     pub(super) fn hand_down_marks(&self, record: &Description) {
         let index = &self.catalog.index;
         let Some(now) = index.find(record.hash).filter(|now| now.freq() > 0) else { return };
@@ -113,7 +112,8 @@ impl EvictionContext {
         Some(VictimObject { record, extents })
     }
 
-    /// The record that has the body of `record` now. It is another one after a renewal.
+    /// Returns the current metadata of the object that `record` describes. A metadata update may have written a new header for the same
+    /// body. Returns `None` if the object was removed or now has a different body.
     fn current(&self, record: &Arc<Description>) -> Option<Arc<Description>> {
         let now = self.catalog.index.find(record.hash)?;
         if now.same_place(record.location()) {
@@ -132,7 +132,7 @@ impl EvictionContext {
     }
 }
 
-/// The hash of the key of a part's object.
+/// Returns the key hash of the object that owns this body part.
 pub(super) fn owner_hash(part: &Description) -> Option<u64> {
     Some(u64::from_le_bytes(part.annex.attributes[..].try_into().ok()?))
 }

@@ -12,9 +12,10 @@ pub struct SegmentView {
     pub first_region: u32,
     /// How many adjacent regions the segment has.
     pub regions: u32,
-    /// Order of opening, or of its last second chance: smaller is older.
+    /// The segment's position in the eviction order; smaller is older. Assigned when the segment is opened, and again when eviction gives
+    /// it a second chance.
     pub age: u64,
-    /// Whether the segment holds objects that were used and copied forward.
+    /// Whether the segment is in the main queue, for objects that were read again, rather than the probation queue for new objects.
     pub main: bool,
     /// Bytes of live objects in the segment.
     pub live_bytes: u64,
@@ -50,7 +51,8 @@ pub enum Reason {
     Oldest,
 }
 
-/// A segment is sparse when at least this share of it is dead. Each byte gained by a quarter costs three that are copied.
+/// The minimum fraction of dead space for compacting a segment, as `(numerator, denominator)`. At 1/4, three bytes are copied per byte
+/// freed.
 const SPARSE_SHARE: (u64, u64) = (1, 4);
 
 /// The segments to free next: at most `count`, all for the same reason. Dead segments come first, then a sparse one,
@@ -93,7 +95,8 @@ pub fn victims(
     victims(&mut idle.iter(), Reason::Oldest)
 }
 
-/// S3-FIFO by segments: evicts from probation first, until it has a tenth of all regions.
+/// Sorts `some` into eviction order, following S3-FIFO. Probation segments (new objects) come first, unless they take at most a tenth of
+/// the `total` regions. Within each queue, the oldest segment comes first.
 fn sort_by_turn(some: &mut [&SegmentView], all: &[SegmentView], total: u32) {
     let probation: u32 =
         all.iter().filter(|segment| !segment.main).map(|segment| segment.regions).sum();
@@ -101,8 +104,8 @@ fn sort_by_turn(some: &mut [&SegmentView], all: &[SegmentView], total: u32) {
     some.sort_by_key(|segment| (segment.main != main_first, segment.age));
 }
 
-/// The cheapest run of `regions` adjacent regions to free. Free regions cost nothing, the others more the younger they
-/// are. Runs that touch a segment in use are excluded. `None`: there is no such run.
+/// Finds `regions` adjacent regions that are cheapest to free. Free regions cost nothing, and occupied regions cost more the later they
+/// would be evicted. Regions of segments in use are excluded. Returns `None` if no range qualifies.
 pub fn pick_run(segments: &[SegmentView], total: u32, regions: u32) -> Option<Range<u32>> {
     let mut by_age: Vec<&SegmentView> = segments.iter().collect();
     sort_by_turn(&mut by_age, segments, total);
@@ -117,7 +120,7 @@ pub fn pick_run(segments: &[SegmentView], total: u32, regions: u32) -> Option<Ra
     cheapest(&costs, regions)
 }
 
-/// The first of the cheapest windows of `len` adjacent costs. Skips windows that contain `None` or cost nothing.
+/// Finds the first range of `len` consecutive `costs` with the lowest sum. Skips ranges that contain `None` or sum to 0.
 fn cheapest(costs: &[Option<u64>], len: u32) -> Option<Range<u32>> {
     let len_usize = len as usize;
     let mut sum = 0u64;

@@ -25,26 +25,27 @@ use crate::segment::space::Segment;
 use crate::state::catalog::Catalog;
 use crate::state::ghosts::EvictedObject;
 
-/// After emptying segments for this long without space for a writer, overdue pins are revoked.
+/// If eviction yields no space for a waiting writer for this long, readers that have held their pins too long are revoked.
 const IN_VAIN: Duration = Duration::from_secs(1);
-/// The number of turns that must also have passed before [`IN_VAIN`] applies.
+/// The number of unsuccessful eviction attempts that must also be exceeded before the [`IN_VAIN`] timeout applies.
 const IN_VAIN_TURNS: u32 = 8;
-/// The pause between turns once they count as in vain, because each one copies and flushes.
+/// The pause between eviction attempts after the [`IN_VAIN`] timeout, because each attempt costs copies and a flush.
 const IN_VAIN_PAUSE: Duration = Duration::from_millis(20);
 
-/// Failed attempts to empty segments after which a request has to wait.
+/// Maximum number of failed attempts to empty a segment in one call of [`Reclaimer::free_some`].
 const MAX_FAILURES: u32 = 4;
-/// Dead segments that are freed together, and share a flush.
+/// Maximum number of segments without live objects that are freed with one journal flush.
 const MOST_AT_ONCE: u32 = 8;
-/// Segments that may be spared in a row. The next one is evicted, so that a writer never waits for a round through a
-/// large cache.
+/// Maximum number of consecutive segments that get a second chance because their objects are in use. The next segment is evicted
+/// regardless, so that a writer never waits for a scan of a large cache.
 const MOST_SPARED: u32 = 256;
-/// Segments that are set aside in a row before the other queue goes first. Their headers are read, and after a large keep a queue may
-/// begin with thousands of them.
+/// After skipping this many segments full of kept objects, eviction switches to the other of its two queues. Each skip reads the segment's
+/// headers, and a large keep can put thousands of such segments at the front of a queue.
 const MOST_SET_ASIDE: u32 = 8;
-/// Segments that are checked for kept objects before their turn, each time that space is made.
+/// Maximum number of segments that one call of [`Reclaimer::check_maybe_kept`] scans for kept objects.
 const CHECKED_AT_ONCE: u32 = 4;
-/// While the segments of the main queue are spared, that queue may grow until probation has this percentage of the used space.
+/// The minimum size of the probation queue (new objects), as a percentage of the used space. The main queue may grow up to this bound while
+/// its oldest segments are still in use.
 const LEAST_PROBATION_PERCENT: u64 = 5;
 
 /// The reclaimer's thread: returns after [`SpaceDemand::stop`](crate::segment::reserve::SpaceDemand::stop).
@@ -89,7 +90,7 @@ struct Reclaimer<'a> {
     allowance: CopyAllowance,
     /// Whether it was logged that the index is full.
     was_crowded: bool,
-    /// Since when segments have been emptied without any space for the waiting writers, and in how many turns.
+    /// When eviction first failed to make space for the waiting writers, and the number of attempts since. `None` while eviction succeeds.
     in_vain_since: Option<(Instant, u32)>,
 }
 
@@ -126,7 +127,7 @@ impl<'a> Reclaimer<'a> {
         }
     }
 
-    /// Frees segments ahead of need, and while the index is too full.
+    /// Frees segments in advance, until enough regions are free and the index is no longer nearly full.
     fn fill_up(&mut self) {
         let target = low_water(self.catalog.layout.regions);
         let entries = self.catalog.index.len();
@@ -167,7 +168,7 @@ impl<'a> Reclaimer<'a> {
         self.was_crowded |= crowded;
     }
 
-    /// Empties one segment, or up to `count` dead ones. `false`: no segment could be emptied.
+    /// Empties one segment, or up to `count` segments without live objects. Returns `false` if no segment could be emptied.
     fn free_some(&mut self, count: u32) -> bool {
         self.eviction.unpin_unfinished(false);
         let catalog = self.catalog;
@@ -239,7 +240,8 @@ impl<'a> Reclaimer<'a> {
         false
     }
 
-    /// Sets some segments of kept objects aside before their turn. They would otherwise count as main, and stay there after a release.
+    /// Scans a few segments early, and takes those full of kept objects out of the eviction queues. They would otherwise count towards the
+    /// main queue, and stay in it after their keep is released.
     fn check_maybe_kept(&mut self) {
         for _ in 0..CHECKED_AT_ONCE {
             let Some(leader) = self.survey.next_maybe_kept() else { return };
@@ -257,7 +259,7 @@ impl<'a> Reclaimer<'a> {
         }
     }
 
-    /// Empties the run of adjacent regions whose loss costs least.
+    /// Empties `regions` adjacent regions, choosing the range that is cheapest to evict. Returns `false` if no segment could be emptied.
     fn free_run(&mut self, regions: u32) -> bool {
         let _evicting = self.catalog.keeps.evicting.lock();
         self.survey.kept.follow_keeps();
@@ -266,14 +268,16 @@ impl<'a> Reclaimer<'a> {
         self.empty(turns, false)
     }
 
-    /// Begins to evict segments that cannot be spared.
+    /// Starts to evict the segments that begin at the regions `leaders`, without giving them a second chance. Skips segments full of kept
+    /// objects.
     fn evict(&mut self, leaders: &[u32]) -> Vec<SegmentTurn<'a>> {
         let eviction = self.eviction;
         let turns = leaders.iter().filter_map(|leader| SegmentTurn::begin(eviction, *leader));
         turns.filter_map(|turn| self.set_aside_or_select(turn.gather_marks(), false)).collect()
     }
 
-    /// Chooses the objects to copy. `None`: the segment stays, because of its kept objects. `for_index`: the index is full.
+    /// Chooses which objects to copy out of the segment before it is freed. Returns `None`, and excludes the segment from eviction, if it
+    /// is full of kept objects. `for_index` is true if the goal is to free index entries.
     fn set_aside_or_select(
         &mut self,
         mut turn: SegmentTurn<'a>,
@@ -289,8 +293,8 @@ impl<'a> Reclaimer<'a> {
         Some(turn.select(&mut self.allowance))
     }
 
-    /// Copies the objects worth keeping out of draining segments, evicts the others, and frees the segments with one
-    /// flush. `for_index`: the index is full. Returns `false` if all segments stay.
+    /// Copies the surviving objects out of the segments in `turns`, evicts the other objects, and frees the segments with one flush.
+    /// `for_index` is true if the goal is to free index entries. Returns `false` if no segment was emptied.
     fn empty(&mut self, mut turns: Vec<SegmentTurn<'_>>, for_index: bool) -> bool {
         let eviction = self.eviction;
         turns.retain(|turn| self.evacuate(turn));
@@ -362,7 +366,7 @@ impl<'a> Reclaimer<'a> {
         !is_stuck
     }
 
-    /// Ends the turn of a segment that stays.
+    /// Cancels the eviction of `segment`, and returns it to normal use.
     fn leave(&self, segment: &Segment) {
         let mut space = self.segments.space.lock();
         if let Some(segment) = space.map.segment_mut(segment.first) {

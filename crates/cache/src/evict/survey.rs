@@ -14,11 +14,11 @@ pub(super) struct SegmentSurvey<'a> {
     catalog: &'a Catalog,
     order: ReclaimOrder,
     pub(super) kept: KeptSegments<'a>,
-    /// Segments that were open at the last look. They enter the order once they are closed.
+    /// Segments that were still being written at the last [`Self::catch_up`]. They are added to `order` once they are closed.
     open: BTreeSet<u32>,
-    /// Segments that may be full of kept objects, and are not set aside.
+    /// Segments that may be full of kept objects, but have not been excluded from eviction yet.
     maybe_kept: BTreeSet<u32>,
-    /// The history of each segment, by its leader.
+    /// The eviction history of each segment, keyed by the segment's first region.
     histories: HashMap<u32, History>,
 }
 
@@ -26,11 +26,11 @@ pub(super) struct SegmentSurvey<'a> {
 #[derive(Debug, Default)]
 struct History {
     seq: u64,
-    /// Bytes that are dead because their objects were evicted. Their neighbours are about as old and as unused, so
-    /// these bytes are no reason to copy them.
+    /// The bytes in this segment that belong to evicted objects. They do not count in favour of compaction, because the remaining objects
+    /// are probably just as old and unused.
     evicted_bytes: u64,
-    /// The segment's live bytes when it could not be emptied. It counts as full until it has fewer. Otherwise it would
-    /// be chosen again and again, and the oldest objects evicted each time.
+    /// The segment's live bytes when an attempt to empty it failed. Compaction is not retried until the live bytes fall below this value,
+    /// because each failed attempt evicts the oldest objects instead.
     stuck_at: Option<u64>,
 }
 
@@ -54,7 +54,7 @@ impl<'a> SegmentSurvey<'a> {
         }
     }
 
-    /// A segment that should be checked for kept objects before its turn.
+    /// Pops the next segment that should be scanned for kept objects, and returns its first region.
     pub(super) fn next_maybe_kept(&mut self) -> Option<u32> {
         self.maybe_kept.pop_first()
     }
@@ -67,8 +67,8 @@ impl<'a> SegmentSurvey<'a> {
         })
     }
 
-    /// The segments in the run of `regions` regions whose loss costs least. This looks at all segments, but only files
-    /// with regions of at most 1 MiB have extents that need a run.
+    /// Chooses the segments that are cheapest to evict in order to free `regions` adjacent regions. Scans all segments, but is needed only
+    /// for files whose regions are at most 1 MiB.
     pub(super) fn choose_run(&mut self, regions: u32) -> Vec<u32> {
         let catalog = self.catalog;
         let pick = |kept: &KeptSegments<'_>| {
@@ -96,7 +96,7 @@ impl<'a> SegmentSurvey<'a> {
         picked.unwrap_or_default()
     }
 
-    /// Notes the extents of an evicted object.
+    /// Adds the sizes of an evicted object's `extents` to the `evicted_bytes` of their segments.
     pub(super) fn note_evicted(&mut self, extents: &[IndexEntry]) {
         for (_, location) in extents {
             let map = &mut self.catalog.segments.space.lock().map;
@@ -106,7 +106,7 @@ impl<'a> SegmentSurvey<'a> {
         }
     }
 
-    /// Notes that a segment could not be emptied, and makes it the youngest.
+    /// Records that a segment could not be emptied, and moves it to the back of its eviction queue.
     pub(super) fn note_stuck(&mut self, leader: u32) {
         let map = &mut self.catalog.segments.space.lock().map;
         map.renew(leader);
@@ -133,7 +133,8 @@ impl<'a> SegmentSurvey<'a> {
         }
     }
 
-    /// Looks at the segments that have changed. It takes the lock for each one, because the first call finds all.
+    /// Updates the eviction order for the segments that have changed since the last call. Locks once per segment, because the first call
+    /// processes every segment.
     fn catch_up(&mut self) {
         let space = &self.catalog.segments.space;
         for leader in std::mem::take(&mut self.open) {

@@ -1,4 +1,4 @@
-//! The turn of a chosen segment: whether it is spared, and otherwise which of its objects are copied.
+//! The eviction of one segment (its *turn*): decides whether the segment gets a second chance, and otherwise which objects are copied out.
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
@@ -12,7 +12,7 @@ use crate::segment::space::Segment;
 use crate::state::description::Description;
 use crate::state::keeps::Footprint;
 
-/// A segment is spared if this percentage of it belongs to objects with marks of use.
+/// A segment gets a second chance instead of being evicted if recently used objects fill at least this percentage of it.
 const SPARE_PERCENT: u64 = 50;
 /// Replaces [`SPARE_PERCENT`] for segments of small objects, where each byte serves more requests.
 const SPARE_SMALL_PERCENT: u64 = 40;
@@ -25,25 +25,26 @@ pub(super) struct SegmentTurn<'a> {
     pub(super) extents: Vec<IndexEntry>,
     /// The extents that must be copied before the segment is freed.
     required: Vec<IndexEntry>,
-    /// The hashes of the extents that go to segments of kept objects.
+    /// The key hashes of the extents that are protected from eviction. They are copied to dedicated segments for kept objects.
     pub(super) kept: HashSet<u64>,
     /// The bytes of the extents in `kept`.
     pub(super) kept_bytes: u64,
-    /// The extents to copy, with the marks of use that the copies get.
+    /// The extents to copy out of the segment. Each location carries the use count for the copy.
     pub(super) copies: Vec<IndexEntry>,
     /// Whether all live extents are copied, to win back the dead space between them.
     pub(super) is_compaction: bool,
     /// The objects known to have parts in the segment, by the hashes of their keys.
     owners: HashMap<u64, PartOwner>,
-    /// Parts whose objects are not known yet.
+    /// Parts of large bodies whose headers have not been read yet, so that their owning objects are unknown.
     unread: Vec<IndexEntry>,
-    /// The count of the cache's inconclusive reads when the turn began.
+    /// The cache's `inconclusive_reads` counter when this eviction began. An increase means that a read has failed since, so a kept object
+    /// may have been missed.
     inconclusive_reads: u64,
     /// Whether a failed read may have hidden a kept object.
     pub(super) may_hide_kept: bool,
 }
 
-/// An object that competes for a copy.
+/// An object that may be saved from eviction by copying, if the copy budget allows.
 struct Candidate<'a> {
     extents: &'a [IndexEntry],
     bytes: u64,
@@ -52,7 +53,8 @@ struct Candidate<'a> {
 }
 
 impl<'a> SegmentTurn<'a> {
-    /// Marks a segment as draining. `None`: it has come into use since it was chosen.
+    /// Starts to evict the segment that begins at region `leader`, and marks it as draining. Returns `None` if the segment is gone, open
+    /// for writing or already draining.
     pub(super) fn begin(eviction: &'a EvictionContext, leader: u32) -> Option<Self> {
         let catalog = &eviction.catalog;
         let mut space = catalog.segments.space.lock();
@@ -90,8 +92,8 @@ impl<'a> SegmentTurn<'a> {
         })
     }
 
-    /// Calls `is_kept` with each object and the room that it takes in this segment. Kept objects must be copied, like
-    /// the cache's own data, which includes the records of keeps.
+    /// Marks the objects for which `is_kept` returns `true` as required to survive, together with the cache's internal data. `is_kept`
+    /// receives each object's metadata and the space that the object uses in this segment.
     pub(super) fn protect(&mut self, mut is_kept: impl FnMut(&Description, Footprint) -> bool) {
         self.find_owners(|_| true);
         let align =
@@ -124,7 +126,7 @@ impl<'a> SegmentTurn<'a> {
         !self.kept.is_empty() && self.kept.len() == self.extents.len()
     }
 
-    /// Chooses all live objects for copying, with their marks of use unchanged.
+    /// Selects all live objects for copying, with their use counts unchanged.
     pub(super) fn compact(mut self) -> Self {
         let copies = self.extents.clone();
         self.required.clone_from(&copies);
@@ -132,7 +134,7 @@ impl<'a> SegmentTurn<'a> {
         self.with_copies(copies)
     }
 
-    /// Copies each object's marks of use to those of its parts that have none.
+    /// Refreshes the use counts of body parts whose count is 0 from their objects' headers, because reads update only the header's count.
     pub(super) fn gather_marks(mut self) -> Self {
         self.find_owners(|at| at.freq() == 0);
         for owner in self.owners.values() {
@@ -146,14 +148,14 @@ impl<'a> SegmentTurn<'a> {
         self
     }
 
-    /// Whether so much of the segment would be copied that it had better stay.
+    /// Whether recently used or unevictable data fills so much of the segment that freeing it is not worth the copying.
     pub(super) fn is_mostly_used(&self) -> bool {
         let is_used = |(_, at): &&IndexEntry| at.freq() > 0 || at.role() == ExtentRole::Divided;
         let required = self.required.iter().filter(|extent| !is_used(extent));
         bytes_of(self.extents.iter().filter(is_used).chain(required)) >= self.copy_limit()
     }
 
-    /// Makes the segment the youngest of the main queue. Each object loses one mark of use.
+    /// Gives the segment a second chance: moves it to the back of the main eviction queue, and decrements each object's use count.
     pub(super) fn spare(&self) {
         let catalog = &self.eviction.catalog;
         for (hash, at) in self.extents.iter().filter(|(_, at)| at.role() != ExtentRole::Divided) {
@@ -168,7 +170,8 @@ impl<'a> SegmentTurn<'a> {
         map.renew(self.segment.first);
     }
 
-    /// Chooses used objects for copying, as far as the allowance goes. Each loses one mark of use.
+    /// Selects the recently used objects to copy out of the segment, within the byte budget `allowance`. Each copy's use count is
+    /// decremented.
     pub(super) fn select(mut self, allowance: &mut CopyAllowance) -> Self {
         self.find_owners(|_| true);
         if !self.extents.is_empty() {
@@ -206,7 +209,7 @@ impl<'a> SegmentTurn<'a> {
         Self { copies, ..self }
     }
 
-    /// Whether an extent that may not be evicted was not copied.
+    /// Whether data that must survive is still in the segment after copying, so that the segment cannot be freed.
     pub(super) fn is_stuck(&self) -> bool {
         self.required.iter().any(|extent| self.is_left(extent))
     }
@@ -237,7 +240,7 @@ impl<'a> SegmentTurn<'a> {
         u64::from(self.segment.regions) * self.eviction.disk.layout.region_size
     }
 
-    /// Bytes of copies at which freeing the segment gains too little.
+    /// Maximum number of bytes worth copying in order to free this segment.
     fn copy_limit(&self) -> u64 {
         let percent =
             if self.segment.kind.is_small() { SPARE_SMALL_PERCENT } else { SPARE_PERCENT };

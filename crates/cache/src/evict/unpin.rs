@@ -1,7 +1,7 @@
-//! Releases the pins of unfinished bodies on segments that hold little of them.
+//! Unpins segments that hold only a little data of unfinished uploads.
 //!
-//! Slow bodies share segments with other objects, so a few parts could pin the whole cache. Once the parts are in the
-//! index, the reclaimer copies them out of a segment like any extent that must stay.
+//! Slow uploads share segments with other objects, so a few body parts could pin the whole cache. Once those parts are in the index,
+//! eviction can copy them out of a segment like any other data that must survive.
 use std::collections::{HashMap, HashSet};
 
 use crate::durable::change::IndexChange;
@@ -10,8 +10,8 @@ use crate::format::units::UNIT_BYTES;
 use crate::state::claim::{BodyClaim, NewPart, PinnedRun, TOGETHER};
 
 impl EvictionContext {
-    /// Releases pins until they hold at most an eighth of the space that the pinned parts leave. `is_pressed`: no
-    /// segment could be freed, so all pins are released that are worth it.
+    /// Unpins segments held by unfinished uploads, so that eviction can free them. The remaining pins may block up to an eighth of the
+    /// space that the uploads do not occupy. If `is_pressed` (no segment could be freed), unpins every segment that is worth compacting.
     pub(crate) fn unpin_unfinished(&self, is_pressed: bool) {
         let shared = self.catalog.claims.all();
         // A claim that its writer has locked is left for the next time.
@@ -39,7 +39,7 @@ impl EvictionContext {
         }
     }
 
-    /// Chooses the segments to unpin, beginning with those in which pinned parts take the smallest share.
+    /// Chooses the segments to unpin, starting with those that hold the smallest share of data from unfinished uploads.
     fn wasteful(&self, runs: &[&PinnedRun], is_pressed: bool) -> HashSet<u32> {
         // The bytes of the parts in each segment, and whether one of them is still being written.
         let mut pinned: HashMap<u32, (u64, bool)> = HashMap::new();

@@ -19,20 +19,20 @@ pub(crate) struct CheckpointHeader {
     pub(crate) epoch: u64,
     /// The number of the checkpoint. Newer ones have higher numbers.
     pub(crate) number: u64,
-    /// The first journal block whose changes may be missing here.
+    /// The journal block at which replay must start after this checkpoint is loaded.
     pub(crate) journal_start: u64,
-    /// The lowest sequence number that no segment has had.
+    /// The next unused segment sequence number.
     pub(crate) next_seq: u64,
     pub(crate) segments: u32,
     pub(crate) entries: u64,
-    /// The purge generation that new objects belonged to.
+    /// The sequence number of the latest purge when the checkpoint was written.
     pub(crate) generation: u64,
     /// The number of blocks that hold purge rules.
     pub(crate) rule_pages: u32,
-    /// Objects stored before the checkpoint, as the sorted keys count them; zero in version 2.
+    /// The sorted key index's count of stores when the checkpoint was written. Zero in format version 2.
     pub(crate) stored: u64,
-    /// Whether the next start must search for parts without a record. `false` only if the cache was closed and had
-    /// none.
+    /// Whether the next startup must search for body parts that belong to no object. `false` only after a clean shutdown that left no such
+    /// parts.
     pub(crate) searching: bool,
 }
 
@@ -86,7 +86,7 @@ impl CheckpointHeader {
         u64::from(self.segments).div_ceil(SEGMENTS_PER_PAGE)
     }
 
-    /// The number of blocks that hold index entries. They follow those of the segments.
+    /// The number of blocks that hold index entries. They follow the blocks of segments and of purge rules.
     pub(crate) fn entry_pages(&self) -> u64 {
         self.entries.div_ceil(ENTRIES_PER_PAGE)
     }
@@ -146,7 +146,7 @@ pub(crate) fn encode_rules(number: u64, page: u64, rules: &[PurgeRule]) -> [u8; 
     encode_page(number, page, rules, |w, rule| rule.encode(w))
 }
 
-/// The rules of a page.
+/// Decodes the purge rules in page `page` of checkpoint `number`.
 pub(crate) fn decode_rules(
     block: &[u8; BLOCK_BYTES],
     number: u64,
@@ -186,7 +186,7 @@ fn encode_page<T>(
     block
 }
 
-/// The segments of a page.
+/// Decodes the segments in page `page` of checkpoint `number`.
 pub(crate) fn decode_segments(
     block: &[u8; BLOCK_BYTES],
     number: u64,
@@ -205,7 +205,7 @@ pub(crate) fn decode_segments(
     })
 }
 
-/// The entries of a page.
+/// Decodes the index entries in page `page` of checkpoint `number`.
 pub(crate) fn decode_entries(
     block: &[u8; BLOCK_BYTES],
     number: u64,

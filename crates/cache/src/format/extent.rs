@@ -20,16 +20,16 @@ use crate::format::units::{CHUNK_BYTES, large_extent_len, trailer_len};
 use crate::format::{FieldReader, FieldWriter, FormatError, crc32c};
 use crate::meta::ObjectMeta;
 
-/// Longest content type in bytes.
+/// Maximum length of a content type, in bytes.
 pub(crate) const MAX_CONTENT_TYPE_BYTES: usize = 256;
 /// Limit on the number of tags.
 pub(crate) const MAX_TAGS: usize = 64;
-/// Longest tag in bytes.
+/// Maximum length of a tag, in bytes.
 pub(crate) const MAX_TAG_BYTES: usize = 1024;
-/// Longest attributes in bytes.
+/// Maximum length of an object's attributes, in bytes.
 pub(crate) const MAX_ATTRIBUTES_BYTES: usize = 16 * 1024;
-/// Longest tags and attributes together in bytes. With more, a header could exceed [`MAX_HEADER_BYTES`], and earlier versions would
-/// take it for damaged.
+/// Maximum combined length of tags and attributes, in bytes. A longer header could exceed [`MAX_HEADER_BYTES`], which earlier releases
+/// treat as corruption.
 pub(crate) const MAX_TAGS_AND_ATTRIBUTES_BYTES: usize = MAX_ATTRIBUTES_BYTES + 1024;
 
 const MAGIC: [u8; 4] = *b"SwEx";
@@ -37,13 +37,13 @@ const WHAT: &str = "an extent header";
 const FLAG_DIGEST: u16 = 1;
 /// Since version 3: attributes follow the tags.
 const FLAG_ATTRIBUTES: u16 = 2;
-/// Since version 3: the body lies in parts, which are named behind the tags.
+/// Header flag (since format 3): the body is stored in separate parts. The body ID and the part size follow the tags.
 const FLAG_DIVIDED: u16 = 4;
-/// Since version 3: the object stays when its lifetime ends.
+/// Header flag (since format 3): the object stays stored after it expires.
 const FLAG_OUTLIVES: u16 = 8;
-/// A stamp follows the checksums. Readers that do not know it take it for padding.
+/// Header flag: a [`ChecksumStamp`] follows the body's checksums. Older releases ignore the stamp as padding.
 const FLAG_STAMPED: u16 = 16;
-/// Length of a stamp.
+/// The encoded length of a [`ChecksumStamp`].
 pub(crate) const STAMP_BYTES: usize = 4;
 /// Bytes of the header's fixed fields, which precede the key.
 const FIXED_BYTES: usize = 4 + 2 + 2 + 8 * 6 + 8 * 3 + 4 + 32 + 2 + 2 + 2;
@@ -63,18 +63,19 @@ pub(crate) struct ExtentHeader<'a> {
     annex: &'a HeaderAnnex,
 }
 
-/// The fields of a header besides the description that clients of the cache see.
+/// The header fields that are not part of the public [`ObjectMeta`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HeaderAnnex {
-    /// The caller's own bytes. For a part: the hash of the object's key.
+    /// Opaque bytes supplied by the caller. In the header of a body part, holds the key hash of the owning object instead.
     pub(crate) attributes: Bytes,
-    /// The parts of the body, if it does not lie behind the header.
+    /// How the body is split into separately stored parts. `None`: the body directly follows the header.
     pub(crate) divided: Option<DividedBody>,
-    /// Whether the object stays after its lifetime until its space is needed.
+    /// Whether the object stays stored after it expires, until it is evicted.
     pub(crate) outlives: bool,
 }
 
-/// Binds the checksums of a body to its header. It leaves out the segment's number, which changes in a copy.
+/// Ties a body's checksums to its header, to detect a new header in front of an old body after a power failure. Excludes the segment's
+/// sequence number, which changes when the object is moved.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ChecksumStamp {
     /// The keyed hash of the key.
@@ -94,7 +95,7 @@ impl ChecksumStamp {
     }
 }
 
-/// The offsets in an extent, from its start.
+/// The layout of an extent (header, body, checksums). Offsets are relative to the extent's start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ExtentShape {
     pub(crate) header_len: usize,
@@ -139,7 +140,7 @@ impl<'a> ExtentHeader<'a> {
             | FLAG_STAMPED
     }
 
-    /// The shape of a small extent.
+    /// Computes the layout of a small extent, in which the body closely follows the header and the total length is padded to 64 bytes.
     pub(crate) fn needle_shape(&self) -> ExtentShape {
         let header_len = self.header_len();
         let body_offset = header_len.next_multiple_of(8);
@@ -154,7 +155,7 @@ impl<'a> ExtentHeader<'a> {
         }
     }
 
-    /// The shape of a large extent.
+    /// Computes the layout of a large extent, in which the header and the total length are padded to whole 4096-byte blocks.
     pub(crate) fn large_shape(&self) -> ExtentShape {
         let trailer_offset = LARGE_HEADER_BYTES + self.meta.len;
         let extent_len = large_extent_len(self.meta.len);
@@ -283,7 +284,7 @@ fn checked_header(bytes: &[u8]) -> Result<(&[u8], usize), FormatError> {
     Ok((header, header_len))
 }
 
-/// A header that passed its checksum, in place.
+/// A borrowed view of an extent header whose checksum has been verified.
 #[derive(Debug, Clone)]
 pub(crate) struct ExtentView<'a> {
     header_len: usize,
@@ -418,7 +419,7 @@ impl<'a> ExtentView<'a> {
     pub(crate) fn attributes(&self) -> &'a [u8] {
         self.attributes
     }
-    /// The fields of the header besides the description.
+    /// Copies the header fields that are not part of [`ObjectMeta`].
     pub(crate) fn annex(&self) -> HeaderAnnex {
         let attributes = Bytes::copy_from_slice(self.attributes);
         HeaderAnnex { attributes, divided: self.divided, outlives: self.outlives }
@@ -457,7 +458,7 @@ pub(crate) fn put_body(room: &mut [u8], shape: &ExtentShape, body: &[u8], stamp:
     }
 }
 
-/// The checksums and the stamp as they lie behind a large body.
+/// Encodes the trailer that follows a large body: its `checksums`, then the [`ChecksumStamp`].
 pub(crate) fn trailer(checksums: &[u32], stamp: ChecksumStamp) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(4 * checksums.len() + STAMP_BYTES);
     bytes.extend(checksums.iter().flat_map(|sum| sum.to_le_bytes()));

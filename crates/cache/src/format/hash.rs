@@ -8,7 +8,7 @@ pub(crate) fn hash_key(secret: &[u8; 16], key: &str) -> u64 {
     hash_bytes(secret, key.as_bytes())
 }
 
-/// The hash of a key that need not be text, such as that of a part.
+/// As [`hash_key`], for a key given as bytes, such as the internal key of a body part.
 pub(crate) fn hash_bytes(secret: &[u8; 16], key: &[u8]) -> u64 {
     let mut hasher = SipHasher13::new_with_key(secret);
     hasher.write(key);

@@ -1,4 +1,4 @@
-//! The journal: ordered changes to the index, in blocks of a ring of which there are two copies.
+//! The journal format: a log of index changes, stored as a ring buffer of blocks. The file holds two copies.
 use crate::format::location::Location;
 use crate::format::rule::PurgeRule;
 use crate::format::{BLOCK_BYTES as BLOCK, FieldReader, FieldWriter, FormatError, seal, unseal};
@@ -14,9 +14,9 @@ const HEAD_BYTES: usize = 8 + 8 + 8 + 8 + 2;
 /// One change, as the journal stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum JournalRecord {
-    /// A key leads to a new extent.
+    /// Points a key to newly written data at `location`.
     Insert { hash: u64, location: Location, extent_units: u64 },
-    /// A key leads to a copy of its extent, unless it leads elsewhere by now.
+    /// Points a key to the copy at `to`, if the key still points to `from`.
     Move { hash: u64, from: Location, to: Location, extent_units: u64 },
     /// A key is removed.
     Remove { hash: u64 },
@@ -24,7 +24,7 @@ pub(crate) enum JournalRecord {
     SegmentOpen { seq: u64, first_region: u32, regions: u32, class: u8 },
     /// A segment is freed. Entries that point into it are void.
     SegmentFree { seq: u64, first_region: u32 },
-    /// Older objects of a scope are purged.
+    /// Purges the previously stored objects that match a key prefix or a tag.
     Purge(PurgeRule),
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct BlockBuilder {
 }
 
 impl BlockBuilder {
-    /// The block number `seq` of an epoch, written when block `synced` and all before it were known to be on the medium.
+    /// Starts journal block number `seq`. `synced` is the highest block known to be flushed, which lets recovery detect lost blocks.
     pub(crate) fn new(epoch: u64, seq: u64, synced: u64) -> Self {
         Self { block: Box::new([0; BLOCK]), at: HEAD_BYTES, count: 0, head: [epoch, seq, synced] }
     }
@@ -119,7 +119,7 @@ impl BlockBuilder {
     }
 }
 
-/// A block that passed its checksum, in place.
+/// A borrowed view of a journal block whose checksum has been verified.
 #[derive(Debug, Clone)]
 pub(crate) struct BlockView<'a> {
     pub(crate) epoch: u64,
@@ -135,7 +135,7 @@ impl<'a> BlockView<'a> {
         Ok(Self { epoch: r.u64()?, seq: r.u64()?, synced: r.u64()?, count: r.u16()?, records: r })
     }
 
-    /// The records in order; an error ends them.
+    /// Iterates over the block's records in order, and stops after the first error.
     pub(crate) fn records(
         &self,
     ) -> impl Iterator<Item = Result<JournalRecord, FormatError>> + use<'a> {

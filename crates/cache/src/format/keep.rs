@@ -1,4 +1,4 @@
-//! The record of a keep, and the blobs in which it lies.
+//! The on-disk format of a keep, and the IDs of the internal blobs that store it.
 use bytes::Bytes;
 
 use crate::format::layout::FileLayout;
@@ -10,7 +10,7 @@ const WHAT: &str = "the record of a keep";
 pub(crate) const START_BYTES: usize = 16;
 /// Limit on the length of a record.
 pub(crate) const MAX_RECORD_BYTES: u64 = 128 << 20;
-/// Limit on the keeps of a large file.
+/// Maximum number of keeps in a cache file. Small files allow fewer (see [`slots`]).
 const MAX_KEEPS: u64 = 262_144;
 
 /// Protects objects from eviction: see [`RawDiskCache::keep`](crate::RawDiskCache::keep).
@@ -21,19 +21,19 @@ pub struct Keep {
     pub name: String,
     /// When the keep ends, in milliseconds since the Unix epoch, or [`Self::FOREVER`].
     pub until_ms: u64,
-    /// The stems, which say which keys the keep covers.
+    /// The keys and key prefixes that this keep protects.
     pub stems: Vec<KeepStem>,
-    /// The caller's own bytes. The whole record has at most 128 MiB.
+    /// Opaque caller data, stored with the keep. The encoded keep, including this data, is limited to 128 MiB.
     pub note: Bytes,
 }
 
-/// Covers the key that equals `stem`, and every key that begins with `stem` and `#`.
+/// A group of keys that a [`Keep`] protects. The stem `"a"` covers the key `"a"` and every key that begins with `"a#"`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct KeepStem {
     /// The key or key prefix to cover. It must be a valid key.
     pub stem: String,
-    /// The bytes that the bodies of the covered objects will have together.
+    /// The expected total body size of the covered objects, in bytes.
     pub bytes: u64,
 }
 
@@ -41,13 +41,13 @@ impl Keep {
     /// The value of `until_ms` for a keep that never ends.
     pub const FOREVER: u64 = u64::MAX;
 
-    /// The stems that would cover a key, the shortest first.
+    /// Yields every [`KeepStem::stem`] that would cover `key`, shortest first. For `"a#b#c"`, these are `"a"`, `"a#b"` and `"a#b#c"`.
     pub fn stems_of(key: &str) -> impl Iterator<Item = &str> {
         key.match_indices('#').map(|(at, _)| &key[..at]).chain([key])
     }
 
-    /// Whether two keeps have the same name, end and note. Stems are not compared, because each disk claims its own
-    /// share of their bytes.
+    /// Whether two keeps have the same `name`, `until_ms` and `note`. Ignores `stems`, because their byte counts differ between the disks
+    /// of one cache.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         (&self.name, self.until_ms, &self.note) == (&other.name, other.until_ms, &other.note)
     }
@@ -76,7 +76,7 @@ impl Keep {
         record
     }
 
-    /// The keep and the sequence number of a whole record.
+    /// Decodes a complete record into the keep and its sequence number.
     pub(crate) fn decode(record: &[u8]) -> Result<(Self, u64), FormatError> {
         let mut r = FieldReader::new(record, WHAT);
         r.take(START_BYTES)?;
@@ -103,12 +103,14 @@ pub(crate) fn record_len(start: &[u8]) -> Result<usize, FormatError> {
     len.ok_or(FormatError::Field { what: "length of a keep", value, reason: "is too large" })
 }
 
-/// The number of slots for records. A start looks for each, so a small file has few. One is left free for a replacement.
+/// The number of slots for keep records in a file. Startup looks up every slot, so a small file gets few. Includes one extra slot for use
+/// while a keep is being replaced.
 pub(crate) fn slots(layout: &FileLayout) -> u32 {
     u32::try_from((layout.capacity() / (16 << 10)).min(MAX_KEEPS) + 1).unwrap_or(u32::MAX)
 }
 
-/// The number of the blob that has a piece of the record in a slot. Those of the sorted keys are below 2^56.
+/// Returns the ID of the internal blob that stores piece number `piece` of the keep record in `slot`. It cannot collide with the blob IDs
+/// of the sorted key index, which are below 2^56.
 pub(crate) fn blob_number(slot: u32, piece: u64) -> u64 {
     1 << 62 | u64::from(slot) << 24 | piece
 }

@@ -25,9 +25,9 @@ pub(crate) struct FileLayout {
     pub(crate) data_offset: u64,
 }
 
-/// Bytes that the probe at the start may overwrite.
+/// The size of the scratch area that the I/O self-test overwrites at startup.
 pub(crate) const PROBE_BYTES: u64 = 64 * 1024;
-/// The smallest file.
+/// The minimum size of a cache file.
 pub(crate) const MIN_FILE_BYTES: u64 = 1 << 20;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -36,20 +36,21 @@ const MIN_REGIONS: u64 = 8;
 pub(crate) const ENTRIES_PER_PAGE: u64 = 240;
 /// Segments in one block of a checkpoint.
 pub(crate) const SEGMENTS_PER_PAGE: u64 = 96;
-/// If the mean object size is not given, a checkpoint has room for one entry per this many bytes of the file, up to
-/// [`EASY_ENTRIES`].
+/// The mean object size assumed if none is configured. A checkpoint then has room for `file size / SMALLEST_MEAN_BYTES` index entries, up
+/// to [`EASY_ENTRIES`].
 const SMALLEST_MEAN_BYTES: u64 = 660;
-/// Limit on the entries that [`SMALLEST_MEAN_BYTES`] plans for. A larger file gets one entry per [`USUAL_MEAN_BYTES`].
+/// The cap on the index capacity derived from [`SMALLEST_MEAN_BYTES`]. A large file gets `file size / USUAL_MEAN_BYTES` entries if that is
+/// more.
 const EASY_ENTRIES: u64 = 4 << 20;
 const USUAL_MEAN_BYTES: u64 = 8 * 1024;
 
-/// The sizes that a plan aims at, before their limits apply.
+/// The target sizes for a new file layout, before they are clamped to their limits.
 #[derive(Debug, Clone, Copy)]
 struct Sizes {
     region: u64,
     /// Bytes of each copy of the journal.
     journal: u64,
-    /// A checkpoint has room for the segments of a file that is this many times as large.
+    /// The factor by which the file can grow later. Checkpoints reserve room for this many times the initial number of segments.
     growth: u64,
 }
 
@@ -65,7 +66,8 @@ impl Sizes {
 }
 
 impl FileLayout {
-    /// Plans a file of `size` bytes for objects of `average_object` bytes, or of any size.
+    /// Computes the layout of a new file of `size` bytes. `average_object`, the expected mean object size, determines the index capacity;
+    /// `None` uses a default.
     pub(crate) fn plan(
         size: u64,
         block_size: u32,
@@ -80,14 +82,15 @@ impl FileLayout {
         Self::with_sizes(size, block_size, entries, Sizes::of(size)).map(Self::aligned_to_folios)
     }
 
-    /// Moves the regions so that no folio lies in two of them, unless that costs a region.
+    /// Aligns the data area to [`FOLIO_BYTES`], so that no large page of the page cache spans two regions. Does nothing if the last region
+    /// would no longer fit.
     fn aligned_to_folios(self) -> Self {
         let data_offset = self.data_offset.next_multiple_of(FOLIO_BYTES);
         let fits = self.region_size >= FOLIO_BYTES && data_offset + self.capacity() <= self.size;
         if fits { Self { data_offset, ..self } } else { self }
     }
 
-    /// The plan of format version 2, whose files did not say where things are.
+    /// Computes the layout of a file in format version 2, whose superblock does not store the full layout.
     pub(crate) fn plan_2(
         size: u64,
         block_size: u32,
@@ -176,7 +179,8 @@ impl FileLayout {
         Ok(grown)
     }
 
-    /// The largest size to which the file can grow. Segments may take a quarter of a checkpoint, and must leave a page for entries.
+    /// The maximum size to which the file can grow. The checkpoint area is fixed, and its segment list may use at most a quarter of it
+    /// while leaving at least one page for index entries.
     pub(crate) fn max_size(&self) -> u64 {
         let blocks = u64::from(self.checkpoint_blocks);
         let pages = (blocks / 4).min(blocks.saturating_sub(u64::from(self.rule_blocks) + 2));
@@ -220,7 +224,7 @@ impl FileLayout {
         u64::from(self.checkpoint_blocks).saturating_sub(others) * ENTRIES_PER_PAGE
     }
 
-    /// Bytes of purge rules that always fit into their blocks, however they are split.
+    /// The total size of encoded purge rules that is guaranteed to fit into a checkpoint, however the rules are split across blocks.
     pub(crate) fn rule_bytes(&self) -> usize {
         self.rule_blocks as usize * 2000
     }

@@ -7,10 +7,10 @@
 //! starts with superblocks: a location is never zero either.
 use std::num::NonZeroU64;
 
-/// Bits of the sequence number that the index keeps.
+/// How many low bits of the segment's sequence number a [`Location`] stores.
 pub(crate) const SEQ_LOW_BITS: u32 = 14;
 
-/// The location of an extent.
+/// The position and approximate size of an extent (a stored header and body) in the cache file, packed into 8 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Location(NonZeroU64);
 
@@ -22,13 +22,13 @@ const FREQ_SHIFT: u32 = 2;
 const ROLE_MASK: u64 = 0b11;
 const PLACE_MASK: u64 = !(0b1111);
 
-/// The role of an extent.
+/// The kind of data that an extent (a contiguous record in the cache file) holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(crate) enum ExtentRole {
     /// An object with its body.
     #[default]
     Object,
-    /// An object whose body lies in parts of its own.
+    /// The header of a large object whose body is stored separately, in [`Self::Part`] extents.
     Divided,
     /// One part of a divided body.
     Part,
@@ -40,7 +40,8 @@ pub(crate) enum ExtentRole {
 pub(crate) const MAX_FILE_BYTES: u64 = 64 << UNIT_BITS;
 
 impl Location {
-    /// An extent of `units` units at unit `unit` of the segment `seq`. A unit of zero is taken for one.
+    /// Creates the location of an extent in the segment with sequence number `seq`. `unit` is the file offset and `units` is the length,
+    /// both in 64-byte units. An offset of 0 is raised to 1.
     pub(crate) fn new(unit: u64, seq: u64, units: u64) -> Self {
         let unit = unit.clamp(1, (1 << UNIT_BITS) - 1);
         let raw =
@@ -48,7 +49,7 @@ impl Location {
         Self(NonZeroU64::MIN.saturating_add(raw - 1))
     }
 
-    /// A location from its eight bytes; zero is none.
+    /// Converts the packed representation back to a location. Returns `None` for 0.
     pub(crate) fn from_raw(raw: u64) -> Option<Self> {
         NonZeroU64::new(raw).map(Self)
     }
@@ -76,7 +77,7 @@ impl Location {
         class_units(self.get() >> CLASS_SHIFT & 0xff)
     }
 
-    /// The extent's marks of use, from 0 to 3.
+    /// The extent's use count, from 0 to 3. Reads raise it and eviction lowers it.
     pub(crate) fn freq(self) -> u64 {
         self.get() >> FREQ_SHIFT & 3
     }
@@ -101,12 +102,12 @@ impl Location {
         Self(NonZeroU64::MIN.saturating_add(raw - 1))
     }
 
-    /// Whether no client knows of the extent: it is neither counted nor listed.
+    /// Whether the extent holds a body part or internal data. Such extents are not counted or listed as objects.
     pub(crate) fn is_internal(self) -> bool {
         matches!(self.role(), ExtentRole::Part | ExtentRole::Internal)
     }
 
-    /// Whether two locations lead to the same extent, whatever their marks of use.
+    /// Whether two locations refer to the same extent, ignoring their use counts and roles.
     pub(crate) fn same_place(self, other: Self) -> bool {
         self.get() & PLACE_MASK == other.get() & PLACE_MASK
     }

@@ -16,7 +16,7 @@ pub(crate) mod units;
 /// Metadata is read and written in blocks of this many bytes, each with its own checksum.
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
-/// Why bytes were not accepted.
+/// An error in decoding or validating an on-disk structure.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum FormatError {
     #[error("{what} does not start with its magic number")]

@@ -7,21 +7,22 @@ use std::ops::Range;
 
 use crate::format::units::{CHUNK_BYTES, large_extent_len};
 
-/// Checksummed chunks in a part. Eighteen such parts fill a region of 16 MiB, their headers included, but for 0.7 %.
+/// The usual number of 64 KiB chunks in one part of a large body. Chosen so that 18 parts with their headers fill 99.3 % of a 16 MiB
+/// region.
 const CHUNKS: u64 = 14;
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
 /// Describes how a large body is divided into parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DividedBody {
-    /// The body's number; no two bodies of a cache have the same.
+    /// The body's ID, unique within the cache.
     pub(crate) body: u64,
-    /// Bytes in each part but the last one: whole chunks.
+    /// The length of every part except the last, in bytes. A multiple of the 64 KiB checksum chunk.
     pub(crate) part_bytes: u32,
 }
 
 impl DividedBody {
-    /// Most bytes in the last part.
+    /// The maximum length of the last part, in bytes. It may be up to a quarter longer than the other parts.
     pub(crate) fn last_bytes(self) -> u64 {
         let part = u64::from(self.part_bytes);
         part + part / 4 / CHUNK * CHUNK
@@ -33,19 +34,19 @@ impl DividedBody {
         1 + before_last.div_ceil(u64::from(self.part_bytes).max(1))
     }
 
-    /// Bytes that the extents of all parts take, for a body of `len` bytes.
+    /// The disk space used by all parts of a `len`-byte body, including headers, checksums and padding.
     pub(crate) fn extents_len(self, len: u64) -> u64 {
         let last = self.parts(len) - 1;
         let of_last = self.range(last, len);
         last * large_extent_len(self.part_bytes.into()) + large_extent_len(len - of_last.start)
     }
 
-    /// The part that holds a byte of a body of `len` bytes.
+    /// Returns the index of the part that contains offset `at` of a `len`-byte body.
     pub(crate) fn part_at(self, at: u64, len: u64) -> u64 {
         (at / u64::from(self.part_bytes).max(1)).min(self.parts(len) - 1)
     }
 
-    /// The bytes of the body that a part holds.
+    /// Returns the byte range that part number `part` covers in a `len`-byte body.
     pub(crate) fn range(self, part: u64, len: u64) -> Range<u64> {
         let start = part * u64::from(self.part_bytes);
         let end =
@@ -57,7 +58,7 @@ impl DividedBody {
 /// Length of [`key`].
 const KEY_BYTES: usize = 1 + 16 + 8;
 
-/// The key of a part. It begins with NUL, as no client's key does.
+/// Builds the internal key for part number `part` of the body with ID `body`. It begins with NUL, so it cannot collide with a client's key.
 pub(crate) fn key(body: u64, part: u64) -> [u8; KEY_BYTES] {
     let mut key = [0; KEY_BYTES];
     let digit =
@@ -71,17 +72,17 @@ pub(crate) fn key(body: u64, part: u64) -> [u8; KEY_BYTES] {
     key
 }
 
-/// Whether a key is that of a part.
+/// Whether `key` is the internal key of a body part.
 pub(crate) fn is_key(key: &str) -> bool {
     key.len() == KEY_BYTES && key.starts_with('\0')
 }
 
-/// The number of the body that the part of this key belongs to.
+/// Parses the body ID from the internal key of a body part.
 pub(crate) fn body_of(key: &str) -> Option<u64> {
     u64::from_str_radix(key.get(1..17)?, 16).ok()
 }
 
-/// Bytes of a part where regions have `region_size` bytes: several parts fit into a region.
+/// Chooses the part size for large bodies, in bytes, so that several parts fit into a region of `region_size` bytes.
 pub(crate) fn bytes(region_size: u64) -> u32 {
     let chunks = match (region_size / CHUNK / 4).saturating_sub(1) {
         // Four parts of either length fit, and the shorter ones would leave an eighth of the region empty.
@@ -91,7 +92,8 @@ pub(crate) fn bytes(region_size: u64) -> u32 {
     u32::try_from(chunks * CHUNK).unwrap_or(u32::MAX)
 }
 
-/// Bytes of bodies in a region that is full of parts. Very small regions are joined, and then hold three quarters.
+/// The number of body bytes that fit into one region, after part headers and padding. At least 3/4 of `region_size`, because very small
+/// regions are combined.
 pub(crate) fn bytes_in_region(region_size: u64) -> u64 {
     let part = u64::from(bytes(region_size));
     (region_size / large_extent_len(part) * part).max(region_size / 4 * 3)

@@ -27,7 +27,7 @@ impl RuleScope {
     }
 }
 
-/// Purges the objects of this scope that belong to an older generation.
+/// A purge of all objects that match `scope` and predate the purge, meaning that their generation number is below `generation`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PurgeRule {
     pub(crate) generation: u64,
@@ -37,7 +37,7 @@ pub(crate) struct PurgeRule {
 const FIXED_BYTES: usize = 8 + 1 + 2;
 
 impl PurgeRule {
-    /// Bytes that [`Self::encode`] writes. At most the length of a key, so that a block has room for at least one rule.
+    /// The number of bytes that [`Self::encode`] writes. The prefix or tag is no longer than a key, so a rule always fits into one block.
     pub(crate) fn encoded_len(&self) -> usize {
         FIXED_BYTES + self.text().len()
     }

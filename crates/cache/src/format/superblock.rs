@@ -10,7 +10,7 @@ use crate::format::{BLOCK_BYTES, FieldWriter, FormatError, seal, unseal};
 pub(crate) const VERSION: u32 = 3;
 /// The oldest format that this program reads.
 const OLDEST: u32 = 2;
-/// Features without which a file cannot be read; this program knows none yet.
+/// The bit mask of the supported feature flags; none are defined yet. A file with any other flag set is rejected.
 const KNOWN_FEATURES: u64 = 0;
 
 const MAGIC: [u8; 8] = *b"STRTWAY\x01";
@@ -28,7 +28,7 @@ pub(crate) struct Superblock {
     pub(crate) layout: FileLayout,
     /// The version that was read. The newest version is always written.
     pub(crate) version: u32,
-    /// The list of the disks that this one belongs to. Empty: it has always been alone.
+    /// The encoded list of the disks that form a multi-disk cache with this disk. Empty if this disk has always been used alone.
     pub(crate) roster: Vec<u8>,
 }
 
@@ -114,7 +114,7 @@ impl Superblock {
         Ok(Self { epoch, secret, created_ms, average_object, layout, version, roster })
     }
 
-    /// Whether a block claims to be a superblock, whatever its state.
+    /// Whether `block` begins with the superblock's magic number, even if the rest is damaged.
     pub(crate) fn is_ours(block: &[u8; BLOCK_BYTES]) -> bool {
         block.starts_with(&MAGIC)
     }

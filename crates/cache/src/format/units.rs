@@ -2,7 +2,7 @@
 
 /// Extents are addressed in units of this many bytes.
 pub(crate) const UNIT_BYTES: u64 = 64;
-/// Alignment of everything that `O_DIRECT` touches, as a place in the file.
+/// The alignment required for `O_DIRECT`, as a `u64` for file offsets.
 pub(crate) const BLOCK_BYTES: u64 = BLOCK as u64;
 /// [`BLOCK_BYTES`] as a `usize`, for lengths in memory.
 pub(crate) const BLOCK: usize = super::BLOCK_BYTES;
@@ -13,7 +13,8 @@ pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 /// Bytes in each buffer of a long body.
 pub(crate) const LONG_BUFFER_BYTES: usize = 4 * CHUNK_BYTES;
 
-/// Bytes of checksums and stamp for a body. An empty body has neither.
+/// The length of the trailer after a body: a 4-byte checksum per 64 KiB, plus 4 bytes that tie the checksums to the header if `is_stamped`.
+/// Zero for an empty body.
 pub(crate) fn trailer_len(body_len: u64, is_stamped: bool) -> u64 {
     4 * (body_len.div_ceil(CHUNK_BYTES as u64) + u64::from(is_stamped && body_len > 0))
 }

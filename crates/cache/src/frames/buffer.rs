@@ -1,4 +1,4 @@
-//! The memory into which a body is received. If that is a frame, the bytes stay there for their readers.
+//! Buffers for incoming bodies. A body can be received directly into the in-memory body cache, where readers then find it.
 use bytes::Bytes;
 use straightway_buffer::{AppendBuffer, BufferError, PooledBuffer};
 
@@ -15,7 +15,7 @@ pub struct BodyBuffer(Memory);
 #[derive(Debug)]
 enum Memory {
     Pooled(AppendBuffer),
-    /// Space in a frame for the rest of a window.
+    /// Space in the in-memory body cache, for the rest of the body's current 2 MiB piece.
     Framed(FrameSpace),
 }
 
@@ -67,7 +67,8 @@ impl BodyBuffer {
         }
     }
 
-    /// The buffer that has to follow this full one, if its window goes on.
+    /// Turns this full buffer into a buffer for the next bytes of the same allocation. Returns `None` if the allocation is used up or came
+    /// from a buffer pool.
     pub fn into_next(self) -> Option<Self> {
         let Memory::Framed(mut space) = self.0 else { return None };
         space.skip_filled();
@@ -76,7 +77,8 @@ impl BodyBuffer {
 }
 
 impl FrameCache {
-    /// A buffer in a frame, if a window of a long body begins `at` this offset. `left` is the number of missing bytes, if it is known.
+    /// Allocates a buffer that receives a body directly into this cache, starting at body offset `at`. `left` is the number of remaining
+    /// bytes, if known. Returns `None` if the body is short, `at` is not a multiple of 2 MiB, or memory is scarce.
     pub(crate) fn buffer(&self, at: u64, left: Option<u64>) -> Option<BodyBuffer> {
         // A body of unknown length is mostly short, until it has filled a window.
         let is_long = at > 0 || left.is_some_and(|left| left >= CHUNK_BYTES as u64);
@@ -91,12 +93,13 @@ impl FrameCache {
     }
 }
 
-/// Keeps the windows of a body that is being written, as far as their bytes lie side by side in a frame.
+/// Adds a body to the in-memory cache while it is being written, one 2 MiB window at a time. Only bytes that were received contiguously
+/// into the cache's memory are added.
 #[derive(Debug)]
 pub(crate) struct WindowKeeper {
     body: u64,
     written: u64,
-    /// The bytes of the current window that have arrived so far.
+    /// The bytes received so far of the body's current 2 MiB piece. `None`: this piece is not being cached.
     window: Option<FrameBytes>,
 }
 
@@ -105,7 +108,7 @@ impl WindowKeeper {
         Self { body, written: 0, window: None }
     }
 
-    /// Takes the next chunk of the body, from which its checksum was made.
+    /// Appends the body's next `chunk`, which must be the same memory that was checksummed.
     pub(crate) fn add(&mut self, frames: &FrameCache, chunk: &Bytes, is_last: bool) {
         if self.written.is_multiple_of(FRAME_WINDOW) {
             self.window = frames.arena().and_then(|arena| arena.adopt(chunk));

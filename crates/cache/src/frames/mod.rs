@@ -1,4 +1,4 @@
-//! Frames: memory of the cache's own for long bodies, which so pass by the page cache.
+//! The in-memory cache for large bodies, which bypasses the page cache. Its memory is allocated in *frames* of 2 MiB.
 //!
 //! A body in parts is kept in *windows* of 2 MiB. A whole window fills a frame, and the short last ones of several bodies share one.
 //! A window is received into its frame or read into it with `O_DIRECT`, and is verified there. The system does not drop it like a page of
@@ -43,39 +43,40 @@ use crate::memory::budget::MemoryBudget;
 use crate::stats::Counter;
 use crate::sys::arena::{Arena, FRAME_BYTES, Frame, FrameBytes, FrameSpace};
 
-/// Bytes of a body in a window.
+/// The size of a *window*, in bytes. Large bodies are cached in memory in pieces of this size, and each full piece fills one frame.
 pub(crate) const FRAME_WINDOW: u64 = FRAME_BYTES as u64;
 /// Limit on the evictions that are tried to get one new frame. An evicted frame is not free at once if it is being
 /// read, and another thread may take it.
 const EVICTIONS: usize = 8;
-/// Most windows that are read ahead of a reader.
+/// Maximum read-ahead per reader, in windows (2 MiB pieces of a body).
 const MOST_AHEAD: usize = 4;
 
-/// The frames of a cache, or of all disks of a set. Takes no memory until it has a limit.
+/// The in-memory cache for large bodies, shared by all disks. Stores 2 MiB pieces of bodies (*windows*) in 2 MiB memory blocks (*frames*).
+/// Allocates nothing until a limit is set.
 #[derive(Debug)]
 pub(crate) struct FrameCache {
-    /// The memory of the frames, reserved at its first use. `None` inside: the system has refused the addresses.
+    /// The address space for the cache's memory, reserved on first use. Holds `None` if the reservation failed.
     arena: OnceLock<Option<Arc<Arena>>>,
-    /// The greatest useful limit on the frames, in bytes.
+    /// The upper bound on the memory limit, in bytes. This much address space is reserved.
     most_bytes: u64,
-    /// The number of frames that may take memory.
+    /// The current memory limit, as a number of 2 MiB frames.
     limit: AtomicUsize,
-    /// Decides the limit, and is asked before frames take more memory.
+    /// Computes `limit` from the available system memory, and approves each new allocation.
     pub(crate) budget: MemoryBudget,
-    /// Locked from a decision of the budget until it is the limit, so that an older one cannot follow a newer one.
+    /// Held while a new limit is computed and applied, so that a stale limit cannot overwrite a newer limit.
     following: Mutex<()>,
-    /// Whether frames can safely be sent by reference, as the test in `send.rs` has found.
+    /// Whether zero-copy sends with `vmsplice` are safe on this system. Caches the result of the self-test in `send.rs`.
     is_splice_safe: OnceLock<bool>,
     table: RwLock<FrameTable>,
-    /// The windows that are being read from the disk. Each channel is closed at the end.
+    /// The disk reads in progress, by body piece. Each channel closes when its read ends, which wakes other readers of that piece.
     loads: Arc<Mutex<HashMap<WindowKey, watch::Receiver<()>>>>,
-    /// Bytes that readers got from windows that were in memory already.
+    /// The number of bytes served that were already in memory.
     pub(crate) bytes_from_memory: Counter,
-    /// Bytes that readers got from windows that had to be read from the disk.
+    /// The number of bytes served that first had to be read from the disk.
     pub(crate) bytes_from_disk: Counter,
 }
 
-/// Shows that a window is being read from the disk, until it is dropped.
+/// A guard that marks a 2 MiB piece of a body as being read from the disk. Dropping the guard wakes the readers that wait for that piece.
 #[derive(Debug)]
 pub(crate) struct LoadTicket {
     loads: Arc<Mutex<HashMap<WindowKey, watch::Receiver<()>>>>,
@@ -105,7 +106,8 @@ impl FrameCache {
         }
     }
 
-    /// Sets the limit that the budget allows now. Returns the time until that is due again; `None`: until a frame is asked for.
+    /// Recomputes the memory limit from the available memory, and applies it. Returns the delay until the next call, or `None` if no call
+    /// is needed before the next allocation.
     pub(crate) fn follow_budget(&self) -> Option<Duration> {
         let _following = self.following.lock();
         let allowance = self.budget.review(|| self.resident());
@@ -113,7 +115,8 @@ impl FrameCache {
         allowance.pause
     }
 
-    /// Sets the memory that frames may take, and gives the rest back to the system, except what readers hold: a later call gives that back. May block.
+    /// Sets the memory limit, and returns excess memory to the system. Memory that readers still hold is returned by a later call. May
+    /// block.
     pub(crate) fn set_limit(&self, bytes: u64) {
         let wanted = frames_in(bytes);
         let arena = if wanted > 0 { self.reserve(wanted) } else { self.arena() };
@@ -126,8 +129,8 @@ impl FrameCache {
         arena.trim(limit);
     }
 
-    /// Reserves the arena for `wanted` frames, and for later, higher limits too if the system has enough addresses.
-    /// `None`: the system refuses.
+    /// Reserves address space on the first call: enough for the highest possible limit, or failing that for `wanted` frames. Returns `None`
+    /// if both attempts failed.
     fn reserve(&self, wanted: usize) -> Option<&Arc<Arena>> {
         let arena = self.arena.get_or_init(|| {
             crate::sys::huge_pages::allow_advised(FRAME_BYTES);
@@ -151,7 +154,7 @@ impl FrameCache {
         self.limit.load(Ordering::Relaxed)
     }
 
-    /// Whether frames may take any memory.
+    /// Whether this in-memory cache is enabled, meaning that its limit is above zero.
     pub(crate) fn is_on(&self) -> bool {
         self.frame_limit() > 0
     }
@@ -161,7 +164,7 @@ impl FrameCache {
         bytes_in(self.frame_limit())
     }
 
-    /// Bytes that frames take from the system now.
+    /// The memory currently allocated from the system, in bytes.
     pub(crate) fn resident(&self) -> u64 {
         bytes_in(self.arena().map_or(0, |arena| arena.resident()))
     }
@@ -176,24 +179,27 @@ impl FrameCache {
         self.arena().is_some_and(|arena| arena.contains(slice))
     }
 
-    /// Whether another frame may be held by a client, which can stall. Half of them stay free of that, so that they can be evicted.
+    /// Whether clients hold less than half of the memory limit, so that another frame may be handed out. A stalled client blocks eviction
+    /// of its frame, so the other half must stay evictable.
     pub(crate) fn may_lend(&self) -> bool {
         self.lent() < self.limit() / 2
     }
 
-    /// Hands bytes to a reader, unless [too many frames](Self::may_lend) are lent.
+    /// Returns a zero-copy handle to `bytes` for a reader, or `None` if clients already hold [too much memory](Self::may_lend).
     pub(crate) fn lend(&self, bytes: &FrameBytes) -> Option<Bytes> {
         (bytes.frame().is_lent() || self.may_lend()).then(|| bytes.clone().lend())
     }
 
-    /// The number of windows to read ahead of a reader: fewer for many readers, so that none is evicted before its turn.
+    /// The number of 2 MiB pieces to read ahead for one reader. Lower when there are many readers, so that no piece is evicted before it is
+    /// used.
     pub(crate) fn windows_ahead(&self) -> u64 {
         let readers = self.arena().map_or(0, |arena| arena.lent()).max(1);
         (table::probation_frames(self.frame_limit()) / readers / 2)
             .clamp(usize::from(self.may_lend()), MOST_AHEAD) as u64
     }
 
-    /// Memory for a window of `len` bytes. `None`: no frame can be had.
+    /// Allocates `len` bytes (at most 2 MiB) for a piece of a body, evicting other pieces if necessary. Returns `None` if no memory is
+    /// available.
     pub(crate) fn space(&self, len: usize) -> Option<FrameSpace> {
         if len < FRAME_BYTES
             && let Some(space) = self.table.write().cut_shared(len)
@@ -224,24 +230,24 @@ impl FrameCache {
         None
     }
 
-    /// Caches verified bytes from the start of a window.
+    /// Caches `bytes`, which must be verified and begin at the start of the body piece `key`.
     pub(crate) fn keep(&self, key: WindowKey, bytes: FrameBytes, source: WindowSource) {
         self.table.write().insert(key, bytes, source, self.frame_limit());
     }
 
-    /// The bytes of a window that are in memory. Counts no use.
+    /// Returns the cached bytes of the body piece `key`, without affecting the eviction order.
     pub(crate) fn peek(&self, key: WindowKey) -> Option<FrameBytes> {
         self.table.read().peek(key).cloned()
     }
 
-    /// Counts bytes of a window that a reader has got.
+    /// Records a read of `bytes` bytes from the body piece `key`, for the statistics and the eviction order.
     pub(crate) fn note_read(&self, key: WindowKey, bytes: usize) {
         let from_disk = self.table.read().note_read(key, bytes);
         self.bytes_from_disk.add(from_disk as u64);
         self.bytes_from_memory.add((bytes - from_disk) as u64);
     }
 
-    /// Frees the windows of a removed body that has at most `len` bytes.
+    /// Frees all cached pieces of a removed body. `len` is an upper bound on the body's length.
     pub(crate) fn forget(&self, body: u64, len: u64) {
         if self.arena().is_some() {
             for number in 0..len.div_ceil(FRAME_WINDOW) {
@@ -250,7 +256,8 @@ impl FrameCache {
         }
     }
 
-    /// Announces a read of a window. If another one is under way, the error is a channel that is closed at its end.
+    /// Registers a disk read of the body piece `key`. If that piece is already being read, returns `Err` with a channel that closes when
+    /// the other read ends.
     pub(crate) fn begin_load(&self, key: WindowKey) -> Result<LoadTicket, watch::Receiver<()>> {
         let mut loads = self.loads.lock();
         if let Some(other) = loads.get(&key) {

@@ -8,17 +8,17 @@ use crate::format::units::LONG_BUFFER_BYTES;
 use crate::memory::system::usable_memory;
 use crate::sys::memory::memory_bytes;
 
-/// Long buffers in huge pages that are kept for the next bodies: 12 MiB.
+/// The number of 256 KiB body buffers that are pooled in huge pages (12 MiB in total).
 pub(crate) const KEPT_LONG_BUFFERS: usize = 48;
 
-/// The frames and buffer pools of a cache. Clones share the memory. So a further disk adds none, and the disk with the
-/// hottest bodies gets the most frames.
+/// The in-memory body cache and the buffer pools. Clones share them, so an additional disk needs no additional memory here, and the disk
+/// with the hottest bodies gets the largest share.
 #[derive(Debug, Clone)]
 pub(crate) struct MemoryPools {
     pub(crate) frames: Arc<FrameCache>,
     pub(crate) short: LargeBufferPool,
-    /// Buffers for long bodies that get no frame. A pool of its own, because idle buffers of one size would leave no
-    /// room in a pool for those of another.
+    /// Buffers for large bodies that bypass the in-memory body cache. Separate from `short`, because idle buffers of one size would crowd
+    /// out the other size.
     pub(crate) long: BufferPool,
     /// Buffers for long bodies, used while a few slow bodies hold all buffers of `long`.
     pub(crate) spare: BufferPool,

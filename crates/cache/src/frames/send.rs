@@ -1,4 +1,4 @@
-//! Frames on their way to a socket: by reference where a test at the start has shown that to be safe.
+//! Zero-copy sends from the in-memory body cache with `vmsplice`, if a startup test shows that this is safe.
 use std::cell::Cell;
 use std::io::{self, IoSlice, Read as _};
 use std::ops::Range;
@@ -12,7 +12,7 @@ use crate::sys::arena::Arena;
 use crate::sys::splice::SplicePipe;
 
 const PROBE_BYTES: usize = 16 * 1024;
-/// The time for which a thread copies after the system has refused it a pipe.
+/// How long a thread falls back to copying after it has failed to create a pipe for `vmsplice`.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -21,7 +21,8 @@ thread_local! {
 }
 
 impl FrameCache {
-    /// The first run of slices that lie in frames, if they can be sent by reference.
+    /// Returns the index range of the first consecutive `slices` that point into this cache. Returns `None` if there are no such slices, or
+    /// zero-copy sends are unsafe.
     pub(crate) fn first_run(&self, slices: &[IoSlice<'_>]) -> Option<Range<usize>> {
         let arena = self.arena().filter(|_| self.is_splice_safe())?;
         let start = slices.iter().position(|slice| arena.contains(slice))?;
@@ -29,7 +30,8 @@ impl FrameCache {
         Some(start..start + count)
     }
 
-    /// Sends the first bytes of a run from [`Self::first_run`]. `None`: the system has no pipe, so they have to be copied.
+    /// Sends the slices found by [`Self::first_run`] with `vmsplice`; may send less. Returns `None` if no pipe is available, in which case
+    /// the caller must copy them.
     pub(crate) fn splice(
         &self,
         socket: BorrowedFd<'_>,
@@ -38,12 +40,13 @@ impl FrameCache {
         splice(self.arena()?, socket, run)
     }
 
-    /// Whether this thread can send frames by reference.
+    /// Whether this thread can send cached bytes zero-copy, with `vmsplice`.
     pub(crate) fn can_splice(&self) -> bool {
         self.is_splice_safe() && has_pipe()
     }
 
-    /// Whether bytes in a socket's queue keep their value when their frame is used again. They would belong to another object then.
+    /// Whether `vmsplice` is safe, meaning that bytes queued on a socket do not change when their memory is reused. Otherwise a client
+    /// could receive another object's data. Tested on the first call.
     pub(crate) fn is_splice_safe(&self) -> bool {
         *self.is_splice_safe.get_or_init(|| {
             let outcome = reuse_queued_frame();
@@ -82,7 +85,8 @@ fn splice(arena: &Arena, socket: BorrowedFd<'_>, run: &[IoSlice<'_>]) -> Option<
     Some(sent)
 }
 
-/// Sends a frame, fills it anew, and only then reads the socket. Returns whether that gives the old bytes.
+/// Tests `vmsplice`: queues a frame on a socket, reuses the frame for other data, and then reads the socket. Returns `true` if the original
+/// bytes arrive.
 fn reuse_queued_frame() -> io::Result<bool> {
     let arena = Arena::new(1)?;
     let (sender, mut receiver) = socket_pair()?;

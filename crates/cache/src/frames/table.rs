@@ -1,8 +1,9 @@
-//! Which windows are in memory, and which frame is evicted next.
+//! The lookup table and eviction policy of the in-memory body cache. A *window* is a 2 MiB piece of a body, and a *frame* is the memory
+//! that holds windows.
 //!
-//! The policy is W-TinyLFU. A new frame is on *probation*, in the order of arrival, so that its first readers find it. At the end of
-//! that, it takes the place of a *protected* frame only if its bytes were read more often. So a scan displaces no hot frame, and of a
-//! loop over more bytes than fit, a part stays.
+//! The policy is W-TinyLFU. A new frame enters the FIFO *probation* queue, so that its first readers find it. When it leaves that queue, it
+//! replaces a hot *protected* frame only if it was read more often. A scan therefore displaces no hot frame, and a loop over more data than
+//! fits still gets some hits.
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,21 +11,22 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::uses::{ONE_READ, UseCount, UseHistory};
 use crate::sys::arena::{FRAME_BYTES, Frame, FrameBytes, FrameSpace};
 
-/// Limit on the frames that are open for short windows to share. With more of them, less of each is left over.
+/// Maximum number of partly filled 2 MiB frames that stay available for short body pieces. A higher number packs the frames more tightly.
 const SHARED_FRAMES: usize = 16;
-/// The number of protected frames that an eviction samples. The least used one is compared with a frame on probation.
+/// How many frames of the protected queue are sampled per eviction. The least used sample competes with the oldest frame of the probation
+/// queue.
 const SAMPLES: usize = 4;
-/// The worth of a frame whose bytes were read once, with a margin for rounding.
+/// The [`FrameTable::worth`] score of a full frame that was read once, plus a margin for rounding.
 const READ_ONCE: u64 = FRAME_BYTES as u64 * ONE_READ as u64 / 4 * 5;
 
-/// A window of a body. The number of a body stays the same when its parts are moved.
+/// Identifies a window (a 2 MiB piece of a body) by body ID and index. The body ID stays the same when the body is moved on the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct WindowKey {
     pub(crate) body: u64,
     pub(crate) number: u64,
 }
 
-/// Where the bytes of a window came from.
+/// How a piece of a body entered the in-memory cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WindowSource {
     Writer,
@@ -35,11 +37,11 @@ pub(crate) enum WindowSource {
 struct Window {
     bytes: FrameBytes,
     uses: UseCount,
-    /// Bytes that were read from the disk, less those that readers have taken since.
+    /// The bytes loaded from the disk that no reader has consumed yet. The statistics count these as disk reads rather than memory hits.
     unread: AtomicUsize,
 }
 
-/// A frame that has windows, or room for them.
+/// A 2 MiB memory frame in the cache, with the body pieces that it holds and its position in the eviction queues.
 #[derive(Debug)]
 struct Resident {
     frame: Arc<Frame>,
@@ -57,12 +59,12 @@ enum Queue {
     Protected,
 }
 
-/// The windows in memory. Frames are named by their index.
+/// Maps cached body pieces to their memory frames, and holds the eviction queues. Frames are identified by their arena index.
 #[derive(Debug, Default)]
 pub(super) struct FrameTable {
     windows: HashMap<WindowKey, Window>,
     frames: HashMap<usize, Resident>,
-    /// The probation queue and the protected queue. Each maps turns to frame indexes, oldest first.
+    /// The two eviction queues: probation (new frames) and protected. Each maps a sequence number to a frame index, oldest first.
     queues: [BTreeMap<u64, usize>; 2],
     next_turn: u64,
     admitted: usize,
@@ -70,14 +72,14 @@ pub(super) struct FrameTable {
     history: UseHistory,
 }
 
-/// The least number of frames on probation, out of `limit`. It is an eighth, or a larger share of a small limit,
-/// because windows that are read ahead wait there.
+/// The minimum length of the probation queue (new frames) in a cache of `limit` frames. Normally `limit / 8`, but up to a quarter in a
+/// small cache, because read-ahead data waits in this queue.
 pub(super) fn probation_frames(limit: usize) -> usize {
     limit.div_ceil(4).min(48).max(limit / 8)
 }
 
 impl WindowKey {
-    /// A hash of the window's key. Only the window's number is mixed, because that of the body is random already.
+    /// Hashes this key. Only `number` needs mixing, because `body` is already random.
     fn mixed(self) -> u64 {
         self.body.wrapping_add(self.number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
@@ -88,7 +90,8 @@ impl FrameTable {
         self.windows.get(&key).map(|window| &window.bytes)
     }
 
-    /// Counts a read of some bytes of a window. Returns how many of them count as read from the disk.
+    /// Records a read of `bytes` bytes from the body piece `key`. Returns how many of those bytes count as read from the disk rather than
+    /// from memory.
     pub(super) fn note_read(&self, key: WindowKey, bytes: usize) -> usize {
         let Some(window) = self.windows.get(&key) else { return bytes };
         self.history.add(&window.uses, bytes, window.bytes.len());
@@ -121,7 +124,7 @@ impl FrameTable {
         self.history.fit(self.frames.len(), self.windows.len());
     }
 
-    /// Removes a window, and also its frame if that has no other window.
+    /// Removes the body piece `key`, and frees its frame if the frame holds no other piece.
     pub(super) fn remove(&mut self, key: WindowKey) {
         let Some(window) = self.windows.remove(&key) else { return };
         let index = window.bytes.frame().index();
@@ -132,13 +135,13 @@ impl FrameTable {
         }
     }
 
-    /// Room for a short window in the shared frame that it fills best.
+    /// Allocates `len` bytes from the partly filled frame that fits best. Returns `None` if no such frame has room.
     pub(super) fn cut_shared(&mut self, len: usize) -> Option<FrameSpace> {
         let fitting = self.shared.iter().filter(|frame| frame.room() >= len);
         fitting.min_by_key(|frame| frame.room())?.cut(len)
     }
 
-    /// Lets short windows have the rest of a frame.
+    /// Makes the unused rest of `frame` available for short pieces of other bodies.
     pub(super) fn share(&mut self, frame: Arc<Frame>, limit: usize) {
         self.admit(&frame, limit);
         self.shared.push(frame);
@@ -148,7 +151,7 @@ impl FrameTable {
         }
     }
 
-    /// Evicts one frame from a table that may hold `limit` frames. `false`: all frames are lent.
+    /// Evicts one frame from a table with a capacity of `limit` frames. Returns `false` if readers or writers hold all frames.
     pub(super) fn evict(&mut self, limit: usize) -> bool {
         let candidate = self.oldest(Queue::Probation);
         let probation = probation_frames(limit);
@@ -175,7 +178,7 @@ impl FrameTable {
         true
     }
 
-    /// The record of a frame, which is put on probation if it has none.
+    /// Returns the table entry for `frame`. A new frame is first inserted at the back of the probation queue.
     fn admit(&mut self, frame: &Arc<Frame>, limit: usize) -> &mut Resident {
         let probation = probation_frames(limit);
         if self.len(Queue::Probation) > probation
@@ -209,7 +212,7 @@ impl FrameTable {
         self.next_turn += 1;
     }
 
-    /// The first frame of a queue that is not lent. Lent ones go to its end.
+    /// Finds the oldest frame in `queue` that no reader or writer holds. Held frames are moved to the back of the queue.
     fn oldest(&mut self, queue: Queue) -> Option<usize> {
         for _ in 0..self.len(queue) {
             let (_, &index) = self.queues[queue as usize].first_key_value()?;
@@ -221,7 +224,8 @@ impl FrameTable {
         None
     }
 
-    /// The least used of the next protected frames, with its worth. The next call looks at others.
+    /// Samples the front of the protected queue, and returns the least used frame's index and [`Self::worth`]. Sampled frames move to the
+    /// back, so the next call samples different frames.
     fn least_used(&mut self) -> Option<(usize, u64)> {
         let mut least: Option<(usize, u64)> = None;
         for _ in 0..SAMPLES {
@@ -236,7 +240,8 @@ impl FrameTable {
         least
     }
 
-    /// The bytes of a frame that were read lately, times [`ONE_READ`].
+    /// Scores a frame for eviction: the number of bytes recently read from it, times [`ONE_READ`]. A higher score makes the frame more
+    /// likely to stay.
     fn worth(&self, index: usize) -> u64 {
         let keys = self.frames.get(&index).into_iter().flat_map(|resident| &resident.windows);
         let windows = keys.filter_map(|key| self.windows.get(key));

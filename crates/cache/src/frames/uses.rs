@@ -1,30 +1,34 @@
-//! How often the bytes of windows were read. The counts outlive an eviction, and halve as other windows are read again.
+//! Read counts for the windows (2 MiB body pieces) of the in-memory cache. Counts are remembered after eviction, and are halved
+//! periodically.
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-/// The count for one read of all bytes of a window. Parts of it count by their share, so a scan in short ranges is one read too.
+/// The amount added to a use count when a cached body piece is read in full. Partial reads add proportionally less, so a scan in short
+/// ranges also counts as one read.
 pub(super) const ONE_READ: u32 = 256;
-/// The highest count. It bounds the time for which a window that was once hot stays.
+/// The maximum use count. The cap limits how long formerly hot data stays cached.
 const MOST: u32 = 16 * ONE_READ - 1;
 const COUNT_BITS: u32 = MOST.count_ones();
-/// The counts halve after this many repeated reads for each window that is remembered.
+/// All use counts are halved after `READS_BEFORE_HALVING * n` repeated reads, where `n` is the number of cached body pieces plus history
+/// slots.
 const READS_BEFORE_HALVING: u64 = 2;
-/// Evicted windows that are remembered for each frame.
+/// The size of the history of evicted body pieces (*ghosts*), in entries per cached frame.
 const GHOSTS_PER_FRAME: usize = 16;
 
-/// How often a window was read, with the number of halvings at the last update.
+/// The read count of a cached body piece. The upper bits store the global number of halvings at the last update, so that the count can
+/// decay lazily.
 #[derive(Debug, Default)]
 pub(super) struct UseCount(AtomicU32);
 
-/// The clock that halves the use counts, and the counts of evicted windows.
+/// Ages the use counts by halving them periodically, and remembers the counts of evicted body pieces.
 #[derive(Debug, Default)]
 pub(super) struct UseHistory {
     halvings: AtomicU32,
-    /// The sum of the repeated reads since the last halving. First reads are left out, so a scan ages nothing.
+    /// The repeated reads since the use counts were last halved, scaled by [`ONE_READ`]. First reads are excluded, so that a scan does not
+    /// age the counts.
     repeats: AtomicU64,
-    /// The evicted windows, indexed by hash. Each has the upper half of its hash and its use count. A newer window
-    /// replaces an older one.
+    /// A hash table of evicted body pieces, as `(upper half of the hash, use count)`. On a collision, the newer entry wins.
     ghosts: Vec<(u32, u32)>,
-    /// The number of windows in memory, as of the last insertion.
+    /// The number of cached body pieces, as of the last insertion.
     windows: usize,
 }
 
@@ -36,7 +40,7 @@ impl UseHistory {
         (stored & MOST).checked_shr(age).unwrap_or(0)
     }
 
-    /// Counts a read of `bytes` of a window that has `len`. One of two concurrent reads may be lost.
+    /// Adds to `uses` a read of `bytes` bytes from a body piece of `len` bytes. Concurrent updates may be lost.
     pub(super) fn add(&self, uses: &UseCount, bytes: usize, len: usize) {
         let share = (bytes * ONE_READ as usize).div_ceil(len.max(1));
         let share = u32::try_from(share).unwrap_or(ONE_READ);
@@ -51,7 +55,8 @@ impl UseHistory {
         }
     }
 
-    /// Makes room for the ghosts of this many frames. Growing forgets them, so it doubles.
+    /// Grows the eviction history to suit a cache of `frames` frames. Growing clears the history, so the size is rounded up to a power of
+    /// two to make that rare.
     pub(super) fn fit(&mut self, frames: usize, windows: usize) {
         self.windows = windows;
         let wanted = (frames * GHOSTS_PER_FRAME).next_power_of_two();
@@ -60,7 +65,7 @@ impl UseHistory {
         }
     }
 
-    /// Remembers the count of a window that is evicted.
+    /// Saves the use count of an evicted body piece under its `hash`.
     pub(super) fn remember(&mut self, hash: u64, uses: &UseCount) {
         let (place, mark) = self.place(hash);
         if let Some(ghost) = self.ghosts.get_mut(place) {
@@ -68,7 +73,7 @@ impl UseHistory {
         }
     }
 
-    /// The remembered use count of a window that is loaded again.
+    /// Returns the use count that [`Self::remember`] saved under `hash`, or zero if there is no entry.
     pub(super) fn recall(&self, hash: u64) -> UseCount {
         let (place, mark) = self.place(hash);
         let ghost = self.ghosts.get(place).filter(|(ghost_mark, _)| *ghost_mark == mark);

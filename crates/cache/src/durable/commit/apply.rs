@@ -8,9 +8,11 @@ use crate::state::claim::{BodyClaim, NewPart};
 use crate::table::IndexFull;
 
 impl DurableState {
-    /// Makes a committed change visible. Returns the hashes for which the index had no room. Only the committer calls
-    /// it, in journal order. `previous`: the key's location when the change was accepted. A reader may have dropped
-    /// that entry since, so the live bytes of segments follow the current index.
+    /// Applies a journaled change to the in-memory index. Returns the key hashes that could not be inserted. Only the committer calls this,
+    /// in journal order.
+    ///
+    /// `previous` is the key's location when the change was accepted. A reader may have dropped that entry since, so space accounting uses
+    /// the current index instead.
     pub(crate) fn apply(&self, change: IndexChange, previous: Option<Location>) -> Vec<u64> {
         match change {
             IndexChange::Insert { description, upload, claim, renews, .. } => {
@@ -93,14 +95,14 @@ impl DurableState {
         }
     }
 
-    /// Inserts parts into the index. Returns the hashes of those for which it has no room.
+    /// Inserts parts of a large body into the index. Returns the key hashes of the parts that did not fit.
     fn place_parts<'a>(&self, parts: impl IntoIterator<Item = &'a NewPart>) -> Vec<u64> {
         let place =
             |part: &NewPart| self.place(part.hash, part.location).err().map(|IndexFull| part.hash);
         parts.into_iter().filter_map(place).collect()
     }
 
-    /// Counts a removal and notifies the observer, as far as its reason requires.
+    /// Updates the removal counters and notifies the observer, depending on `why`. `found` is true if the key was in the index.
     fn tell(&self, why: RemovalCause, found: bool) {
         match why {
             RemovalCause::Swept => {}
@@ -124,8 +126,8 @@ impl DurableState {
         }
     }
 
-    /// Inserts or replaces an entry of the index, and updates the live bytes of the segments. Returns the previous
-    /// location. If the index is full, which the reclaimer prevents, it has no entry for the hash afterwards.
+    /// Inserts or replaces an index entry, updates the segments' live byte counts, and returns the previous location. If the index is full,
+    /// which eviction normally prevents, removes any old entry for `hash` and fails.
     fn place(&self, hash: u64, location: Location) -> Result<Option<Location>, IndexFull> {
         let has_room = self.catalog.index.len() < self.catalog.max_entries
             || self.catalog.index.find(hash).is_some();

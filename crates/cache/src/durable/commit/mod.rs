@@ -28,7 +28,7 @@ use crate::state::claim::{BodyClaim, NewPart};
 use crate::state::overdue::PurgeTarget;
 use crate::state::rules::PurgeTally;
 
-/// Changed keys that may wait for a flush.
+/// The journal is flushed once more than this many keys have an unflushed removal or metadata update.
 const MAX_UNFLUSHED: usize = 4096;
 /// Maximum number of changes that share a flush.
 const MAX_BATCH: usize = 512;
@@ -128,7 +128,8 @@ fn answer(reply: CommitReply, result: Result<CommitOutcome, CacheError>) {
     drop(reply.send(result));
 }
 
-/// A batch. Each change is checked against the state that the earlier ones leave.
+/// A batch of changes, sorted into accepted and rejected. Each precondition is checked as if the earlier changes in the batch were already
+/// applied.
 #[derive(Default)]
 struct Decided {
     accepted: Vec<(QueuedChange, Option<Location>)>,
@@ -249,7 +250,8 @@ impl Decided {
         }
     }
 
-    /// Adds an overdue purge. `false`: there are too many rules, so it stays overdue.
+    /// Adds the retry of a failed purge to the batch. Returns `false` if too many purge rules are active, so that the purge must be retried
+    /// later.
     fn add_overdue(
         &mut self,
         durable: &DurableState,
@@ -301,20 +303,20 @@ fn open_record(opened: &SegmentOpening) -> JournalRecord {
     }
 }
 
-/// Writes blocks at the head of both copies of the ring.
+/// Appends blocks to both copies of the journal, which is a ring buffer on the disk.
 struct JournalWriter {
     block: straightway_buffer::PooledBuffer,
-    /// The highest block that recovery must find. It starts empty if one up to here is missing.
+    /// The highest journal block known to be flushed. If this block or an earlier one is missing at recovery, the cache starts empty.
     synced: u64,
-    /// The number of failed flushes at the last flush. `None`: the journal may end with blocks that are not on the
-    /// medium, and that no flush brings there, because a flush has failed in this process or in the one before it.
+    /// The disk's count of failed flushes, as of the last successful journal write. `None` at startup and after an error: a failed flush
+    /// may then have lost the last journal blocks, and flushing again would not restore them.
     failed_flushes: Option<u64>,
-    /// The block after the last one that was ever written. Blocks between the head and this one have changes that were
-    /// refused, because a later block or the flush failed.
+    /// One past the highest journal block ever written. If this is above the journal's head, the blocks in between belong to a failed batch
+    /// and must be overwritten.
     written_below: u64,
     /// Hashes that were displaced or dropped from the index. Their removal is not journaled yet.
     displaced: Vec<u64>,
-    /// Hashes whose removal or renewal is journaled and not flushed.
+    /// The hashes of keys whose removal or metadata update is in the journal, but not flushed yet.
     unflushed: HashSet<u64>,
 }
 
@@ -333,7 +335,7 @@ impl JournalWriter {
 
     /// Writes the records. Returns the new head, which is the block after the last written one.
     ///
-    /// Also replaces all blocks of refused changes, with empty ones if necessary: recovery would apply those that are left after the
+    /// Also overwrites all blocks left by a failed batch, with empty blocks if necessary. Recovery would otherwise replay them after the
     /// new records.
     fn write(&mut self, durable: &DurableState, decided: &Decided) -> io::Result<u64> {
         let journal = &durable.committer.journal;

@@ -28,18 +28,18 @@ pub(crate) struct RecoveredState {
     pub(crate) map: SpaceMap,
     pub(crate) journal: ResumePoint,
     pub(crate) purges: RecoveredPurges,
-    /// Large objects and their parts, if a crash may have separated some.
+    /// The input for a search for orphaned body parts, which a crash or a shrunk index may leave behind. `None`: no search is needed.
     pub(crate) separated: Option<OrphanSearch>,
-    /// Objects stored so far, as the sorted keys count them. `None`: unknown because of a crash.
+    /// The sorted key index's count of stores at the last clean shutdown. `None`: unknown because of a crash.
     pub(crate) stored: Option<u64>,
     /// Descriptions of damaged metadata.
     pub(crate) damage: Vec<String>,
 }
 
-/// The purges in force.
+/// The active prefix and tag purges, as restored from the checkpoint and the journal.
 #[derive(Debug, Default)]
 pub(crate) struct RecoveredPurges {
-    /// The generation that new objects belong to.
+    /// The sequence number of the latest purge. New objects carry this number, so that earlier purges do not affect them.
     pub(crate) generation: u64,
     pub(crate) rules: Vec<PurgeRule>,
 }
@@ -48,18 +48,20 @@ type Block = [u8; crate::format::BLOCK_BYTES];
 
 const BLANK: Block = [0; crate::format::BLOCK_BYTES];
 
-/// Sequence numbers skipped at each start, so that one used shortly before a crash is not used again.
+/// How many segment sequence numbers are skipped at startup, so that a number assigned just before a crash is not reused.
 const SEQ_SKIP: u64 = 1024;
 
-/// No cache counts this far. A higher number is damage that has passed its checksum, and would overflow.
+/// The upper bound on plausible counters in stored metadata. A higher value is treated as corrupt even if its checksum matches, because it
+/// could cause an overflow.
 const MAX_NUMBER: u64 = 1 << 62;
 
 /// Memory for an entry of the index, with spare room.
 const ROOMY_ENTRY_BYTES: u64 = 30;
 
-/// Reads the checkpoint and the journal into an index of at most `index_memory` bytes, or as many as it needs if
-/// `None`. If they do not suffice, the oldest objects are dropped. If the index `has_keeps`, it stays as large as it is instead,
-/// because only the reclaimer can tell which objects are kept.
+/// Rebuilds the index from the checkpoint and the journal. `index_memory` limits the index size in bytes; `None` allows as much as needed.
+///
+/// If the entries do not fit, the oldest objects are dropped. If `has_keeps` returns `true`, the limit is exceeded instead, because
+/// recovery cannot tell which objects are protected from eviction.
 pub(crate) fn recover(
     device: &dyn Device,
     layout: &FileLayout,
@@ -127,7 +129,7 @@ fn is_plausible(head: &CheckpointHeader, layout: &FileLayout) -> bool {
         && numbers.iter().all(|number| *number < MAX_NUMBER)
 }
 
-/// Memory for an index of `entries` entries and some more.
+/// Estimates the bytes of memory needed for an index of `entries` entries, with room to grow.
 fn enough_for(entries: u64) -> u64 {
     LEAST_INDEX_MEMORY.max(entries.saturating_mul(ROOMY_ENTRY_BYTES))
 }
@@ -139,7 +141,8 @@ struct State<'a> {
     layout: &'a FileLayout,
 }
 
-/// Reads a block of metadata. `None`: a sector fails twice. That counts as damage to this copy, and there is a second one.
+/// Reads a metadata block, with one retry. Returns `None` if the block is unreadable, so that the caller can use the second copy of the
+/// metadata.
 ///
 /// # Errors
 /// The disk fails as a whole. It may come back, and to go on would empty the cache for good.
@@ -292,11 +295,11 @@ enum JournalSlot {
     Sound(Box<Block>),
     /// The block was never written, or its write was interrupted.
     Unwritten,
-    /// Read errors hide whether the block is there.
+    /// Read errors make it impossible to tell whether the block was written.
     Unreadable,
 }
 
-/// A journal block from an undamaged copy.
+/// Reads journal block `seq` from the first of the two journal copies in which it is intact.
 fn sound_block(
     device: &dyn Device,
     layout: &FileLayout,
@@ -339,7 +342,8 @@ fn sound_block(
     })
 }
 
-/// The highest block of this epoch in the ring, and the highest one that a block after `seq` reports as flushed.
+/// Scans the journal for blocks numbered `seq` or higher, to detect a gap where replay stopped. Returns the highest block number found, and
+/// the highest block number that those blocks report as flushed.
 fn scan_ahead(
     device: &dyn Device,
     layout: &FileLayout,
@@ -446,7 +450,7 @@ impl State<'_> {
         );
     }
 
-    /// Moves the cursor of a segment behind an extent, because the space after the cursor counts as free.
+    /// Advances a segment's write cursor past the object at `location`, because space after the cursor counts as free.
     fn reach(&mut self, location: Location, units: u64) {
         let offset = location.unit() * UNIT_BYTES;
         let end = offset.saturating_add(units.saturating_mul(UNIT_BYTES));

@@ -5,8 +5,8 @@ use crate::format::location::{ExtentRole, Location};
 use crate::segment::space::SpaceMap;
 use crate::table::{self, IndexTable};
 
-/// Copies the index into one of `memory` bytes. If that is too small, it has the objects of the youngest segments, and
-/// may have only some parts of a large object.
+/// Copies `index` into a new index limited to `memory` bytes. If not all entries fit, entries in the oldest segments are dropped, which may
+/// leave a large object incomplete.
 pub(super) fn shrink(index: &IndexTable, map: &mut SpaceMap, memory: u64) -> IndexTable {
     let room = table::entries_in(memory);
     // If objects must be dropped, drop enough that the reclaimer does not evict more at once.
