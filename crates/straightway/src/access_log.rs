@@ -22,9 +22,9 @@ use crate::served::Served;
 use crate::shown::harmless_json;
 use crate::validators::conditional::format_date;
 
-/// Most lines in the queue.
+/// Maximum number of lines in the queue.
 const WAITING: usize = 4096;
-/// A record has at most this many bytes of a host or a user agent.
+/// Maximum length in bytes of the host and of the user agent in a log record.
 const MAX_FIELD_BYTES: usize = 260;
 
 /// Queues records for the log. The format can change at any time.
@@ -32,7 +32,7 @@ const MAX_FIELD_BYTES: usize = 260;
 pub(crate) struct AccessLogger {
     is_on: AtomicBool,
     is_json: AtomicBool,
-    /// The queue to the thread that writes. The thread starts with the first format that is not off.
+    /// The queue to the writer thread. The thread starts when logging is first enabled.
     sender: OnceLock<SyncSender<(AccessLog, RequestRecord)>>,
     left_out: Arc<AtomicU64>,
 }
@@ -41,7 +41,7 @@ pub(crate) struct AccessLogger {
 #[derive(Debug)]
 pub(crate) struct RequestRecord {
     pub(crate) peer: Option<SocketAddr>,
-    /// The name of the node's token that the client has shown.
+    /// The name of the access token that the client presented, if this node knows the token.
     pub(crate) token: Option<Arc<str>>,
     pub(crate) method: Method,
     /// The host that the client named, with its port.
@@ -51,18 +51,18 @@ pub(crate) struct RequestRecord {
     pub(crate) user_agent: Option<String>,
     pub(crate) is_http2: bool,
     pub(crate) status: StatusCode,
-    /// Bytes handed to the kernel, head included.
+    /// Response bytes handed to the kernel, including the headers.
     pub(crate) bytes: u64,
     pub(crate) took: Duration,
     /// Whether the response was sent completely.
     pub(crate) complete: bool,
     /// The name of the route that has answered.
     pub(crate) route: Option<Arc<str>>,
-    /// How a request behind a route was answered.
+    /// The cache result, such as hit or miss, if a route handled the request.
     pub(crate) served: Option<Served>,
     /// Why the request was not answered with a fresh hit.
     pub(crate) reason: Option<Reason>,
-    /// How long the request waited until its origin's response began, if it did.
+    /// How long the request waited for the origin's response to begin. `None` if the request did not wait for an origin.
     pub(crate) origin: Option<Duration>,
 }
 
@@ -89,7 +89,7 @@ struct Line<'a> {
 }
 
 impl RequestRecord {
-    /// The record of a request that has no answer yet.
+    /// Creates the record for a request that has no response yet.
     pub(crate) fn new(request: &Parts, is_http2: bool) -> Self {
         let Parts { method, uri, headers, .. } = request;
         let field = |name| headers.get(name).map(HeaderValue::as_bytes);
@@ -120,7 +120,8 @@ impl RequestRecord {
     }
 }
 
-/// The start of a field's value, which may have any bytes, as text. Some terminals obey control characters that JSON does not escape.
+/// Converts a header value to text, truncated to [`MAX_FIELD_BYTES`]. Replaces control characters with spaces, because JSON does not escape
+/// all of them and some terminals interpret them.
 fn short_text(value: &[u8]) -> String {
     let start = value.get(..MAX_FIELD_BYTES).unwrap_or(value);
     String::from_utf8_lossy(start).replace(char::is_control, " ")
@@ -232,7 +233,7 @@ fn common_time(ms: u64) -> String {
     format!("{}/{}/{}:{} +0000", part(5..7), part(8..11), part(12..16), part(17..25))
 }
 
-/// Writes a target so that it cannot end the field or the line that it stands in, as Apache and nginx do.
+/// Writes a request target with escapes, as Apache and nginx do, so that the target cannot break out of its log field or line.
 fn write_escaped(out: &mut impl Write, target: &str) -> io::Result<()> {
     let mut rest = target.as_bytes();
     while let Some(at) =

@@ -43,20 +43,21 @@ struct Token {
     secret: Secret,
     name: Arc<str>,
     access: TokenAccess,
-    /// The path prefixes that the token is limited to. `None`: the token is valid for all paths.
+    /// The path prefixes that the token is limited to. `None` if the token is valid for all paths.
     paths: Option<PathPrefixes>,
-    /// Open feeds hold weak references to this value. It is dropped when the token may no longer read the feed with this access.
+    /// Open event feeds hold weak references to this value, to detect revocation. It is dropped when the token can no longer read the feed
+    /// at the same access level.
     permits: Arc<()>,
 }
 
-/// An operation that needs a right. Paths are written as in a request.
+/// An operation that requires authorization. Paths are percent-encoded, as in a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum GuardedAction<'a> {
     /// Read the object with this path.
     Read(&'a str),
     /// Store or remove the object with this path.
     Write(&'a str),
-    /// List the keys below a path. Reading all events is such an operation, because they name all keys.
+    /// List the keys below a path. Reading the event feed counts as listing, because events reveal all keys.
     List(&'a str),
     /// Purge anything.
     Purge,
@@ -74,7 +75,7 @@ pub(crate) enum TokenRefusal {
 }
 
 impl Tokens {
-    /// The tokens that the settings name.
+    /// Creates the token set from the settings.
     pub(crate) fn new(settings: &AccessSettings) -> Self {
         let rules = Rules::new(settings);
         Self { guard_reads: AtomicBool::new(rules.guard_reads()), rules: RwLock::new(rules) }
@@ -110,7 +111,7 @@ impl Tokens {
         self.rules.read().private.may_hold(path)
     }
 
-    /// Respells `paths` in the case of each private prefix that they match only if case is ignored.
+    /// Returns the variants of `paths` that are private and differ only in case. With the private prefix `/Org/`, `/org/a` gives `/Org/a`.
     pub(crate) fn private_in_other_case(&self, paths: &[String]) -> Vec<String> {
         let rules = self.rules.read();
         paths.iter().flat_map(|path| rules.private.in_their_case(path)).collect()
@@ -130,7 +131,8 @@ impl Tokens {
             .map_or(Err(TokenRefusal::Unknown), |secret| rules.judge(&secret, act))
     }
 
-    /// Checks whether a request has a token that allows one of these operations, even if they need none.
+    /// Checks that the request has a token that allows at least one of `acts`. Requires a token even for operations that are normally
+    /// public.
     pub(crate) fn judge_any<'a>(
         &self,
         headers: &HeaderMap,
@@ -141,7 +143,7 @@ impl Tokens {
         acts.map(|act| rules.judge(&secret, act)).reduce(Result::or).unwrap_or(Ok(()))
     }
 
-    /// The name of the token that a request shows.
+    /// Returns the name of the token that the request presents, if the node knows that token.
     pub(crate) fn name_in(&self, headers: &HeaderMap) -> Option<Arc<str>> {
         let digest = digest(&credentials::secret(headers)?);
         self.rules.read().matching(&digest).next().map(|token| token.name.clone())
@@ -154,7 +156,8 @@ impl Tokens {
         named.map(|token| token.secret.clone()).collect()
     }
 
-    /// The decoded paths at which the rights of a request's token can begin: the private ones, and those that it is limited to.
+    /// Returns the percent-decoded path prefixes at which the request's access rights can change: all private prefixes, and the prefixes
+    /// that its token is limited to. Empty if the request has no token.
     pub(crate) fn boundaries(&self, headers: &HeaderMap) -> Vec<String> {
         let Some(secret) = credentials::secret(headers) else { return Vec::new() };
         let digest = digest(&secret);
@@ -163,8 +166,8 @@ impl Tokens {
         limits.chain([&rules.private]).flat_map(PathPrefixes::iter).map(String::from).collect()
     }
 
-    /// The feed permit of the strongest token that may read the feed, among the token in `headers` and the `further` secrets. `None`: there
-    /// is no such token.
+    /// Picks the most privileged token that may read the event feed, from `headers` and the `further` tokens. Returns a permit that tracks
+    /// whether that token stays valid, or `None` if no token qualifies.
     pub(crate) fn feed_permit(
         &self,
         headers: &HeaderMap,
@@ -182,8 +185,8 @@ impl Tokens {
         self.rules.read().judge(secret, act).is_ok()
     }
 
-    /// Whether the request has a token of this node in any line of `Authorization`, even if it grants nothing there. Such a token must
-    /// not be sent to an origin.
+    /// Whether any `Authorization` header contains one of this node's tokens, even a token that grants nothing for this request. Such a
+    /// token must not be forwarded to an origin.
     pub(crate) fn are_shown(&self, headers: &HeaderMap) -> bool {
         credentials::all_secrets(headers).any(|secret| self.rules.read().knows(&secret))
     }
@@ -216,7 +219,7 @@ impl Rules {
         }
     }
 
-    /// The strongest token with this digest that may read the feed.
+    /// Finds the most privileged token with this digest that may read the event feed.
     fn feed_reader(&self, digest: &[u8; 32]) -> Option<&Token> {
         let readers = self
             .tokens

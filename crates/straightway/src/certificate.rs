@@ -8,7 +8,7 @@ use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{Decode as _, Tag, Tagged as _};
 use rustls::sign::CertifiedKey;
 
-/// The chain and the key that new connections get. Clones share them.
+/// The TLS certificate chain and private key used for new connections. Clones share the same state.
 #[derive(Debug, Clone)]
 pub(crate) struct ServedCertificate(Arc<ArcSwap<CertifiedKey>>);
 
@@ -30,7 +30,7 @@ impl ServedCertificate {
         self.load().cert.first().map(|leaf| Bytes::from(leaf.to_vec()))
     }
 
-    /// The hosts that the certificate is valid for, as URLs have them. A wildcard begins with `*.`.
+    /// Returns the hosts that the certificate is valid for, in URL syntax. A wildcard begins with `*.`.
     pub(crate) fn names(&self) -> Vec<String> {
         self.load().cert.first().and_then(|leaf| alternative_names(leaf)).unwrap_or_default()
     }
@@ -78,7 +78,7 @@ fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
     Some(hosts.collect())
 }
 
-/// The fields of a DER sequence. Any other value has none.
+/// Iterates over the fields of a DER sequence. Yields nothing if the value is not a sequence.
 fn fields(sequence: AnyRef<'_>) -> impl Iterator<Item = AnyRef<'_>> {
     sequence.decode_as::<Vec<AnyRef<'_>>>().unwrap_or_default().into_iter()
 }

@@ -38,8 +38,8 @@ pub(crate) const LATENCY_BOUNDS_NS: [u64; 14] = [
     30_000_000_000,
 ];
 
-/// A quantile of a latency histogram, given in thousandths, as the upper bound of its bucket in microseconds: a minute for
-/// the last one, which has no bound; 0 for an empty histogram.
+/// Returns the upper bound, in microseconds, of the histogram bucket that contains a quantile. The quantile is given in thousandths (990
+/// for p99). Returns one minute for the unbounded last bucket, and 0 for an empty histogram.
 pub(crate) fn latency_quantile_us(
     buckets: &[u64; LATENCY_BOUNDS.len() + 1],
     thousandths: u64,
@@ -58,13 +58,13 @@ pub(crate) fn latency_quantile_us(
 /// Why the node ended a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CutReason {
-    /// No request came.
+    /// No request arrived within the idle timeout.
     Idle,
-    /// A request head took too long.
+    /// The request headers did not arrive in time.
     Header,
     /// A transfer made no progress.
     Stalled,
-    /// The space of the object was needed, or its bytes were damaged.
+    /// The cache reclaimed the disk space of the object being sent, or found the object damaged.
     Revoked,
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct ThreadCounters {
     pub(crate) aborted_responses: AtomicU64,
     pub(crate) tls_failures: AtomicU64,
     pub(crate) top: HottestUrls,
-    /// The counters of requests behind routes. They come last, because requests without a route do not use them.
+    /// The counters of requests handled by routes. They come last, because requests without a route do not use them.
     served: ServedCounters,
 }
 
@@ -117,17 +117,17 @@ impl ThreadCounters {
         bump(&self.cuts[cut as usize], 1);
     }
 
-    /// Counts a request behind a route.
+    /// Counts a request handled by a route.
     pub(crate) fn count_served(&self, outcome: RouteOutcome) {
         self.served.count_request(outcome);
     }
 
-    /// Counts bytes that were sent to the client of a request behind a route.
+    /// Counts bytes that were sent to the client of a request handled by a route.
     pub(crate) fn count_served_bytes(&self, outcome: RouteOutcome, bytes: u64) {
         self.served.count_sent(outcome, bytes);
     }
 
-    /// Adds the numbers of the requests behind routes to those of other threads.
+    /// Adds this thread's counters for routed requests to `total`.
     pub(crate) fn add_served_to(&self, total: &mut ServedStats) {
         self.served.add_to(total);
     }
@@ -165,9 +165,9 @@ impl ThreadCounters {
 pub struct HttpStats {
     /// Requests by method ([`METHODS`]) and status ([`STATUSES`]).
     pub requests: [[u64; STATUSES.len()]; METHODS.len()],
-    /// Answers by time taken, one bucket for each of [`LATENCY_BOUNDS`] and one for slower answers.
+    /// The response latency histogram: one bucket for each of [`LATENCY_BOUNDS`], and one for slower responses.
     pub latency: [u64; LATENCY_BOUNDS.len() + 1],
-    /// Sum of the time taken, in nanoseconds.
+    /// Sum of all response latencies, in nanoseconds.
     pub latency_sum_ns: u64,
     /// Connections accepted.
     pub connections_accepted: u64,
@@ -179,17 +179,17 @@ pub struct HttpStats {
     pub cut_header: u64,
     /// Connections closed because a transfer made no progress.
     pub cut_stalled: u64,
-    /// Connections closed because their bytes were taken back or found damaged.
+    /// Connections closed because the cache reclaimed the space of the object being sent, or found the object damaged.
     pub cut_revoked: u64,
-    /// Body bytes that hyper copied together with a head although they lay in the mapping. Must stay 0.
+    /// Body bytes that hyper copied from the memory-mapped cache file into its header buffer, defeating zero-copy. Must stay 0.
     pub flattened_bytes: u64,
-    /// Mapped bytes that reached the TLS layer and were refused there. Must stay 0.
+    /// Bytes of the memory-mapped cache file that were wrongly passed to the TLS layer, which rejects them. Must stay 0.
     pub mapped_bytes_refused: u64,
-    /// Body bytes taken in by PUT.
+    /// Body bytes received in PUT requests.
     pub received_bytes: u64,
     /// Bytes handed to sockets, headers included.
     pub sent_bytes: u64,
-    /// Answers that ended before their last byte.
+    /// Responses that ended before their last byte.
     pub aborted_responses: u64,
     /// TLS handshakes that failed.
     pub tls_failures: u64,

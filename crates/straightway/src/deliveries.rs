@@ -14,20 +14,22 @@ use rustix::process::{Resource, getrlimit};
 use straightway_cache::unacknowledged_bytes;
 use tokio::sync::Notify;
 
-/// Most sockets that a running node keeps. It leaves further ones to the kernel.
+/// Maximum number of closing sockets that a running node holds open until their data is delivered. Further sockets are closed at once,
+/// which leaves delivery to the kernel.
 const MAX_SOCKETS: usize = 4096;
-/// The kept sockets take at most one in this many of the files that the process may open.
+/// Limits the sockets held open for delivery to `open file limit / FILES_PER_SOCKET`.
 const FILES_PER_SOCKET: u64 = 8;
-/// The time between two checks. The kernel has no event for an empty queue.
+/// Interval for polling the sockets' send queues. The kernel has no event for an empty send queue.
 const PERIOD: Duration = Duration::from_millis(100);
-/// The time between two checks while the node stops.
+/// Interval for polling the sockets' send queues during shutdown.
 const STOP_PERIOD: Duration = Duration::from_millis(10);
-/// Most bytes of a client that one check discards.
+/// Maximum number of incoming bytes that are read and discarded per socket in one poll.
 const DISCARDED_BYTES: u64 = 64 * 1024;
-/// The length of a FIN in the queue. The node does not wait for it, because the client of an idle connection may be gone.
+/// An unacknowledged FIN counts as one byte in a socket's send queue. The node does not wait for that byte, because the client of an idle
+/// connection may be gone.
 const FIN_BYTES: usize = 1;
 
-/// The sockets of all listeners that still deliver bytes.
+/// The sockets of finished connections, held open until the kernel has delivered their queued bytes. Shared by all listeners.
 #[derive(Debug)]
 pub(crate) struct PendingDeliveries {
     pending: Mutex<Vec<Delivery>>,
@@ -46,7 +48,8 @@ impl PendingDeliveries {
         }
     }
 
-    /// Whether a running node may add a socket. A stopping node adds all its sockets, which the limit on connections bounds.
+    /// Whether another socket may be added while the node is running. During shutdown all sockets are added regardless, bounded by the
+    /// connection limit.
     pub(crate) fn has_room(&self) -> bool {
         self.pending.lock().len() < self.capacity
     }
@@ -70,7 +73,7 @@ impl PendingDeliveries {
         }
     }
 
-    /// Closes sockets as they are done, and those without progress for `send_timeout`. Never returns.
+    /// Periodically closes the sockets that have delivered their data or have made no progress for `send_timeout`. Never returns.
     pub(crate) async fn sweep(&self, send_timeout: impl Fn() -> Duration) {
         loop {
             self.added.notified().await;
@@ -128,7 +131,7 @@ fn half_closed(socket: BorrowedFd<'_>) -> io::Result<TcpStream> {
 struct Delivery {
     tcp: TcpStream,
     queued_bytes: usize,
-    /// When the queue last became shorter.
+    /// When the socket's send queue last became shorter.
     progressed: Instant,
 }
 

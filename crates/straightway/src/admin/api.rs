@@ -76,7 +76,7 @@ pub(super) enum ListenerScope {
     Monitor,
 }
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     history: &StatsHistory,
@@ -191,7 +191,7 @@ async fn route(
     }
 }
 
-/// Answers `/health/ready`: success if the node takes requests, or else the reason why not.
+/// Handles `/health/ready`: success if the node takes requests, or else the reason why not.
 fn ready(node: &NodeState) -> Result<Response<AnswerBody>, Problem> {
     if node.is_draining() {
         return Err(Problem::busy("the node is draining"));
@@ -224,7 +224,7 @@ fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<Answ
     Ok(text(StatusCode::OK, content_type, body.into()))
 }
 
-/// Answers `/api/stats` in JSON. A client that accepts `application/rkyv` gets the feed's statistics message instead.
+/// Handles `/api/stats` in JSON. A client that accepts `application/rkyv` gets the feed's statistics message instead.
 fn statistics(node: &NodeState, headers: &HeaderMap) -> Result<Response<AnswerBody>, Problem> {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     let snapshot = StatsSnapshot::take(node);

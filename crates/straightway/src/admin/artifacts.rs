@@ -25,9 +25,9 @@ use crate::http::purge::preview_document;
 use crate::objects::MissingMember;
 use crate::state::NodeState;
 
-/// Rows in an answer if the request has no `limit`.
+/// Number of rows in a response if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 1000;
-/// Most rows of an answer. Each has about 500 bytes.
+/// Maximum number of rows in a response. A row takes about 500 bytes.
 pub(crate) const MAX_LIMIT: usize = 100_000;
 
 pub(super) async fn answer(
@@ -148,7 +148,8 @@ fn switch(name: &str, value: &str) -> Result<bool, Problem> {
     value.parse().map_err(|_| bad(format!("{name} is true or false")))
 }
 
-/// The answer of `/api/du` for a name: a row for each repository. A shared blob counts for the first one that has it.
+/// Computes the `/api/du` report for an artifact name, with one row per repository. A blob that several repositories share is counted only
+/// for the first.
 pub(super) async fn usage(
     node: &NodeState,
     name: ArtifactName,

@@ -39,31 +39,33 @@ use crate::warm::keep_time;
 
 /// How long an import waits for its next bytes.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
-/// How long the rest of a refused bundle is read. A connection that is closed with unread bytes may lose the answer.
+/// How long to keep reading the request body after rejecting a bundle. Closing a connection with unread bytes can make the client lose the
+/// error response.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Limits concurrent imports and exports, because each may hold the manifests of a bundle in memory.
 static TRANSFERS: Semaphore = Semaphore::const_new(8);
 
-/// Longest request for an export. It may list all files of earlier bundles.
+/// Maximum size of an export request. It is large because the request may list every file of earlier bundles.
 const MAX_REQUEST_BYTES: usize = 96 << 20;
-/// Most versions that a message names.
+/// Maximum number of artifact versions listed in a message to the user.
 const MAX_NAMED: usize = 50;
-/// Most warnings in the response headers of an export. With the left-out names, they stay below the 100 header lines that clients read.
+/// Maximum number of warning headers in an export response. Together with the headers that name omitted artifacts, they must stay below the
+/// clients' limit of 100 headers.
 const MAX_WARNINGS: usize = 30;
 const NOT_KEPT: &str = "the import is not kept, so it may be evicted, and the node cannot fetch it again; repeat it with --keep forever";
 
-/// The answer to an import.
+/// The response to an import.
 #[derive(Serialize)]
 struct ImportAnswer {
     #[serde(flatten)]
     report: ImportReport,
-    /// The versions of offline mirrors that were evicted to make room for the import.
+    /// The artifact versions that were evicted from offline mirrors to make room for the import.
     evicted: BTreeSet<String>,
     warnings: Vec<String>,
 }
 
-/// Answers `POST /api/export` with the bundle. If a file is lost during the transfer, the body ends before its announced length.
+/// Handles `POST /api/export` with the bundle. If a file is lost during the transfer, the body ends before its announced length.
 pub(super) async fn export(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -113,7 +115,7 @@ pub(super) async fn export(
     Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
 }
 
-/// Answers `POST /api/import`.
+/// Handles `POST /api/import`.
 pub(super) async fn import(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -211,7 +213,7 @@ fn skip_warning(skipped: &BTreeSet<String>) -> Option<String> {
     ))
 }
 
-/// The first [`MAX_NAMED`] versions as a list for a message. `None`: there are no versions.
+/// The first [`MAX_NAMED`] versions as a list for a message. `None` if there are no versions.
 fn listed(versions: &BTreeSet<String>) -> Option<String> {
     let mut names: Vec<_> = versions.iter().take(MAX_NAMED).cloned().collect();
     names.extend(
@@ -220,8 +222,8 @@ fn listed(versions: &BTreeSet<String>) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// Checks that an import or export may start, and takes its permit. Both are for admins only, because an import opens content to all
-/// readers of a mirror, and an export reveals the content of all logins.
+/// Checks that an import or export may start, and acquires a concurrency permit. Both require admin rights, because an import publishes
+/// content to all readers of a mirror, and an export reveals content cached for any user.
 fn admit<'a>(
     node: &'a NodeState,
     head: &Parts,
@@ -234,7 +236,7 @@ fn admit<'a>(
     Ok((proxy, operator_of(node, &head.headers), permit))
 }
 
-/// The operator in whose name a command reads stored files.
+/// Builds the identity (host and token) with which an admin command reads stored files.
 pub(super) fn operator_of(node: &NodeState, headers: &HeaderMap) -> BundleOperator {
     let token = member_token(node, headers);
     let host = node.url.split_once("://").map_or("", |(_, host)| host).to_owned();

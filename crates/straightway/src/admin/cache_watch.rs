@@ -21,7 +21,8 @@ const DISK_PERIOD: Duration = Duration::from_secs(1);
 pub(super) const STALLED: &str = "the disk of the cache file does not answer: requests behind routes pass by the cache, and changes of \
      objects are refused; thaw its file system, or check the device";
 
-/// Checks that the disk answers until `stop` changes, and logs changes. A task of its own, because [`watch()`] waits for that disk.
+/// Periodically checks that the disk responds, and logs when that changes. Runs until `stop` is signalled. This is a separate task because
+/// [`watch()`] blocks on a stalled disk.
 pub(super) async fn watch_disk(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
     let mut stalled = None;
     while timeout_at(next_check(DISK_PERIOD), stop.changed()).await.is_err() {
@@ -40,7 +41,7 @@ pub(super) async fn watch_disk(node: Arc<NodeState>, mut stop: watch::Receiver<b
     }
 }
 
-/// Checks the file until `stop` changes, and logs changes.
+/// Periodically checks that the cache files are still at their paths, and logs when that changes. Runs until `stop` is signalled.
 pub(super) async fn watch(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -70,13 +71,13 @@ fn report(path: &Path, before: Presence, now: Presence) {
     }
 }
 
-/// The presence of the first cache file that is not in its place.
+/// Returns the state of the first cache file that is no longer at its path, or `InPlace` if all files are.
 pub(super) fn presence(disks: &[DiskReport]) -> Presence {
     let mut all = disks.iter().map(|disk| disk.presence);
     all.find(|found| *found != Presence::InPlace).unwrap_or(Presence::InPlace)
 }
 
-/// A message that says what happened and what to do. `None`: the file is in place.
+/// Returns a message that tells the operator what happened to the cache file and what to do. `None` if the file is still at its path.
 pub(super) fn loss(found: Presence) -> Option<&'static str> {
     match found {
         Presence::InPlace => None,

@@ -8,9 +8,10 @@ use crate::auth::GuardedAction;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// Entries in an answer if the request has no `limit`.
+/// Number of entries in a response if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 50;
-/// Limits the requests that hold a copy of the history at a time. The listener's connection limit bounds the waiting ones.
+/// Limits how many requests hold a copy of the change history at once. The listener's connection limit bounds the number of waiting
+/// requests.
 static READERS: Semaphore = Semaphore::const_new(4);
 
 pub(super) async fn answer(

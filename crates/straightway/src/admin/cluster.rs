@@ -18,9 +18,9 @@ use crate::http::problem::Problem;
 use crate::objects::ObjectError;
 use crate::state::NodeState;
 
-/// The default lifetime of a ticket.
+/// The default lifetime of a ticket for joining the cluster.
 const LIFETIME: Duration = Duration::from_mins(15);
-/// The longest lifetime of a ticket.
+/// The maximum lifetime of a ticket for joining the cluster.
 const MAX_LIFETIME: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Default, Deserialize)]
@@ -43,7 +43,7 @@ struct Member {
     id: u64,
 }
 
-/// Answers all requests under `/api/cluster`.
+/// Handles all requests under `/api/cluster`.
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -83,7 +83,7 @@ pub(super) async fn answer(
     }
 }
 
-/// The cluster, if the request may change it.
+/// Checks the request's token and returns the cluster. Fails with 404 if the node is not in a cluster.
 fn permitted<'a>(node: &'a NodeState, request: &Request<Incoming>) -> Result<&'a Cluster, Problem> {
     require_token(node, request.headers())?;
     let detail = "this node is in no cluster; start it with --cluster, or with --join TICKET";

@@ -16,7 +16,7 @@ const STYLE: &str = "text/css; charset=utf-8";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
-/// Entries for files that are served under their names in the folder `dashboard`.
+/// Builds the entries of [`FILES`] from file names in the `dashboard` folder. Each file is served under its name.
 macro_rules! files {
     ($($media_type:ident: $($name:literal)*;)*) => {
         &[$($((concat!("/", $name), $media_type, include_str!(concat!("dashboard/", $name))),)*)*]
@@ -38,7 +38,7 @@ const FILES: &[(&str, &str, &str)] = files! {
     TEXT: "uplot/LICENSE";
 };
 
-/// The file of the dashboard with this path.
+/// Returns a response with the dashboard file at `path`, or `None` if there is no such file.
 pub(super) fn file(path: &str) -> Option<Response<AnswerBody>> {
     let path = if path == "/" { "/index.html" } else { path };
     let &(_, content_type, text) = FILES.iter().find(|(known, ..)| *known == path)?;

@@ -13,22 +13,22 @@ use crate::objects::cluster::usage::surveys;
 use crate::objects::usage::{SurveyScope, survey};
 use crate::state::NodeState;
 
-/// Rows in an answer if the request has no `limit`.
+/// Number of rows in a response if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 50;
-/// Longest time that a request waits for earlier usage surveys and for its own.
+/// Timeout for measuring the disk usage, including the wait for earlier requests to finish.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// The answer to `/api/du`.
+/// The response to `/api/du`.
 #[derive(Debug, Serialize)]
 pub(super) struct UsageAnswer {
     #[serde(flatten)]
     usage: UsageReport,
-    /// The members whose responses are not counted.
+    /// The cluster members that did not report their usage, so their cached responses are not counted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     missing_members: Vec<MissingMember>,
 }
 
-/// Answers a request with this query.
+/// Handles `/api/du` with the given query string.
 pub(super) async fn answer(node: &NodeState, query: &str) -> Result<UsageAnswer, Problem> {
     let (wanted, limit) = parse(query)?;
     if let Some(name) = name_unless_key(node, &wanted.0, true).await? {

@@ -38,15 +38,16 @@ use crate::feed::{
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// The prefix of a pseudo subprotocol with the bearer token, because browsers cannot set headers for a WebSocket.
+/// Marks a WebSocket subprotocol name that carries a bearer token after this prefix. Browsers send the token this way because they cannot
+/// set headers on a WebSocket.
 const BEARER_SUBPROTOCOL: &str = "straightway.bearer.";
-/// Most events in one piece of a stream.
+/// Maximum number of events in one body chunk of an event stream.
 const STREAM_BATCH: usize = 64;
-/// The position EPOCH-OFFSET, after which a stream continues. It is the `id` of server-sent events, and a header in the answer
-/// that starts a WebSocket.
+/// The header with the feed position (`EPOCH-OFFSET`) after which a stream resumes. Clients learn the position from the `id` of server-sent
+/// events, or from this header in the WebSocket upgrade response.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// Answers `/events`.
+/// Handles `/events`.
 pub(super) fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -104,8 +105,8 @@ impl Source {
         }
     }
 
-    /// Starts the publishing of requests, if the client asked for them. The client's position must be fixed before, so that it
-    /// gets all of them.
+    /// Registers the client as a request watcher, which makes the node publish matching requests. `Ok(None)` if the client did not ask for
+    /// requests. Fix the client's start offset before this call, so that it misses no event.
     fn watcher(&self) -> Result<Option<RequestWatcher>, Problem> {
         let Some((_, filter)) = &self.requests else { return Ok(None) };
         let watcher = self.node.feed.add_watcher(filter);
@@ -133,21 +134,21 @@ fn bad(detail: impl Into<String>) -> Problem {
     Problem::new(StatusCode::BAD_REQUEST, detail)
 }
 
-/// The items of all lines of a header.
+/// Iterates over the comma-separated items in all headers called `name`.
 fn list<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> + Clone {
     let lines: Vec<&str> =
         headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).collect();
     lines.into_iter().flat_map(tokens)
 }
 
-/// Checks the token, which may also be among the subprotocols. The feed needs one if the node has tokens, because events contain
-/// keys.
+/// Checks the request's token, which may also be sent as a WebSocket subprotocol. If the node has any tokens, the feed requires a token,
+/// because events reveal object keys.
 fn is_allowed(node: &NodeState, headers: &HeaderMap, act: GuardedAction<'_>) -> bool {
     let hidden = offered_tokens(headers).any(|shown| node.tokens.allow(&shown, act));
     hidden || node.tokens.judge(headers, act).is_ok()
 }
 
-/// The tokens among the subprotocols.
+/// Returns the bearer tokens that the client sent as WebSocket subprotocols.
 fn offered_tokens(headers: &HeaderMap) -> impl Iterator<Item = Vec<u8>> {
     let offered: Vec<Vec<u8>> = list(headers, &SEC_WEBSOCKET_PROTOCOL)
         .filter_map(|offer| offer.strip_prefix(BEARER_SUBPROTOCOL))
@@ -304,7 +305,7 @@ struct Reading {
     source: Source,
     filter: Filter,
     cursor: u64,
-    /// The reason to report for the next gap.
+    /// The reason to give the client the next time that it has missed events.
     why: GapReason,
     stats_seen: u64,
     /// The last position that was sent to the client.
@@ -317,7 +318,7 @@ struct Reading {
 }
 
 impl Reading {
-    /// The next piece of the stream; `None`: the node stops, or the token was withdrawn.
+    /// Waits for the next body chunk. Returns `None` if the node is stopping or the client's token was revoked.
     async fn next(&mut self) -> Option<Bytes> {
         let heartbeat = self.source.feed().limits().heartbeat;
         // The connection asks for the next piece once it has room, so the client is reading.

@@ -13,12 +13,12 @@ use crate::config::units::human_duration;
 use crate::shown::counted;
 use crate::state::TroubleCounts;
 
-/// Most keeps that get a reason of their own.
+/// Maximum number of keeps (sets of files protected from eviction) whose lost files are reported individually.
 const MAX_NAMED_KEEPS: usize = 100;
-/// Most keeps that a reason about replicas names.
+/// Maximum number of keeps (sets of files protected from eviction) listed in one message about missing replicas.
 const MAX_SHORT_KEEPS: usize = 10;
 
-/// How well a node is. The numbers are those of the metric.
+/// A node's overall health. The discriminants are the values of the health metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum HealthStatus {
     Ok = 0,
@@ -42,21 +42,21 @@ pub(crate) enum ReasonKind {
     Replicas,
 }
 
-/// Why a node is not well.
+/// One reason why a node is degraded or failing.
 #[derive(Debug)]
 pub(crate) struct HealthReason {
     status: HealthStatus,
     pub(crate) kind: ReasonKind,
-    /// The origin's address, the member's number, the cache file's path or the keep's name. Empty if it is the node itself.
+    /// The affected item: an origin's address, a member's ID, a cache file's path or a keep's name. Empty if the whole node is affected.
     subject: String,
-    /// What has happened to what, and what to do.
+    /// A message for the operator that describes the problem and its remedy.
     text: String,
 }
 
-/// A node's health, as the list of reasons why it is not well.
+/// A node's health, as a list of problems. The list is empty for a healthy node.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    /// The reasons why the node is not well, the worst first.
+    /// The node's problems, the most severe first.
     pub(crate) reasons: Vec<HealthReason>,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct HealthSigns<'a> {
     pub(super) is_draining: bool,
     pub(super) disks: &'a [DiskReport],
     pub(super) troubles: TroubleCounts,
-    /// Whether the ledger or the stored responses may have missed purges.
+    /// Whether the node may have missed purges, so that its artifact ledger or its cached responses may still contain purged content.
     pub(super) is_in_doubt: bool,
     pub(super) losses: &'a [KeepLoss],
     pub(super) shortages: &'a [(String, ReplicaShortage)],
@@ -74,12 +74,12 @@ pub(super) struct HealthSigns<'a> {
     pub(super) cluster: Option<&'a ClusterSigns>,
 }
 
-/// What a member knows of its cluster.
+/// The cluster state, as seen by this member, that the health check uses.
 #[derive(Debug)]
 pub(super) struct ClusterSigns {
     has_leader: bool,
     has_lease: bool,
-    /// The numbers of the members that do not answer.
+    /// The IDs of the members that do not respond.
     silent: Vec<u64>,
 }
 
@@ -117,7 +117,7 @@ impl ReasonKind {
 }
 
 impl Health {
-    /// Judges a node.
+    /// Evaluates a node's health from `signs`.
     pub(super) fn of(signs: HealthSigns<'_>) -> Self {
         let mut health = Self::default();
         if signs.is_draining {
@@ -151,12 +151,12 @@ impl Health {
         health
     }
 
-    /// The status of the worst reason.
+    /// Returns the overall status, which is determined by the most severe problem.
     pub(crate) fn status(&self) -> HealthStatus {
         self.reasons.first().map_or(HealthStatus::Ok, |reason| reason.status)
     }
 
-    /// The part `health` of `/api/stats`.
+    /// Builds the `health` section of `/api/stats`.
     pub(super) fn to_json(&self) -> Value {
         let reasons = self.reasons.iter().map(|HealthReason { status, kind, subject, text }| {
             let kind =
@@ -270,7 +270,8 @@ impl Health {
         }
     }
 
-    /// Gives one reason for each cause, because an absent voter affects nearly all keeps.
+    /// Reports kept files that have too few replicas. Adds one report per cause (lack of space, or any other) instead of one per keep,
+    /// because a single absent member affects nearly all keeps.
     fn judge_replicas(&mut self, shortages: &[(String, ReplicaShortage)]) {
         for lacks_room in [true, false] {
             let mut short: Vec<_> = shortages

@@ -25,30 +25,30 @@ use crate::state::NodeState;
 
 /// Time between samples.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Samples that are kept: two hours, in less than 600 KiB.
+/// Number of recent samples retained. They cover two hours and take less than 600 KiB.
 const SAMPLES: usize = 1440;
 /// Older samples are combined into periods of this length.
 const LONG_PERIOD: Duration = Duration::from_mins(5);
-/// Combined samples that are kept: the rest of a day, in 110 KiB.
+/// Number of older, combined samples retained. They extend the history to one day and take 110 KiB.
 const LONG_SAMPLES: usize = 265;
-/// The longest range of an answer.
+/// Maximum time range that a history request may ask for, in seconds.
 const MAX_RANGE_S: u64 = 86_400;
-/// Time between two records of origins and routes.
+/// Interval between snapshots of the per-origin and per-route counters.
 const RECORD_EVERY_MS: u64 = 300_000;
-/// Recent records that are kept: enough to span two hours.
+/// Number of recent snapshots of the per-origin and per-route counters to retain. They span two hours.
 const RECORDS: usize = 25;
-/// Time between the records that are kept beyond two hours.
+/// Interval between the counter snapshots that are retained for longer than two hours.
 const OLD_RECORD_EVERY_MS: u64 = 3_600_000;
-/// Older records that are kept: the rest of a day.
+/// Number of hourly counter snapshots retained. They extend the history to one day.
 const OLD_RECORDS: usize = 24;
-/// Steps of an answer, at most.
+/// Maximum number of data points per time series in a response.
 const POINTS: u64 = 120;
-/// The range of an answer when the request names none.
+/// The time range of a response, in seconds, if the request does not specify a range.
 const DEFAULT_RANGE_S: u64 = 3600;
-/// The shortest period that `now` in an answer covers.
+/// Minimum period that the `now` field of a response covers.
 const NOW: Duration = Duration::from_secs(5);
 
-/// The node's figures over the last day.
+/// The node's statistics over the last day.
 #[derive(Debug, Default)]
 pub(super) struct StatsHistory(Mutex<Kept>);
 
@@ -59,21 +59,21 @@ struct Kept {
     long_samples: VecDeque<Sample>,
     /// The counters when the newest sample was taken.
     last: Option<(Instant, CounterValues)>,
-    /// The recent counters of origins and routes, each with its time in milliseconds since 1970.
+    /// The recent counters of origins and routes, each with its time in milliseconds since the Unix epoch.
     records: VecDeque<(u64, CounterRecord)>,
     old_records: VecDeque<(u64, CounterRecord)>,
 }
 
-/// The growth of the counters in one period.
+/// The increase of the counters in one period.
 #[derive(Debug)]
 struct Sample {
-    /// When the period ended, in milliseconds since 1970.
+    /// When the period ended, in milliseconds since the Unix epoch.
     end_ms: u64,
     lasted: Duration,
     grown: CounterValues,
 }
 
-/// The figures at one moment.
+/// A timestamped snapshot of the node's counters.
 struct Moment {
     at: Instant,
     unix_ms: u64,
@@ -81,26 +81,26 @@ struct Moment {
     record: CounterRecord,
 }
 
-/// The answer to `/api/history`. All figures are increases of counters, except for the quantiles of latencies.
+/// The response to `/api/history`. All statistics are increases of counters, except for the quantiles of latencies.
 #[derive(Debug, Serialize)]
 pub(super) struct HistoryAnswer {
     now_ms: u64,
     range_s: u64,
     step_s: u64,
-    /// The figures of the last few seconds. The entry `seconds` says how many.
+    /// The statistics of the last few seconds. The entry `seconds` gives the length of that period.
     now: BTreeMap<&'static str, Value>,
-    /// The figures of the whole range, up to this moment.
+    /// The statistics of the whole range, up to this moment.
     total: BTreeMap<&'static str, Value>,
-    /// By name, one number for each step. `time_s` is when the step began, in seconds since 1970; `seconds` is how much of it the
-    /// numbers cover.
+    /// One time series per statistic, with one value per interval. The series `time_s` has each interval's start as a Unix time, and
+    /// `seconds` has how many seconds of the interval were measured.
     steps: BTreeMap<&'static str, Vec<Value>>,
-    /// The figures of each origin that was asked during the range.
+    /// The statistics of each origin that received requests during the time range.
     origins: BTreeMap<String, Value>,
-    /// The figures of each route to an origin, by the route's name.
+    /// The statistics of each route to an origin, by the route's name.
     routes: BTreeMap<String, Value>,
 }
 
-/// Takes samples until `stop` changes.
+/// Takes samples until `stop` is signalled.
 pub(super) async fn run(
     node: Arc<NodeState>,
     history: Arc<StatsHistory>,
@@ -119,7 +119,7 @@ pub(super) async fn run(
 }
 
 impl StatsHistory {
-    /// Answers a request with this query.
+    /// Handles `/api/history` with the given query string.
     pub(super) fn answer(&self, node: &NodeState, query: &str) -> Result<HistoryAnswer, Problem> {
         let range_s = range_s(query)?;
         let moment = Moment::take(node);
@@ -268,7 +268,8 @@ impl Kept {
         (now.at.saturating_duration_since(*at), now.figures.since(figures))
     }
 
-    /// The increase of the counters since the newest sample, and in as many samples before as make up [`NOW`].
+    /// Returns the length of the most recent period and the increase of the counters in it. The period extends back over whole samples
+    /// until it covers at least [`NOW`].
     fn latest(&self, now: &Moment) -> (Duration, CounterValues) {
         let (mut lasted, mut sum) = self.unsampled(now);
         for sample in self.samples.iter().rev() {

@@ -20,17 +20,18 @@ use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// Largest body in bytes, which is enough for about 150,000 paths.
+/// Maximum size of a request body in bytes, which is enough for about 150,000 paths.
 const MAX_BODY_BYTES: usize = 32 << 20;
 /// Limits the request bodies that are in memory at a time.
 static BODIES: Semaphore = Semaphore::const_new(2);
-/// Separate permits for bodies that have been read and have at most [`SHORT_PATHS`] paths.
+/// A second concurrency limit, for requests with at most [`SHORT_PATHS`] paths. Once its body is read, such a request moves here and frees
+/// its [`BODIES`] permit.
 static SHORT_BODIES: Semaphore = Semaphore::const_new(32);
 const SHORT_PATHS: usize = 10_000;
-/// How long a request may take to get its turn and send its body.
+/// Timeout for acquiring a [`BODIES`] permit and receiving the request body.
 const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(1);
 
-/// Answers `/api/keeps`, for all methods.
+/// Handles `/api/keeps`, for all methods.
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -65,7 +66,8 @@ pub(super) async fn answer(
     }
 }
 
-/// Answers `/api/leases`: POST begins or renews a lease, and DELETE with `?lease=` gives it up.
+/// Handles `/api/leases`. A lease temporarily protects files from eviction. POST creates or renews a lease, and DELETE with `?lease=`
+/// releases it.
 pub(super) async fn lease(
     node: &NodeState,
     request: Request<Incoming>,
@@ -95,7 +97,7 @@ pub(super) async fn lease(
     }
 }
 
-/// Reads a body with many paths. The permit stands for its memory.
+/// Reads a JSON request body that may list many paths. Also returns a [`BODIES`] permit, to be held while the body is in memory.
 async fn read_paths<T: DeserializeOwned>(
     request: Request<Incoming>,
 ) -> Result<(Option<SemaphorePermit<'static>>, T), Problem> {
@@ -106,7 +108,7 @@ async fn read_paths<T: DeserializeOwned>(
     Ok((turn, body?))
 }
 
-/// Answers `POST /api/choices`, after which these models count as complete with the files that they have.
+/// Handles `POST /api/choices`, which marks the named models as complete with only the files that are stored now.
 pub(super) async fn choose(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -129,13 +131,14 @@ pub(super) async fn choose(
     json(&serde_json::json!({}))
 }
 
-/// The operator's token, if other members want one for private paths.
+/// Returns the request's `Authorization` header, to be forwarded to other members. `None` if the node has no private paths, since reads
+/// then need no token.
 pub(super) fn member_token(node: &NodeState, headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned()
 }
 
-/// Exchanges the permit of a short body for one of [`SHORT_BODIES`], if one is free. Making replicas may take hours, during which other
-/// runs of `warm` need the first permit to renew their leases.
+/// Swaps the [`BODIES`] permit `turn` for a [`SHORT_BODIES`] permit, if the request has few `paths` and a permit is free. Replication may
+/// take hours, and other `warm` runs need [`BODIES`] meanwhile to renew their leases.
 fn lasting_turn(
     turn: Option<SemaphorePermit<'static>>,
     paths: usize,

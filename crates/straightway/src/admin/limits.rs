@@ -1,11 +1,11 @@
 //! Limits on the connections of the admin listener.
 use std::time::Duration;
 
-/// Most admin connections at a time.
+/// Maximum number of admin connections at a time.
 pub(super) const MAX_CONNECTIONS: usize = 256;
-/// A request head must be complete this long after it began.
+/// Timeout for receiving the complete headers of a request.
 pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(15);
-/// Bytes of an answer that are buffered for a slow client, besides the piece that is being written.
+/// Maximum number of response bytes buffered for a slow client, in addition to the chunk being written.
 pub(super) const BUFFER_BYTES: usize = 64 * 1024;
-/// How long accepting pauses after a failure.
+/// How long to wait after `accept` fails before trying again.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);

@@ -12,23 +12,23 @@ use serde::de::DeserializeOwned;
 
 use crate::http::problem::Problem;
 
-/// Largest body in bytes.
+/// Maximum size of a request body in bytes.
 const MAX_BODY_BYTES: usize = 64 * 1024;
 
-/// The body of an admin answer.
+/// The body of an admin response.
 pub(super) type AnswerBody = UnsyncBoxBody<Bytes, Infallible>;
 
-/// A body in one piece.
+/// Wraps bytes that are already in memory as a response body.
 pub(super) fn full(body: Bytes) -> AnswerBody {
     Full::new(body).boxed_unsync()
 }
 
-/// Answers `/health/live`.
+/// Handles `/health/live`.
 pub(super) fn live() -> Response<AnswerBody> {
     text(StatusCode::OK, "text/plain; charset=utf-8", "live\n".into())
 }
 
-/// An answer in JSON.
+/// Builds a JSON response from `document`.
 pub(super) fn json(document: &impl Serialize) -> Result<Response<AnswerBody>, Problem> {
     let body = serde_json::to_vec(document).map_err(|_| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "the answer could not be written as JSON")
@@ -56,7 +56,7 @@ pub(super) async fn read_json<T: DeserializeOwned>(
     read_json_up_to(request, MAX_BODY_BYTES).await
 }
 
-/// As [`read_json`], with another limit in bytes.
+/// Like [`read_json`], with another limit in bytes.
 pub(super) async fn read_json_up_to<T: DeserializeOwned>(
     request: Request<Incoming>,
     limit: usize,

@@ -34,10 +34,10 @@ use crate::http::accept::allows;
 
 /// The content type of OpenMetrics.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// The content type of the older format.
+/// The content type of the Prometheus text format, which predates OpenMetrics.
 const PLAIN: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Renders a snapshot in the format that a request asks for, and names its content type.
+/// Renders a snapshot in the metrics format that the request accepts. Also returns the content type.
 pub(crate) fn render(
     snapshot: StatsSnapshot,
     headers: &HeaderMap,
@@ -58,8 +58,8 @@ fn open_metrics(snapshot: StatsSnapshot) -> Result<String, fmt::Error> {
     Ok(text)
 }
 
-/// Turns OpenMetrics into the older format. There, a counter is described by the name of its samples, which end in `_total`, and
-/// `promtool check metrics` wants all times in seconds.
+/// Converts OpenMetrics to the Prometheus text format. In that format, a counter's metadata lines include the `_total` suffix. Times are
+/// converted to seconds, as `promtool check metrics` requires.
 fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut help = None;
@@ -99,8 +99,8 @@ fn sample(plain: &mut String, line: &str) {
     plain.push('\n');
 }
 
-/// Splits a name that ends with a fraction of a second: the rest of the name, the unit to write, and the number of such fractions
-/// in a second.
+/// Returns `(base name, new suffix, divisor)` for converting a metric to seconds: `"wait_ms"` gives `("wait", "_seconds", 1e3)`. A name
+/// without `_ms` or `_ns` gives `(name, "", 1.0)`.
 fn in_seconds(name: &str) -> (&str, &str, f64) {
     let parts = [("_ms", 1e3), ("_ns", 1e9)];
     let found = parts.into_iter().find_map(|(unit, parts)| Some((name.strip_suffix(unit)?, parts)));

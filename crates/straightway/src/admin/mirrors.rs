@@ -27,8 +27,8 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     )
 }
 
-/// The address for a client that reaches the node by this host, which may be empty. A host without a port gets that of the first data
-/// listener.
+/// Returns the node's URL to suggest to a client that connects to `host`. If `host` is empty or has no port, the first data listener
+/// supplies the missing part.
 pub(super) fn url_for(node: &NodeState, host: &str) -> Result<Option<PublicUrl>, Problem> {
     let listener = node.url.split_once("://").map_or("localhost", |(_, listener)| listener);
     let authority = match host {

@@ -58,8 +58,8 @@ use crate::state::NodeState;
 
 /// How long open admin connections may take to finish once the node stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The lifetime of a connection: longer than any scrape, but it ends connections of clients that never read. An event stream may
-/// continue as long as the client reads some of it in each such period. Heartbeats make sure that there is something to read.
+/// Maximum lifetime of an admin connection. It is longer than any metrics scrape, and disconnects clients that never read. An event stream
+/// stays open as long as the client reads some data in each such period. Heartbeats ensure that there is data to read.
 const LIFETIME: Duration = Duration::from_mins(5);
 
 /// The running admin listener, and the monitoring listener if there is one.
@@ -70,7 +70,7 @@ pub(crate) struct AdminServer {
 }
 
 impl AdminServer {
-    /// Begins to accept. Each listener has its own limit on connections, so clients of `monitor` cannot lock out an operator.
+    /// Starts accepting connections. Each listener has a separate connection limit, so clients of `monitor` cannot lock out an operator.
     pub(crate) fn start(
         node: &Arc<NodeState>,
         admin: TcpListener,

@@ -15,12 +15,12 @@ use crate::http::problem::Problem;
 use crate::objects::{self, MissingMember, PageCursor};
 use crate::state::NodeState;
 
-/// Objects on a page if the request has no `limit`.
+/// Number of objects per page if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 100;
-/// Most objects on a page.
+/// Maximum number of objects on a page.
 const MAX_LIMIT: usize = 1000;
 
-/// One page of the answer to `/api/objects`.
+/// One page of the response to `/api/objects`.
 #[derive(Debug, Serialize)]
 pub(super) struct ObjectListAnswer {
     objects: Vec<ListedObject>,
@@ -39,7 +39,7 @@ struct ListedObject {
     last_modified_ms: u64,
     expires_ms: Option<u64>,
     tags: Vec<String>,
-    /// The stored bytes of the file behind a mirror's name, whose length is in `len`. `None` for other objects.
+    /// For an entry that names a mirrored file: how many of the file's `len` bytes are stored. `None` for other objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     stored_bytes: Option<u64>,
 }

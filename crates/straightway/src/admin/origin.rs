@@ -16,7 +16,7 @@ use crate::http::host::{self, is_own};
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// Refuses requests of foreign pages.
+/// Rejects cross-origin browser requests. An `Origin` header must name the node's dashboard or an origin that the settings allow.
 pub(super) fn check(
     node: &NodeState,
     headers: &HeaderMap,
@@ -41,7 +41,7 @@ pub(super) fn check(
     }
 }
 
-/// Whether DNS cannot direct a host to another machine: it is an IP address, or the name of this machine.
+/// Whether `host` is safe from DNS rebinding, because it is an IP address or this machine's name.
 fn is_unambiguous(host: &str) -> bool {
     host.parse::<Authority>().is_ok_and(|authority| host::is_unambiguous(authority.host()))
 }

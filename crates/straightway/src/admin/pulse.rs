@@ -1,7 +1,7 @@
 //! Ends connections whose client does not read.
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counts the pieces of an event stream that a connection has taken.
+/// A connection's activity counter, incremented for each event stream chunk that is sent. The connection stays open while the count grows.
 #[derive(Debug, Default)]
 pub(super) struct Pulse(AtomicU64);
 
@@ -11,7 +11,7 @@ impl Pulse {
     }
 }
 
-/// Returns after the first lifetime in which the client took no piece.
+/// Completes when `pulse` shows no activity for a whole period. Each call of `lifetime` returns a timer for one period.
 pub(super) async fn outlived<F: Future>(pulse: &Pulse, mut lifetime: impl FnMut() -> F) {
     loop {
         let before = pulse.0.load(Ordering::Relaxed);
@@ -22,9 +22,10 @@ pub(super) async fn outlived<F: Future>(pulse: &Pulse, mut lifetime: impl FnMut(
     }
 }
 
-/// Keeps the connection of a request open for as long as `work` takes. All its waits have limits of their own.
+/// Runs `work` while periodically marking the request's connection as active, so that it is not closed. `work` must enforce its own
+/// timeouts.
 pub(super) async fn with_pulse<T>(request: &http::Extensions, work: impl Future<Output = T>) -> T {
-    /// Time between two signs of life, which is far below the lifetime of a connection.
+    /// Interval at which the connection is marked as active. It is far shorter than the connection's lifetime limit.
     const BEAT: std::time::Duration = std::time::Duration::from_secs(30);
     let mut work = Box::pin(work);
     loop {

@@ -34,7 +34,7 @@ struct Wanted {
     dry_run: bool,
 }
 
-/// Answers `POST /api/purge`.
+/// Handles `POST /api/purge`.
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,

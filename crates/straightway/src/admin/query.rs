@@ -19,7 +19,7 @@ pub(super) fn number(name: &str, value: &str) -> Result<usize, Problem> {
     value.parse().map_err(|_| bad(format!("{name} is not a number")))
 }
 
-/// The answer to a parameter that is not among the `known` ones.
+/// Builds the error response for the unknown query parameter `name`. `known` lists the valid parameters.
 pub(super) fn unknown(name: &str, known: &str) -> Problem {
     bad(format!("{name:?} is not known here; use {known}"))
 }

@@ -4,7 +4,8 @@ use straightway_cache::SegmentKind;
 
 use crate::state::NodeState;
 
-/// All regions, one disk after the other; those that no segment names are free.
+/// A map of the cache's regions (fixed-size units of disk space), numbered disk after disk. A region that belongs to no listed segment is
+/// free.
 #[derive(Debug, Serialize)]
 pub(super) struct RegionMap {
     #[serde(rename = "regions")]
@@ -21,7 +22,7 @@ struct Segment {
     kind: &'static str,
     live_bytes: u64,
     open: bool,
-    /// The bytes in each region of the segment. `None`: the size is the largest of all disks.
+    /// The region size on this segment's disk, in bytes. `None` if it equals the largest region size among all disks.
     #[serde(skip_serializing_if = "Option::is_none")]
     region_size: Option<u64>,
 }

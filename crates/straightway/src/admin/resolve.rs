@@ -8,7 +8,7 @@ use crate::artifacts::filter::MirrorPlaces;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// Answers `/api/resolve` with a JSON object that has the field `keys`.
+/// Handles `/api/resolve` with a JSON object that has the field `keys`.
 pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     let value = |name: &str| {
         let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));

@@ -31,14 +31,14 @@ struct Change {
     adaptive: Option<bool>,
 }
 
-/// Answers `GET /api/config`.
+/// Handles `GET /api/config`.
 pub(super) fn current(node: &NodeState) -> SettingsAnswer {
     let ZeroCopyConfig { mmap_threshold, enable_sendfile, adaptive } =
         node.storage.zero_copy(None).config();
     SettingsAnswer { mmap_threshold, enable_sendfile, adaptive }
 }
 
-/// Answers `PATCH /api/config`.
+/// Handles `PATCH /api/config`.
 pub(super) async fn change(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -56,8 +56,8 @@ pub(super) async fn change(
     json(&current(node))
 }
 
-/// Answers `POST /api/config` by reloading the settings, and ignores the body. An admin token that is only in its file so far is accepted
-/// too, because the operator may have overwritten the old one.
+/// Handles `POST /api/config` by reloading the settings, and ignores the body. Also accepts an admin token that is in a token file but not
+/// loaded yet, because the operator may have overwritten the old token.
 pub(super) async fn reload(
     node: &Arc<NodeState>,
     request: Request<Incoming>,

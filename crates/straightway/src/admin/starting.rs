@@ -28,7 +28,7 @@ pub(crate) struct StartupAdmin {
 }
 
 impl StartupAdmin {
-    /// Begins to answer.
+    /// Starts serving requests on `listener`.
     pub(crate) fn begin(listener: TcpListener) -> Self {
         let (stop, stopped) = watch::channel(false);
         Self { stop, task: tokio::spawn(accept(listener, stopped)) }

@@ -34,7 +34,7 @@ use routes::RoutingStats;
 pub use stat::{Kind, Stat};
 use stat::{counts, group, rows, rows_by};
 
-/// Statistics of one buffer pool: group `pools`, then the pool's name. `hit_rate` stands beside them.
+/// Statistics of one buffer pool, under `pools.NAME` in `/api/stats`. `hit_rate` is added separately.
 pub const POOL: &[Stat<PoolStats>] = stats! {
     Counter hits "" "Buffers taken from the pool." |s| s.hits;
     Counter misses "" "Buffers that had to be allocated." |s| s.misses;
@@ -47,7 +47,7 @@ pub const POOL: &[Stat<PoolStats>] = stats! {
     Gauge high_water_bytes "bytes" "Most memory that existed at once, used or kept." |s| s.high_water_bytes;
 };
 
-/// Bytes copied in user space, by reason: group `copies`.
+/// Bytes copied in user space, by reason, under `copies` in `/api/stats`.
 pub const COPIES: &[Stat<CopyStats>] = stats! {
     Counter ingest "bytes" "Bodies copied into the aligned buffers that go to the device." |s| s.ingest;
     Counter small_read "bytes" "Objects copied out of the file." |s| s.small_read;
@@ -58,7 +58,8 @@ pub const COPIES: &[Stat<CopyStats>] = stats! {
     Counter gather "bytes" "Short feed events copied into one buffer, once for all subscribers." |s| s.gather;
 };
 
-/// Statistics of the data listeners: group `http`. Requests by method and status and the latency histogram stand beside them.
+/// Statistics of the data listeners, under `http` in `/api/stats`. The requests by method and status and the latency histogram are added
+/// separately.
 pub const HTTP: &[Stat<HttpStats>] = stats! {
     Gauge connections_open "" "Connections that are open." HttpStats::connections_open;
     Counter connections_accepted "" "Connections accepted." |s| s.connections_accepted;
@@ -74,12 +75,12 @@ pub const HTTP: &[Stat<HttpStats>] = stats! {
     Counter tls_failures "" "TLS handshakes that failed." |s| s.tls_failures;
 };
 
-/// The certificate of the data listeners: group `tls`, only if they have one.
+/// Statistics of the data listeners' certificate, under `tls` in `/api/stats`. Absent without a certificate.
 pub(super) const TLS: &[Stat<u64>] = stats! {
     Gauge certificate_expiration_timestamp_seconds "seconds" "Unix time of the earliest expiry in the served certificate chain. Absent without TLS." |expires_s| *expires_s;
 };
 
-/// Statistics of the live feed: group `feed`.
+/// Statistics of the live feed, under `feed` in `/api/stats`.
 pub const FEED: &[Stat<FeedStats>] = stats! {
     Gauge subscribers "" "Subscribers." |s| s.subscribers;
     Gauge streams "" "Streams of server-sent events." |s| s.streams;
@@ -110,7 +111,7 @@ pub const FEED: &[Stat<FeedStats>] = stats! {
 /// The feed optimizer's statistics and plan for one message type.
 pub type Encoded = (TypeStats, Plan);
 
-/// Statistics of one type of message: group `encoding`, then the type's name.
+/// Encoding statistics of one message type, under `encoding.TYPE` in `/api/stats`.
 pub const ENCODING: &[Stat<Encoded>] = stats! {
     Counter count "" "Messages written." |(s, _)| s.serialization_count;
     Gauge average_size "bytes" "Mean size of the sampled messages." |(s, _)| s.total_size / s.measured.max(1);
@@ -124,7 +125,7 @@ pub const ENCODING: &[Stat<Encoded>] = stats! {
     Gauge plan_cache_ms "milliseconds" "How long encoded forms are kept; 0: not at all." |(_, p)| u64::from(p.cache_ms);
 };
 
-/// The state of a cluster member: group `cluster`, only while the node is in one.
+/// The state of a cluster member, under `cluster` in `/api/stats`, only while the node is in one.
 pub const CLUSTER: &[Stat<Metrics>] = stats! {
     Gauge is_leader "" "Whether this member leads." |s| u64::from(s.is_leader);
     Gauge has_leader "" "Whether this member knows of a leader." |s| u64::from(s.has_leader);
@@ -170,7 +171,8 @@ pub const CLUSTER: &[Stat<Metrics>] = stats! {
     Counter wire_refused "" "Messages from other members that were refused because they are invalid." |s| s.wire.refused;
 };
 
-/// A member's statistics for each peer: group `cluster.peers`, then its number. Lanes are control and append together.
+/// A member's statistics for one peer, under `cluster.peers.ID` in `/api/stats`. Message counts are summed over the two connections
+/// ("lanes") to the peer: control and Raft log append.
 pub const CLUSTER_PEER: &[Stat<PeerMetrics>] = stats! {
     Gauge healthy "" "Whether the member answers." |p| u64::from(p.healthy);
     Gauge rtt_us "microseconds" "Round-trip time to it, as the mesh measures it; 0: not known." |p| p.rtt_us;
@@ -188,12 +190,12 @@ pub const CLUSTER_PEER: &[Stat<PeerMetrics>] = stats! {
     Counter connections "" "Connections made to it: all but two are reconnections." |p| p.both(|lane| lane.connections);
 };
 
-/// Refused connections, frames, messages and tickets, by reason: group `cluster`, then its name, then the reason.
+/// Counts of rejected connections, frames, messages and join tickets, under `cluster.STATISTIC.REASON` in `/api/stats`.
 pub const CLUSTER_REFUSED: &[Stat<u64>] = stats! {
     Counter refused "" "Connections, frames, messages and tickets that were refused, by reason." |count| *count;
 };
 
-/// Datagrams that the mesh refused, by reason: group `cluster`, then its name, then the reason.
+/// Counts of datagrams that the members' UDP mesh rejected, under `cluster.STATISTIC.REASON` in `/api/stats`.
 pub const CLUSTER_REJECTED: &[Stat<u64>] = stats! {
     Counter mesh_rejected "" "Datagrams that the mesh refused, by reason." |count| *count;
 };
@@ -217,7 +219,7 @@ pub(crate) struct StatsSnapshot {
     pub(super) routes: RoutingStats,
     pub(crate) feed: FeedStats,
     pub(crate) encoding: Vec<(String, Encoded)>,
-    /// The statistics of the cluster member. `None`: the node is in no cluster.
+    /// The statistics of the cluster member. `None` if the node is in no cluster.
     pub(crate) cluster: Option<Metrics>,
     pub(crate) uptime_s: f64,
     pub(super) health: Health,

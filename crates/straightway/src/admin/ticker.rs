@@ -13,7 +13,7 @@ use crate::state::NodeState;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Runs until `stop` changes.
+/// Periodically publishes the node's statistics to the event feed, until `stop` is signalled.
 pub(super) async fn run(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
     let mut ticks = tokio::time::interval_at(next_check(PERIOD), PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

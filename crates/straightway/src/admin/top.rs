@@ -16,12 +16,13 @@ use crate::http::problem::Problem;
 use crate::state::NodeState;
 use crate::top::{KEPT, RequestedUrl, UrlCounts, WINDOW_S};
 
-/// URLs in an answer if the request has no `limit`.
+/// Number of URLs in a response if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 20;
 
 type Measure = fn(&UrlCounts) -> u64;
 
-/// Answers `/api/top`. Like the feed, it needs a token if the node has one, because it also shows URLs that are never stored.
+/// Handles `/api/top`. Requires a token if the node has any tokens, as the event feed does, because the response reveals even URLs that are
+/// never cached.
 pub(super) async fn answer(
     node: &NodeState,
     headers: &HeaderMap,
@@ -52,7 +53,7 @@ pub(super) async fn answer(
     Ok(json!({ "window_s": WINDOW_S, "urls": urls.collect::<Value>() }))
 }
 
-/// The counts of all threads, by the URL as it is shown and the name of its route.
+/// Sums the per-URL counts of all threads, keyed by `(displayed URL, route name)`.
 fn add_up(node: &NodeState, routes: &Routes) -> BTreeMap<(String, Option<Arc<str>>), UrlCounts> {
     let for_any_host = routes.iter().filter(|route| {
         route.settings.host.is_none() && route.settings.host_header != HostHeader::Client
@@ -67,7 +68,7 @@ fn add_up(node: &NodeState, routes: &Routes) -> BTreeMap<(String, Option<Arc<str
     sums
 }
 
-/// A URL in a form that the commands take.
+/// Formats a URL, with secrets redacted, so that the user can pass it to other commands.
 fn shown(url: &RequestedUrl, with_host: bool) -> String {
     let (host, target) = url.host_and_target();
     let target = redacted(target);

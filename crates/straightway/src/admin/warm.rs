@@ -28,7 +28,7 @@ use crate::warm::{InProcess, keep_time};
 
 /// Files that one job fetches at a time.
 const FILES_AT_A_TIME: usize = 4;
-/// Failures are added to the error of a job until it has this length.
+/// Once a job's error message reaches this length, no more failures are appended to it.
 const MAX_ERROR_BYTES: usize = 4096;
 
 #[derive(Debug, Deserialize)]
@@ -111,7 +111,7 @@ async fn run(
     job.bytes = job.bytes.or(Some(job.done_bytes));
 }
 
-/// The data listener, under the name by which the request has reached the admin listener.
+/// Returns the default `host:port` for warming: the host from the admin request's `Host` header, with the data listener's port.
 fn usual_host(node: &NodeState, headers: &HeaderMap) -> String {
     let data = node.url.parse::<Uri>().ok().and_then(|url| url.authority().cloned());
     let admin = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
@@ -120,7 +120,7 @@ fn usual_host(node: &NodeState, headers: &HeaderMap) -> String {
     data.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
 }
 
-/// The host under which a mirror serves `target`: `usual` if possible, or else a route's `host` with the port of `usual`.
+/// Finds a `host:port` at which a mirror serves `target`. Tries `usual` first, then each route's configured host with the port of `usual`.
 fn host_of_mirror(node: &NodeState, usual: &str, target: &WarmTarget) -> Option<String> {
     let proxy = node.proxied()?;
     let kind = target.name()?.kind;
@@ -134,7 +134,7 @@ fn host_of_mirror(node: &NodeState, usual: &str, target: &WarmTarget) -> Option<
     hosts.find(|host| mirror_path(proxy, host, kind).is_some())
 }
 
-/// Writes the progress of a warming into its job.
+/// Records the progress of a `warm` run in its [`WarmJob`].
 struct JobProgress<'a>(&'a Mutex<WarmJob>);
 
 impl WarmObserver for JobProgress<'_> {

@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 use straightway_mirrors::{ArtifactName, Origin, Place, Preset};
 use straightway_proxy::Routes;
 
-/// Where the mirrors of one kind are. It is the answer of `/api/resolve?kind=`.
+/// The URL paths and cache key prefixes of all mirrors of one kind, as returned by `/api/resolve?kind=`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MirrorPlaces {
     /// The paths under which the node serves the mirrors.
@@ -12,7 +12,7 @@ pub(crate) struct MirrorPlaces {
     pub(crate) keys: Vec<String>,
 }
 
-/// A name, with the mirrors that it stands for.
+/// Matches requests and cache keys against an artifact name, using the locations of the mirrors of that kind.
 #[derive(Debug)]
 pub(crate) struct NameFilter {
     pub(crate) name: ArtifactName,
@@ -27,7 +27,7 @@ impl MirrorPlaces {
 }
 
 impl NameFilter {
-    /// Whether the path and query of a request are about the name. All versions count.
+    /// Whether `target`, a request's path and query, refers to any version of the named artifact.
     pub(crate) fn has_target(&self, target: &str) -> bool {
         let (path, query) =
             target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
@@ -37,7 +37,7 @@ impl NameFilter {
         })
     }
 
-    /// Whether the key of a response belongs to the name. The key of a blob belongs to none.
+    /// Whether the cache key `key` belongs to the named artifact. Always false for the key of a content-addressed blob.
     pub(crate) fn has_key(&self, key: &str) -> bool {
         let url = key.split(['#', '?']).next().unwrap_or_default();
         let place = |host: Option<&str>, path: &str| Place {

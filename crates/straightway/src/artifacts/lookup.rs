@@ -10,7 +10,8 @@ use crate::http::problem::Problem;
 use crate::objects::MissingMember;
 use crate::state::NodeState;
 
-/// Parses `typed` as an artifact's name. `None`: it is no name, or it is the key of an object (with `is_beginning`, the prefix of a key).
+/// Parses the user input `typed` as an artifact name. Returns `None` if it is not such a name, or if a stored object has that key. With
+/// `is_beginning`, any object whose key starts with `typed` counts.
 pub(crate) async fn name_unless_key(
     node: &NodeState,
     typed: &str,
@@ -27,7 +28,7 @@ pub(crate) async fn name_unless_key(
     if is_own { Ok(None) } else { name }
 }
 
-/// The answer for a name that selects nothing.
+/// Builds the error response for a name that matches no artifact.
 pub(crate) fn nothing_matches(name: &ArtifactName) -> Problem {
     Problem::new(StatusCode::NOT_FOUND, no_match_text(name))
 }

@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const FILE_NAME: &str = "pulls";
 const PERIOD: Duration = Duration::from_mins(1);
-/// The shortest time between two writes.
+/// Minimum interval between two writes of the pull counts to disk.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long a stop waits for the file.
+/// How long shutdown waits for the pull counts to be written.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The task that saves the counts of pulls. Dropping this handle also ends the task.
@@ -24,7 +24,7 @@ pub(crate) struct SavedTables {
 }
 
 impl SavedTables {
-    /// Reads the files, and begins to write the counts.
+    /// Loads the saved tables from `data_dir`, and starts the task that saves the pull counts.
     pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path, is_cache_empty: bool) -> Self {
         let reader = proxy.clone();
         let path = data_dir.join(FILE_NAME);
@@ -43,7 +43,7 @@ impl SavedTables {
         Self { stop, task: tokio::spawn(write(proxy, path, stopped)) }
     }
 
-    /// Writes the counts a last time.
+    /// Saves the pull counts one last time, at shutdown.
     pub(crate) async fn close(self) {
         drop(self.stop);
         drop(timeout(STOP_TIMEOUT, self.task).await);

@@ -11,13 +11,13 @@ use straightway_proxy::probe::PullClient;
 
 use crate::objects::MissingMember;
 
-/// The answer of `/api/artifacts`.
+/// The response of `/api/artifacts`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ArtifactList {
     pub(crate) artifacts: Vec<ArtifactRow>,
     /// The number of matching artifacts, including those beyond the limit.
     pub(crate) total: usize,
-    /// The members whose files count as missing.
+    /// The cluster members that did not respond. Files stored only on them are reported as missing.
     pub(crate) missing_members: Vec<MissingMember>,
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct ArtifactList {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ArtifactRow {
     pub(crate) name: String,
-    /// The name of this version alone.
+    /// The artifact name qualified with this version, so that it selects no other version.
     pub(crate) versioned_name: String,
     pub(crate) revision: Option<String>,
     /// The branches and tags that lead to this version.
@@ -38,14 +38,15 @@ pub(crate) struct ArtifactRow {
     /// Whether the version's file list, manifests or index page are stored.
     pub(crate) listed: bool,
     pub(crate) kept: bool,
-    /// When the version's keep ends, in milliseconds since 1970. `None`: it is kept forever, or not at all.
+    /// When the version's protection from eviction expires, in milliseconds since the Unix epoch. `None` if the version is protected
+    /// forever or not at all.
     pub(crate) kept_until_ms: Option<u64>,
-    /// The lack of replicas among the version's kept files. `None`: all have enough.
+    /// Describes the missing replicas of the version's kept files. `None` if every file has enough replicas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) shortage: Option<ReplicaShortage>,
     #[serde(flatten)]
     pub(crate) state: KeptState,
-    /// When the version was first kept or imported, or else stored, in milliseconds since 1970.
+    /// When the version was first kept or imported, in milliseconds since the Unix epoch. If it was neither, when it was stored.
     pub(crate) arrived_ms: Option<u64>,
     pub(crate) pulls: u64,
     pub(crate) last_pulled_ms: Option<u64>,
@@ -58,19 +59,19 @@ pub(crate) struct ArtifactRow {
     pub(crate) files: Option<Vec<FileRow>>,
 }
 
-/// How much of a version is kept, and how much of that is lost. Older nodes send none of it.
+/// How much of a version is kept (protected from eviction), and whether kept files are lost. Older nodes omit these fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct KeptState {
     /// The number of files that the version is known to have.
     pub(crate) total_files: usize,
-    /// The number of files that were left out by choice.
+    /// The number of files that the user chose not to fetch.
     pub(crate) omitted_files: usize,
     pub(crate) kept_files: usize,
-    /// The bytes of the kept files that are there.
+    /// The total size in bytes of the kept files that are actually stored.
     pub(crate) kept_bytes: u64,
     pub(crate) lost_files: usize,
-    /// Whether a kept file or list is missing.
+    /// Whether a kept file, or the version's file list, is missing from the cache.
     pub(crate) lost: bool,
     /// Whether the version's mirror is offline, and so cannot fetch missing files.
     pub(crate) offline: bool,
@@ -89,10 +90,10 @@ pub(crate) struct FileRow {
     pub(crate) kept: bool,
     /// The digest that the hub or registry states for the file.
     pub(crate) digest: Option<String>,
-    /// When the file's least recently checked replica was checked, in milliseconds since 1970. `None`: a replica has not been read back
-    /// from its disk yet.
+    /// The oldest last-verification time among the file's replicas, in milliseconds since the Unix epoch. `None` if some replica has never
+    /// been verified on disk.
     pub(crate) checked_ms: Option<u64>,
-    /// The stem (the common prefix of the cache keys) of the file's body. `None`: the body is not stored whole.
+    /// The common prefix of the cache keys that hold the file's body. `None` if the body is not completely stored.
     #[serde(skip)]
     pub(crate) stem: Option<String>,
 }
@@ -116,7 +117,8 @@ impl KeptState {
         }
     }
 
-    /// How to complete the version. A lost one is named by its revision, because its branch may have moved.
+    /// Returns advice on how to get the version's missing files. If kept files were lost, the advice uses `versioned_name` instead of
+    /// `typed`, because a branch may now point to another revision.
     pub(crate) fn remedy(&self, typed: &ArtifactName, versioned_name: &str) -> String {
         let first = if self.lost { "bring back any disk or member that is away, or " } else { "" };
         if self.offline {

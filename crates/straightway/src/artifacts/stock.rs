@@ -9,15 +9,15 @@ use super::lookup::with_inventory;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// The stored versions of the offline mirrors at one moment. Repositories whose names are all kept are left out, because a keep also
-/// protects their bodies from eviction.
+/// A snapshot of the artifact versions stored by offline mirrors, used to detect which versions an import evicts. Omits fully kept
+/// repositories, because their files cannot be evicted.
 pub(crate) struct OfflineStock {
     repositories: Repositories,
     entries: StockEntries,
     missing_members: BTreeSet<u64>,
 }
 
-/// The names of some repositories of each kind.
+/// Repository names, grouped by mirror kind.
 type Repositories = Vec<(&'static dyn Preset, HashSet<String>)>;
 /// The stored versions by route and name. A version has an entry for its revision, and one for each branch and tag.
 type StockEntries = BTreeMap<(String, String), StockEntry>;

@@ -9,7 +9,7 @@ pub(crate) struct VerifyRequest {
     pub(crate) names: Vec<String>,
 }
 
-/// One line of the answer, which ends with a report or an error.
+/// One line of the streamed verification response. The last line is a report or an error.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum VerifyLine {

@@ -8,7 +8,7 @@ use crate::config::secret_text::node_token;
 use crate::config::settings::TokenSettings;
 use crate::config::token_file::{self, RANDOM_BYTES};
 
-/// The numbers of tokens with one name that a reload has added, withdrawn and left valid.
+/// For one token name, how many tokens a reload added, revoked and left valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TokenChange {
     name: String,
@@ -18,7 +18,7 @@ pub(crate) struct TokenChange {
 }
 
 impl TokenChange {
-    /// The changes for each token name. Fails if a token file seems to be written by mistake (see [`slip`]).
+    /// Compares the old and new tokens, and returns the changes per token name. Fails if a token file looks damaged (see [`slip`]).
     pub(crate) fn between(
         before: &[TokenSettings],
         after: &[TokenSettings],
@@ -50,8 +50,8 @@ impl TokenChange {
     }
 }
 
-/// Describes the mistake if the new `token` looks like a damaged `former` one: its file is still being written, or `>>` has appended to a
-/// file without a final line break.
+/// Returns an error message if the new `token` looks like a damaged copy of `former`. It may be truncated, because the file is still being
+/// written, or joined to a second token, because `>>` appended to a file without a final newline.
 fn slip(former: &str, token: &str) -> Option<&'static str> {
     if former.len() >= RANDOM_BYTES && token.len() < RANDOM_BYTES && former.starts_with(token) {
         Some("has only the beginning of its former token; complete it, or write a new one")

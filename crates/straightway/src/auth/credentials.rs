@@ -12,15 +12,15 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Reads a bearer token (RFC 6750), or the password of a user with any name (RFC 7617), because many programs support only names
-/// and passwords. Two headers are ambiguous, and count as none.
+/// Extracts the token from `Authorization`: a bearer token (RFC 6750), or the password of Basic authentication with any user name (RFC
+/// 7617), because many clients support only Basic. Returns `None` if the header is repeated, since that is ambiguous.
 pub(super) fn secret(headers: &HeaderMap) -> Option<Cow<'_, [u8]>> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let (Some(value), None) = (values.next(), values.next()) else { return None };
     secret_in(value.as_bytes())
 }
 
-/// The secrets in all lines of the header, also in lines that a proxy has joined with commas.
+/// Extracts the tokens and passwords from all `Authorization` headers, including headers that a proxy has joined with commas.
 pub(super) fn all_secrets(headers: &HeaderMap) -> impl Iterator<Item = Cow<'_, [u8]>> {
     let lines = headers.get_all(AUTHORIZATION).into_iter().map(http::HeaderValue::as_bytes);
     let values = lines.flat_map(|line| {
@@ -42,7 +42,7 @@ fn secret_in(value: &[u8]) -> Option<Cow<'_, [u8]>> {
     }
 }
 
-/// The password in the Base64 form of `NAME:PASSWORD`.
+/// Decodes Base64-encoded `NAME:PASSWORD` and returns the password.
 fn password(encoded: &[u8]) -> Option<Vec<u8>> {
     // Bazel uses the URL-safe alphabet.
     let standard = |byte: &u8| match byte {

@@ -29,7 +29,8 @@ impl PathPrefixes {
         self.all.iter().map(PathPrefix::as_str)
     }
 
-    /// Whether any reading of a request path begins with one of the prefixes, or is such a folder without its last slash.
+    /// Whether `path` starts with one of the prefixes under at least one way of decoding and normalizing it. `/a` also matches the prefix
+    /// `/a/`.
     pub(super) fn may_hold(&self, path: &str) -> bool {
         if reading::is_literal(path, self.longest) {
             return self.begin(path.as_bytes(), true);
@@ -37,7 +38,7 @@ impl PathPrefixes {
         readings(path).any(|path| self.begin(&path, true))
     }
 
-    /// Respells `path` in the case of each prefix that it matches only if case is ignored.
+    /// Returns a variant of `path` for each prefix that matches only case-insensitively. With the prefix `/Org/`, `/org/a` gives `/Org/a`.
     pub(super) fn in_their_case(&self, path: &str) -> Vec<String> {
         let folder = format!("{path}/");
         let respelled = |prefix: &str| {
@@ -48,12 +49,12 @@ impl PathPrefixes {
         self.all.iter().filter_map(|prefix| respelled(prefix.as_str())).collect()
     }
 
-    /// Whether every reading of a request path begins with one of the prefixes.
+    /// Whether `path` starts with one of the prefixes under every way of decoding and normalizing it.
     pub(super) fn hold(&self, path: &str) -> bool {
         self.hold_all(path, false)
     }
 
-    /// As [`Self::hold`], but also accepts a path that equals a prefix without its last slash.
+    /// Like [`Self::hold`], but also accepts a path that equals a prefix without its last slash.
     pub(super) fn hold_folder(&self, path: &str) -> bool {
         self.hold_all(path, true)
     }

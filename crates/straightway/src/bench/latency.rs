@@ -1,7 +1,7 @@
 //! A histogram of latencies with a fixed number of counters. There are sixteen for each power of two, so no result is off by more
 //! than a sixteenth.
 
-/// Ranges between two powers of two.
+/// Number of histogram buckets between two consecutive powers of two.
 const PARTS: u64 = 1 << PART_BITS;
 const PART_BITS: u32 = 4;
 const BUCKETS: usize = (64 - PART_BITS as usize + 1) << PART_BITS;
@@ -32,7 +32,7 @@ impl Default for Latencies {
     }
 }
 
-/// The index of the counter for this latency.
+/// Returns the index of the histogram bucket for a latency of `ns` nanoseconds.
 fn bucket(ns: u64) -> usize {
     if ns < PARTS {
         return usize::try_from(ns).unwrap_or(0);
@@ -43,7 +43,7 @@ fn bucket(ns: u64) -> usize {
     usize::try_from(index).unwrap_or(BUCKETS - 1).min(BUCKETS - 1)
 }
 
-/// The longest latency that a counter covers.
+/// Returns the highest latency that falls into `bucket`, in nanoseconds.
 fn longest(bucket: usize) -> u64 {
     let row = bucket as u64 / PARTS;
     let part = bucket as u64 % PARTS;
@@ -82,7 +82,7 @@ impl Latencies {
         self.max_ns
     }
 
-    /// The percentile by nearest rank, at most a sixteenth too long. 0 if there are no latencies.
+    /// Returns the nearest-rank percentile in nanoseconds, which overestimates by at most 1/16. Returns 0 if the histogram is empty.
     pub fn percentile_ns(&self, percent: f64) -> u64 {
         #[expect(
             clippy::cast_possible_truncation,
@@ -101,7 +101,7 @@ impl Latencies {
         self.max_ns
     }
 
-    /// The count for each power of two, with the lower bound of its range in nanoseconds. Empty ranges at the ends are left out.
+    /// Returns `(lower bound in nanoseconds, count)` for each power-of-two range. Leading and trailing empty ranges are omitted.
     pub fn histogram(&self) -> Vec<(u64, u64)> {
         let mut powers = [0u64; 64];
         for (at, count) in self.counts.iter().enumerate() {

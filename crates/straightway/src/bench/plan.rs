@@ -35,7 +35,7 @@ impl Default for Options {
 /// When a run ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Until {
-    /// No request begins later than this.
+    /// Stop sending new requests after this duration.
     Elapsed(Duration),
     /// After this number of requests.
     Requests(u64),
@@ -99,7 +99,7 @@ impl Xorshift {
         self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 8
     }
 
-    /// Incompressible bytes.
+    /// Generates `len` pseudo-random, incompressible bytes.
     pub(super) fn bytes(&mut self, len: usize) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(len.saturating_add(8));
         while bytes.len() < len {

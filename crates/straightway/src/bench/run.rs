@@ -39,7 +39,7 @@ impl Live {
 pub struct Side {
     /// Latencies of the successful requests.
     pub latencies: Latencies,
-    /// Bytes of objects.
+    /// Total object bytes transferred.
     pub bytes: u64,
 }
 
@@ -88,7 +88,7 @@ impl Outcome {
     }
 }
 
-/// A node under load: [`Bench::fill`], [`Bench::measure`], [`Bench::clean`].
+/// A load test against one node. Call [`Bench::fill`], [`Bench::measure`] and [`Bench::clean`], in that order.
 #[derive(Debug)]
 pub struct Bench(Arc<Workload>);
 
@@ -123,7 +123,7 @@ impl Bench {
         self.0.live.clone()
     }
 
-    /// Stores every object; the first refusal ends it.
+    /// Stores every test object. Stops at the first request that the node rejects.
     pub async fn fill(&self) -> Result<(), ClientError> {
         self.0.clone().each_key(Method::PUT, |status| status.is_success()).await
     }
@@ -171,7 +171,7 @@ impl Workload {
         self.live.stop.load(Ordering::Relaxed)
     }
 
-    /// One request for every key, on all connections.
+    /// Sends one request per key, spread over all connections.
     async fn each_key(
         self: Arc<Self>,
         method: Method,
@@ -255,8 +255,8 @@ impl Workload {
         }
     }
 
-    /// Sends one request. Returns the bytes of the object, or the kind and the message of the failure. After a broken connection,
-    /// the next request opens another one.
+    /// Sends one request. Returns the number of object bytes transferred, or the failure's kind and message. If the connection breaks, the
+    /// next request reconnects.
     async fn one(
         &self,
         connection: &mut Option<Kept>,

@@ -13,7 +13,7 @@ use super::global::GlobalOptions;
 use super::output::harmless;
 use crate::client::ClientError;
 
-/// Each kind, with the other words that users try for it.
+/// Each mirror kind, with the words that users may type for it by mistake.
 const KINDS: [(&str, &str); 4] = [
     ("huggingface", "hf hub model models"),
     ("docker", "oci image images"),
@@ -21,7 +21,7 @@ const KINDS: [(&str, &str); 4] = [
     ("npm", "yarn pnpm"),
 ];
 
-/// Prints a tip for people.
+/// Prints `tip`, if there is one and the output is meant for a human reader.
 pub(super) fn print(global: &GlobalOptions, tip: Option<String>) {
     if let Some(tip) = tip.filter(|_| !global.json && !global.quiet) {
         eprintln!("  tip: {}", harmless(&tip));
@@ -74,7 +74,7 @@ fn for_cache_folder(error: &(dyn Error + 'static)) -> Option<String> {
     }
 }
 
-/// The tip for a text that selects nothing, and may be meant as a name.
+/// Suggests a correct artifact name for input that matched nothing and lacks a valid kind prefix such as `huggingface:`.
 pub(super) fn for_name(typed: &str) -> Option<String> {
     if ArtifactName::beginning(typed) != Err(NameError::NoKind) {
         return None;

@@ -28,16 +28,16 @@ use crate::config::units::{human_bytes, human_duration};
 use crate::shown::{counted, utc_time};
 
 const ENDPOINT: &str = "/api/artifacts";
-/// Digits of a commit or a digest in a table.
+/// Number of hex digits to which tables shorten a commit hash or digest.
 const SHORT_DIGITS: usize = 12;
 
-/// Whether a text begins with a kind of mirror and a colon.
+/// Whether `typed` starts with a mirror kind and a colon, such as `huggingface:`.
 pub(super) fn has_kind(typed: &str) -> bool {
     ArtifactName::beginning(typed) != Err(NameError::NoKind)
 }
 
-/// Parses `typed` as an artifact's name. `None`: it is a key, because the node has no mirror of its kind, or has an object with that key or
-/// prefix.
+/// Parses the user input `typed` as an artifact name. Returns `None` if it should be treated as an object key: the node has no mirror of
+/// that kind, or has an object with that key or key prefix.
 pub(super) async fn name_in(
     admin: &Client,
     typed: &str,
@@ -86,7 +86,8 @@ async fn is_own(admin: &Client, typed: &str, is_beginning: bool) -> bool {
     })
 }
 
-/// Says that a name or a prefix selects nothing. That is a failure only for a name that is more than its kind.
+/// Reports that `typed` matched nothing. Returns an error if `name` includes a repository. A key prefix, or a bare kind such as
+/// `huggingface:`, only prints a notice.
 pub(super) fn nothing_matches(
     global: &GlobalOptions,
     typed: &str,
@@ -127,7 +128,7 @@ pub(super) async fn list(
     if is_empty { nothing_matches(global, &name.to_string(), Some(name)) } else { Ok(()) }
 }
 
-/// The artifacts of all kinds. `None`: there are none, or the node cannot list them.
+/// The artifacts of all kinds. `None` if there are none, or the node cannot list them.
 pub(super) async fn fetch_all(admin: &Client) -> Option<ArtifactList> {
     let list = fetch_json::<ArtifactList>(admin, &format!("{ENDPOINT}?limit={MAX_LIMIT}")).await;
     list.ok().filter(|list| !list.artifacts.is_empty())
@@ -242,7 +243,7 @@ pub(super) async fn remove_and_say(
     Ok(is_complete)
 }
 
-/// Asks the node to remove the artifacts that match `name`. `None`: nothing matches.
+/// Asks the node to remove the artifacts that match `name`. `None` if nothing matches.
 pub(super) async fn remove(
     admin: &Client,
     name: &ArtifactName,
@@ -275,7 +276,7 @@ pub(super) async fn remove(
     Ok(Some(removal))
 }
 
-/// The kept artifacts that [`remove`] would take. An older node refuses the parameter, and removes nothing.
+/// Asks the node which kept (eviction-protected) artifacts [`remove`] would delete. An older node rejects this dry run and deletes nothing.
 pub(super) async fn preview_removal(
     admin: &Client,
     name: &ArtifactName,
@@ -356,7 +357,7 @@ fn print_clients(row: &ArtifactRow) -> std::io::Result<()> {
     print_table(&["PULLED BY", "TOKEN", "LAST PULL"], &rows)
 }
 
-/// A row's revision as text, with the branches and tags that lead to it, unless the row's name shows them already.
+/// Formats a row's revision, with the branches and tags that point to it, unless the row's name already shows them.
 fn revision(row: &ArtifactRow, is_short: bool) -> String {
     let revision = row.revision.as_deref().unwrap_or("-");
     let digits = revision.rsplit(':').next().unwrap_or(revision);

@@ -17,7 +17,7 @@ use super::typed_path::typed_path;
 use crate::bench::{Bench, Latencies, Live, Mix, Options, Outcome, Side, Until};
 use crate::config::units::{duration, human_bytes, size};
 
-/// The largest object. Requests share its bytes, which are in memory.
+/// Maximum size of a benchmark object. The body is held in memory once and shared by all requests.
 const MAX_SIZE: u64 = 1 << 30;
 
 /// Arguments of `bench`.

@@ -8,7 +8,7 @@ use crate::config::units::human_bytes;
 
 /// Collects the list of artifacts from the beginning of a bundle while the bundle is streamed.
 pub(super) struct BundleListing {
-    /// The parser of the bundle. `None`: it has finished or failed.
+    /// The parser of the bundle. `None` if it has finished or failed.
     reader: Option<BundleReader>,
     held: Vec<u8>,
     pub(super) artifacts: Vec<Value>,
@@ -48,7 +48,7 @@ impl BundleListing {
     }
 }
 
-/// The line for an [`ImportedArtifact`].
+/// Formats one line of output from the JSON of an [`ImportedArtifact`].
 pub(super) fn line_of(artifact: &Value) -> String {
     let [name, revision] =
         ["name", "revision"].map(|field| artifact[field].as_str().unwrap_or_default());

@@ -52,7 +52,7 @@ impl CheckArgs {
     }
 }
 
-/// The number of routes that the key `mirror` makes.
+/// Counts the routes that the `mirror` setting creates.
 fn mirrors(file: &ConfigFile) -> usize {
     let routes = file.more.settings().unwrap_or_default().routes;
     routes.iter().skip(file.more.route.len()).filter(|route| route.mirror.is_some()).count()

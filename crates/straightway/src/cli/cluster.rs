@@ -16,9 +16,9 @@ use super::output::{print_json, print_line, print_table};
 use super::typed_path::typed_path;
 use crate::config::units::duration;
 
-/// Longest answer that is read.
+/// Maximum size of a response body that the command reads, in bytes.
 const MAX_ANSWER: usize = 1 << 20;
-/// A removal that takes longer says what it waits for.
+/// If removing a member takes longer than this, the command prints what it is waiting for.
 const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
 /// Arguments of `cluster`.

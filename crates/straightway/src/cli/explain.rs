@@ -35,7 +35,7 @@ pub(super) struct ExplainArgs {
     token_file: Option<PathBuf>,
 }
 
-/// The answer of the node, as far as it is printed.
+/// The fields of the `/api/explain` response that the command prints.
 #[derive(Debug, Deserialize)]
 struct Explanation {
     route: Option<String>,

@@ -29,7 +29,7 @@ use crate::client::{ClientError, Progress as _, Reply, authority_of};
 use crate::config::units::human_bytes;
 use crate::shown::counted;
 
-/// Bytes that are written at a time.
+/// Number of bytes written at a time.
 const WRITE_BYTES: usize = 1 << 20;
 
 /// Arguments of `export`.
@@ -60,7 +60,7 @@ pub(super) struct ExportArgs {
     token_file: Option<PathBuf>,
 }
 
-/// A bundle of `--since` cannot be read.
+/// The error for a bundle given with `--since` that cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("--since cannot use {}", .0.display())]
 struct SinceError(PathBuf, #[source] Box<dyn std::error::Error + Send + Sync>);
@@ -124,7 +124,7 @@ impl ExportArgs {
         Ok(())
     }
 
-    /// The files in the bundles of `--since`.
+    /// Lists the files in the earlier bundles given with `--since`.
     async fn earlier_files(&self) -> Result<BTreeSet<EarlierFile>, Failure> {
         let mut files = BTreeSet::new();
         let output = self.output.canonicalize().ok();
@@ -248,7 +248,7 @@ async fn copy(
     Ok(to.flush().await.map_err(unwritable(path))?)
 }
 
-/// The percent-encoded lines of a header.
+/// Returns the percent-decoded values of all response headers called `name`.
 fn texts(reply: &Reply, name: &str) -> Vec<String> {
     let lines = reply.headers.get_all(name).iter();
     lines.map(|line| percent_decode(line.as_bytes()).decode_utf8_lossy().into_owned()).collect()

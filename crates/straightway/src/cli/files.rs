@@ -28,14 +28,14 @@ pub(super) struct LocalFiles {
     pub(super) skipped: Vec<SkippedPath>,
 }
 
-/// A prefix of keys as a folder: without a slash at its beginning, and with one at its end unless it is empty.
+/// Normalizes a key prefix to folder form: `"/a/b"` becomes `"a/b/"`. An empty prefix stays empty.
 pub(super) fn folder_prefix(text: &str) -> String {
     let text = text.strip_prefix('/').unwrap_or(text);
     if text.is_empty() || text.ends_with('/') { text.to_owned() } else { format!("{text}/") }
 }
 
 impl LocalFiles {
-    /// Adds a path of the command line, under the name that it has in its folder.
+    /// Adds a file or folder from the command line. Its key is `prefix` followed by the last component of `path`.
     pub(super) fn add(&mut self, path: &Path, prefix: &str, takes_folders: bool) {
         // Links on the command line are followed, also to folders.
         let kind = match fs::metadata(path) {

@@ -66,7 +66,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Configuration file", "config print-config"),
 ];
 
-/// Gives the program's help its example and its groups. Manual pages and completions do not use the template.
+/// Adds an example and the grouped command list to the top-level help. Manual pages and shell completions are not affected.
 pub(super) fn with_overview(program: Command) -> Command {
     let header = *program.get_styles().get_header();
     let literal = *program.get_styles().get_literal();
@@ -104,7 +104,7 @@ pub(super) fn in_groups(mut serve: Command) -> Command {
     serve.long_about(ABOUT_SERVE).after_long_help(index())
 }
 
-/// All flags of `serve` on one screen.
+/// Renders a compact list of all `serve` flags that fits on one screen.
 fn index() -> String {
     let groups = GROUPS
         .iter()

@@ -19,9 +19,9 @@ use crate::shown::utc_time;
 
 const ENDPOINT: &str = "/api/changes";
 const HEADINGS: [&str; 5] = ["TIME (UTC)", "TOKEN", "CLIENT", "ACTION", "WHAT"];
-/// Most artifacts that the table shows of one change.
+/// Maximum number of artifacts that the table shows per change.
 const MAX_ARTIFACTS: usize = 20;
-/// Digits of a commit or a digest that the table shows.
+/// Number of hex digits to which the table shortens a commit hash or digest.
 const SHORT_DIGITS: usize = 12;
 /// Digits of a whole commit hash.
 const COMMIT_DIGITS: usize = 40;
@@ -62,8 +62,8 @@ impl HistoryArgs {
     }
 }
 
-/// Fetches the changes with their clients, or without them if that is not authorized. The node asks for a token only if the request asks
-/// for the clients.
+/// Fetches the change history, including which client made each change. Only the client details require a token, so an unauthorized request
+/// is retried without them.
 async fn fetch(admin: &Client, path: &str) -> Result<ChangeList, Failure> {
     let with_clients = format!("{path}&clients=true");
     match admin.expect_success(Method::GET, ENDPOINT, &with_clients, HeaderMap::new(), None).await {
@@ -114,7 +114,7 @@ fn described(item: &HistoryItem, target: Option<&str>) -> String {
     if details.is_empty() { name.to_owned() } else { format!("{name} ({})", details.join(", ")) }
 }
 
-/// Cuts the commit or digest at the end of a text.
+/// Shortens a trailing commit hash or digest to [`SHORT_DIGITS`] digits. Other text is returned unchanged.
 fn shortened(text: &str) -> &str {
     let start = text.rfind(['@', ':']).map_or(0, |at| at + 1);
     let version = &text[start..];

@@ -31,7 +31,8 @@ impl ListFiles {
         !self.file.is_empty()
     }
 
-    /// The lines of all lists, as `argument` reads them, and the content of all locks.
+    /// Reads all files given with `--file`. Returns the lines of plain lists, each parsed by `argument`, and the merged content of lock
+    /// files.
     pub(super) fn read<T>(
         &self,
         argument: impl Fn(&str) -> Result<T, String>,

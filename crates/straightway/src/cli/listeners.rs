@@ -14,7 +14,7 @@ use crate::config::settings::Secret;
 const DEFAULT_ADMIN: &str = "127.0.0.1:8081";
 const TOKEN_VARIABLE: &str = "STRAIGHTWAY_TOKEN_FILE";
 
-/// A client for the data listener that may change objects.
+/// Creates a data listener client for a command that modifies objects.
 pub(super) fn data(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
@@ -23,7 +23,7 @@ pub(super) fn data(
     client(global, &global.url, token)
 }
 
-/// A client for the data listener that only reads.
+/// Creates a data listener client for a read-only command.
 pub(super) fn data_to_read(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
@@ -32,7 +32,7 @@ pub(super) fn data_to_read(
     Ok(client(global, &global.url, token)?.keep_token_back())
 }
 
-/// A client for the admin listener that may change things.
+/// Creates an admin listener client for a command that makes changes.
 pub(super) async fn admin(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
@@ -42,7 +42,7 @@ pub(super) async fn admin(
     client(global, &url, token)
 }
 
-/// A client for the admin listener that only reads.
+/// Creates an admin listener client for a read-only command.
 pub(super) async fn admin_to_read(
     global: &GlobalOptions,
     token_file: Option<&PathBuf>,
@@ -52,7 +52,7 @@ pub(super) async fn admin_to_read(
     Ok(client(global, &url, token)?.keep_token_back())
 }
 
-/// A client with the given token. Without one, it uses the token of the configuration file, but only for that file's node.
+/// Creates a client for `url`. If `token` is `None` and `url` points to the node in the local configuration file, uses that file's token.
 fn client(global: &GlobalOptions, url: &str, mut token: Option<Secret>) -> Result<Client, Failure> {
     let ca_file = global.ca_file.as_deref();
     let node = match &global.local {
@@ -89,7 +89,8 @@ fn client(global: &GlobalOptions, url: &str, mut token: Option<Secret>) -> Resul
     Ok(client.with_note(Some(note.as_str())))
 }
 
-/// The token for a command that only reads. Such a command seldom needs one, so an unreadable file is ignored if the environment names it.
+/// Loads the token for a read-only command. Such commands rarely need a token, so an unreadable `token_file` is ignored if its path came
+/// from the environment.
 fn token_to_read(token_file: Option<&PathBuf>) -> Result<Option<Secret>, ConfigError> {
     let Some(path) = token_file else { return Ok(None) };
     let is_of_environment =
@@ -100,9 +101,10 @@ fn token_to_read(token_file: Option<&PathBuf>) -> Result<Option<Secret>, ConfigE
     }
 }
 
-/// The URL that was given for the admin listener, or the port after the data listener's.
+/// Returns the admin URL that the user gave, or else the data listener's address with its port + 1.
 ///
-/// If nothing answers there on this machine, it is `default`: the node may have been started with another `--listen` only.
+/// Falls back to `default` if that derived address is on loopback and only `default` accepts connections, because the node may have been
+/// started with just `--listen` changed.
 async fn admin_url(global: &GlobalOptions, default: &str) -> String {
     if let Some(url) = &global.admin_url {
         return url.clone();

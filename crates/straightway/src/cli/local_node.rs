@@ -18,12 +18,12 @@ const CONFIG_VARIABLE: &str = "STRAIGHTWAY_CONFIG";
 #[derive(Debug, Clone)]
 pub(super) struct LocalNode {
     pub(super) file: PathBuf,
-    /// Whether the user has named the configuration file, and so trusts it.
+    /// Whether the user specified the configuration file explicitly, in which case the file is trusted.
     is_named: bool,
     /// The scheme and address of each data listener, the best one for commands first.
     data: Vec<(&'static str, SocketAddr)>,
     admin: SocketAddr,
-    /// Whether `admin` is set, and not the default.
+    /// Whether the settings specify the `admin` address explicitly.
     pub(super) has_admin: bool,
     /// Whether the node's first cache file exists, which shows that it has run on this machine.
     pub(super) has_cache: bool,
@@ -33,7 +33,7 @@ pub(super) struct LocalNode {
 }
 
 impl LocalNode {
-    /// Reads the node from the configuration file. `None`: there is no such file. An error says why the file is not used.
+    /// Reads the node from the configuration file. `None` if there is no such file. An error says why the file is not used.
     pub(super) fn find() -> Option<Result<Self, String>> {
         let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
         let named = variable(CONFIG_VARIABLE);
@@ -104,7 +104,7 @@ impl LocalNode {
         })
     }
 
-    /// Takes the addresses at which the node really listens.
+    /// Replaces the configured addresses with the addresses that the running node actually listens on.
     pub(super) fn move_to(&mut self, running: &NodeAddresses, admin: SocketAddr) {
         self.admin = admin;
         let mut data: Vec<_> = running.http.iter().map(|address| ("http", *address)).collect();
@@ -116,7 +116,7 @@ impl LocalNode {
         }
     }
 
-    /// Whether a running node has the data listener that commands would take.
+    /// Whether this node's preferred data listener is among the addresses in `running`.
     pub(super) fn is_among(&self, running: &NodeAddresses) -> bool {
         let Some(&(scheme, wanted)) = self.data.first() else { return false };
         let listeners = if scheme == "https" { &running.https } else { &running.http };
@@ -135,17 +135,17 @@ impl LocalNode {
         reachable(self.admin)
     }
 
-    /// The URL of the preferred data listener. `None`: the system chooses the port.
+    /// The URL of the preferred data listener. `None` if the configured port is 0, so the real port is unknown.
     pub(super) fn url(&self) -> Option<String> {
         self.data.first().map(|(scheme, address)| format!("{scheme}://{}", reachable(*address)))
     }
 
-    /// The URL of the admin listener. `None`: the system chooses the port.
+    /// The URL of the admin listener. `None` if the configured port is 0, so the real port is unknown.
     pub(super) fn admin_url(&self) -> Option<String> {
         (self.admin.port() != 0).then(|| format!("http://{}", reachable(self.admin)))
     }
 
-    /// Whether a URL is sure to lead to this node. One with a DNS name is not.
+    /// Whether `url` certainly points to one of this node's listeners. False if the host would need a DNS lookup.
     pub(super) fn listens_at(&self, url: &str) -> bool {
         let Some(address) = address_of(url).map(reachable) else { return false };
         self.data.iter().map(|(_, listener)| listener).chain([&self.admin]).any(|listener| {
@@ -156,8 +156,8 @@ impl LocalNode {
         })
     }
 
-    /// Reads the token in `file`. Unless the user has named the configuration file, `file` must be below its folder or end in `.token`, so
-    /// that foreign settings cannot have any file of the user sent as a token.
+    /// Reads the token in `file`. If the configuration file was found automatically, `file` must be below the same folder or end in
+    /// `.token`. Otherwise an untrusted configuration could make the command send any of the user's files as a token.
     pub(super) fn token(&self, file: &Path) -> Result<Secret, String> {
         check_regular(file)?;
         let real = file.canonicalize().map_err(|error| format!("{}: {error}", file.display()))?;
@@ -180,7 +180,7 @@ fn rank((scheme, address): &(&'static str, SocketAddr)) -> [bool; 3] {
     [*scheme == "https", !is_default, !address.ip().is_loopback()]
 }
 
-/// The address at which to reach a listener: loopback if it listens on all addresses, or else its own.
+/// Returns an address for connecting to `listener`. A wildcard IP address such as `0.0.0.0` is replaced with loopback.
 pub(super) fn reachable(listener: SocketAddr) -> SocketAddr {
     if listener.ip().is_unspecified() {
         (Ipv4Addr::LOCALHOST, listener.port()).into()

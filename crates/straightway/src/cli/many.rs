@@ -56,7 +56,7 @@ pub(super) async fn each<F: Future<Output = Result<(), Failure>>>(
     Ok(all)
 }
 
-/// Whether another file may succeed although this one failed.
+/// Whether `error` affects only one file, so that the remaining files may still succeed.
 fn is_of_one_file(error: &(dyn std::error::Error + 'static)) -> bool {
     match error.downcast_ref() {
         Some(ClientError::Refused { status, .. }) => *status != StatusCode::UNAUTHORIZED,

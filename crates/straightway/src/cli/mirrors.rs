@@ -7,25 +7,26 @@ use crate::config::settings::RouteSettings;
 use crate::config::units::human_bytes;
 use crate::mirror_list::{self, ListedMirror};
 
-/// A mirror of models or images should store files of this size.
+/// The file size that a model or image mirror should be able to cache. A lower limit triggers a warning.
 const LARGE_FILE_BYTES: u64 = 8 << 30;
-/// A cache size whose default limit on objects is at least [`LARGE_FILE_BYTES`].
+/// The `--size` to suggest for large files. With this cache size, the default maximum object size is at least [`LARGE_FILE_BYTES`].
 const LARGE_CACHE: &str = "12GiB";
 
-/// The mirrors that requests can reach.
+/// Returns the mirror routes that no earlier route shadows.
 fn reachable(routes: &[RouteSettings]) -> impl Iterator<Item = (&RouteSettings, &dyn Preset)> {
     mirror_list::reachable(routes)
         .into_iter()
         .filter_map(|route| Some((route, route.mirror.as_ref()?.preset)))
 }
 
-/// The lines for each mirror: its origins, and the setting of a client that reaches the node at `url`.
+/// Formats the output lines for each mirror: its origins, and how to configure a client to use the node at `url`.
 pub(super) fn lines(routes: &[RouteSettings], tokens: &Tokens, url: &PublicUrl) -> Vec<String> {
     let listed = reachable(routes).filter_map(|(route, _)| ListedMirror::of(route, tokens, url));
     listed.flat_map(|mirror| mirror.lines()).collect()
 }
 
-/// Warns of mirrors whose usual files are larger than `max_object`. `is_set`: a setting gives that limit, and not the cache's size.
+/// Warns about mirrors whose typical files exceed `max_object`. `is_set` is true if that limit was configured explicitly, and false if it
+/// was derived from the cache size.
 pub(super) fn warn_of_small_cache(routes: &[RouteSettings], max_object: u64, is_set: bool) {
     for (route, preset) in reachable(routes).filter(|(_, preset)| preset.about().has_large_files) {
         let limit = route.max_object.map_or(max_object, |route_limit| route_limit.min(max_object));

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::output::harmless;
 use crate::objects::MissingMember;
 
-/// The members that are missing in any of several answers.
+/// The cluster members that did not respond, collected over several admin API responses.
 #[derive(Debug, Default)]
 pub(super) struct MissingMembers(BTreeMap<u64, MissingMember>);
 
@@ -15,7 +15,7 @@ impl MissingMembers {
         Self(members.into_iter().map(|member| (member.id, member)).collect())
     }
 
-    /// Adds the members in the field `missing_members` of an answer.
+    /// Adds the members in the field `missing_members` of a response.
     pub(super) fn add(&mut self, members: Value) {
         let members: Vec<MissingMember> = serde_json::from_value(members).unwrap_or_default();
         self.0.extend(members.into_iter().map(|member| (member.id, member)));
@@ -25,7 +25,7 @@ impl MissingMembers {
         self.0.values().collect()
     }
 
-    /// Prints for each member that its responses are not `done`, such as "listed".
+    /// Prints a warning per missing member: "the responses on member … are not {done}". `done` is a participle such as `"listed"`.
     pub(super) fn warn(&self, done: &str) {
         for MissingMember { id, name, reason } in self.0.values() {
             let name = harmless(name);

@@ -129,7 +129,8 @@ enum Command {
 }
 
 impl Command {
-    /// Whether the command's standard output has only a report, without errors or data. The other commands handle `--quiet` themselves.
+    /// Whether the command prints only a status report to standard output, so that `--quiet` can mute all of it. Other commands handle
+    /// `--quiet` themselves.
     fn only_reports(&self) -> bool {
         matches!(
             self,
@@ -216,7 +217,7 @@ fn parse(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
     parsed.map_err(|error| usage_tips::mend(error, &command(), arguments))
 }
 
-/// The command line. Commands that do not talk to a node accept the options for it too, but do not list them in their help.
+/// Builds the clap command. Subcommands that never contact a node still accept the connection options, but hide them in their help.
 fn command() -> clap::Command {
     let global = GlobalOptions::augment_args(clap::Command::new("straightway"));
     let hidden = |shown: &'static [&str]| -> Vec<Arg> {
@@ -248,7 +249,8 @@ fn talk(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failur
     outcome
 }
 
-/// Whether the reader of standard output has closed the pipe, as `head` does. That is no failure; a broken connection to a node is one.
+/// Whether the reader of standard output has closed the pipe, as `head` does. Unlike a broken connection to a node, this is not treated as
+/// a failure.
 fn is_broken_pipe(error: &(dyn Error + 'static)) -> bool {
     let source = match error.downcast_ref::<ClientError>() {
         Some(ClientError::File { path, source, .. }) if path.as_os_str() == STANDARD_OUTPUT => {

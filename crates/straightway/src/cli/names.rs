@@ -12,13 +12,13 @@ use crate::client::{Client, ClientError, authority_of};
 use crate::http::command::{COMMAND, PREVIEW};
 use crate::objects::names::is_url;
 
-/// The answer of `/api/resolve`.
+/// The response of `/api/resolve`.
 #[derive(Debug, Default, Deserialize)]
 struct Resolved {
     keys: Vec<String>,
 }
 
-/// Refuses a key from the text form of `ls` that lacks its secrets, and therefore names nothing.
+/// Rejects a URL copied from `ls` output in which parts were redacted or escaped, because it cannot match a stored key.
 pub(super) fn refuse_redacted(typed: &str) -> Result<(), Failure> {
     if is_url(typed)
         && ["=REDACTED", "//REDACTED@", "/t/REDACTED", "\\u{"]
@@ -36,7 +36,7 @@ pub(super) fn refuse_redacted(typed: &str) -> Result<(), Failure> {
 #[derive(Debug)]
 pub(super) struct ObjectRemover<'a> {
     client: &'a Client,
-    /// The value of [`COMMAND`].
+    /// The value to send in the [`COMMAND`] header.
     kind: &'static str,
     /// Whether the node is known not to forward a `DELETE` with the header [`COMMAND`] to an origin.
     is_safe: bool,
@@ -47,7 +47,8 @@ impl<'a> ObjectRemover<'a> {
         Self { client, kind, is_safe: false }
     }
 
-    /// The kept artifacts that [`Self::remove`] would take. An older node names none, and no node removes anything for `OPTIONS`.
+    /// Asks the node which kept (eviction-protected) artifacts [`Self::remove`] would affect. Uses `OPTIONS`, so it is also safe on older
+    /// nodes, which report no artifacts.
     pub(super) async fn preview(&mut self, name: &str) -> Result<KeptNames, Failure> {
         let path = Client::key_path(name);
         if !self.is_safe {
@@ -68,7 +69,7 @@ impl<'a> ObjectRemover<'a> {
         }
     }
 
-    /// Removes an object, and returns the kept artifacts that this affects. `None`: no object meets the conditions in `headers`.
+    /// Removes an object, and returns the kept artifacts that this affects. `None` if no object meets the conditions in `headers`.
     pub(super) async fn remove(
         &mut self,
         name: &str,
@@ -92,7 +93,8 @@ impl<'a> ObjectRemover<'a> {
         }
     }
 
-    /// Fails if an older node might pass a `DELETE` of this path on.
+    /// Sends `OPTIONS` to check that deleting `path` is safe. Fails if the node is an older release that might forward the `DELETE` to the
+    /// origin.
     async fn probe(&mut self, name: &str, path: &str) -> Result<(), Failure> {
         let mut headers = HeaderMap::new();
         headers.insert(COMMAND, HeaderValue::from_static(self.kind));
@@ -116,7 +118,7 @@ fn is_temporary(status: StatusCode) -> bool {
         || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
 }
 
-/// The key as it was typed, and the one that it stands for behind a route.
+/// Returns the cache keys that the node's routes map the user input `typed` to, followed by `typed` itself.
 pub(super) async fn keys(
     global: &GlobalOptions,
     admin: &Client,
@@ -128,7 +130,8 @@ pub(super) async fn keys(
     Ok(keys)
 }
 
-/// The prefix as it was typed, and those that it stands for behind routes. They are sorted, and none begins with another.
+/// Returns `typed` and the cache key prefixes that the node's routes map it to. The list is sorted, and omits any prefix that a shorter
+/// prefix covers.
 pub(super) async fn prefixes(
     global: &GlobalOptions,
     admin: &Client,
@@ -143,7 +146,7 @@ pub(super) async fn prefixes(
     Ok(prefixes)
 }
 
-/// Sends a `GET` for `path`, and parses the answer as JSON.
+/// Sends a `GET` for `path`, and parses the response as JSON.
 pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
     client: &Client,
     path: &str,

@@ -18,7 +18,7 @@ use crate::state::addresses::{NodeAddresses, config_id};
 /// How long to wait for a listener on this machine to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The worst that a command can do to the content of a wrong node.
+/// How much damage a command could do if it were sent to the wrong node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Harm {
     Nothing,
@@ -27,7 +27,7 @@ enum Harm {
 }
 
 impl Harm {
-    /// The harm that the command in `matches` can do. `None`: the command talks to no node.
+    /// The harm that the command in `matches` can do. `None` if the command talks to no node.
     fn of(matches: &ArgMatches) -> Option<Self> {
         let (name, arguments) = matches.subcommand()?;
         Some(match name {
@@ -45,7 +45,7 @@ impl Harm {
 /// Queries the listeners of this machine, without sending a token.
 trait Machine {
     fn accepts(&self, listener: SocketAddr) -> bool;
-    /// Asks an admin listener for its node's addresses. `None`: there is no node, or it is starting, or it is of an earlier release.
+    /// Asks an admin listener for its node's addresses. `None` if there is no node, or it is starting, or it is of an earlier release.
     fn ask(&self, admin: SocketAddr) -> Option<NodeAddresses>;
 }
 
@@ -68,7 +68,8 @@ impl Machine for ThisMachine {
     }
 }
 
-/// Fills in the addresses that no flag or variable gives. Fails if the command might harm a node that the user does not mean.
+/// Fills in the node addresses that no flag or environment variable specifies. Fails if the command might modify a different node than the
+/// user intends.
 pub(super) fn settle(global: &mut GlobalOptions, matches: &ArgMatches) -> Result<(), String> {
     let Some(harm) = Harm::of(matches) else { return Ok(()) };
     let has_url = matches.value_source("url") != Some(ValueSource::DefaultValue);
@@ -126,7 +127,8 @@ fn choose(
     Ok(())
 }
 
-/// Whether the file's node runs. If a node says that it was started with the file, its addresses replace those of the file.
+/// Returns whether the node described by the configuration file is running. If a running node reports that it was started with that file,
+/// updates `node` with its actual addresses.
 fn locate(node: &mut LocalNode, usual_admin: SocketAddr, machine: &impl Machine) -> bool {
     let id = config_id(&node.file);
     let mut admins = vec![node.admin(), usual_admin];
@@ -146,7 +148,8 @@ fn locate(node: &mut LocalNode, usual_admin: SocketAddr, machine: &impl Machine)
     machine.accepts(node.admin()) && node.data().is_some_and(|data| machine.accepts(data))
 }
 
-/// Whether the file has the admin listener that belongs to `data`. A flag of the node may have moved it.
+/// Whether to use the configuration file's admin address for the node that listens on `data`. A flag may have overridden that address when
+/// the node was started.
 fn knows_admin_of(node: &LocalNode, data: SocketAddr, machine: &impl Machine) -> bool {
     // For this address, commands try the next port and then the default anyway.
     if !node.has_admin && data.ip() == std::net::Ipv4Addr::LOCALHOST {

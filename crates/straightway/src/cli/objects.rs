@@ -89,7 +89,7 @@ pub(super) struct LsArgs {
 #[derive(Debug, Deserialize)]
 struct Page {
     objects: Vec<Value>,
-    /// Where the next page begins, as a number or a key. `None`: this is the last page.
+    /// Where the next page begins, as a number or a key. `None` if this is the last page.
     cursor: Option<Value>,
     #[serde(default)]
     missing_members: Value,
@@ -144,7 +144,8 @@ fn print_objects(objects: &[Value]) -> std::io::Result<()> {
     print_table(&["KEY", "SIZE", "TYPE", "AGE", "EXPIRES"], &rows)
 }
 
-/// Lists the uploads, and only counts the responses, because the keys of a mirror are too long to read.
+/// Prints the part of `ls` below the artifact table: the uploaded objects, and the number of cached responses. The responses are not
+/// listed, because mirror keys are too long to read.
 fn print_below_artifacts(objects: Vec<Value>) -> std::io::Result<()> {
     let (responses, uploads): (Vec<_>, Vec<_>) = objects.into_iter().partition(is_response);
     if !uploads.is_empty() {
@@ -160,7 +161,7 @@ pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<Value>, Fa
     list_noting(client, prefix, &mut MissingMembers::default()).await
 }
 
-/// As [`list`], and notes the members whose responses are left out.
+/// Like [`list`], but also records the cluster members whose cached responses could not be listed.
 async fn list_noting(
     client: &Client,
     prefix: &str,
@@ -185,7 +186,7 @@ async fn list_noting(
     Ok(objects)
 }
 
-/// An object's key for display, with the secrets of a URL redacted. The keys of the node's own objects stay whole, because scripts pass
+/// Returns an object's key for display, with secrets in a URL redacted. Keys of uploaded objects are not redacted, because scripts pass
 /// them to other commands.
 fn shown_key(object: &Value) -> Cow<'_, str> {
     let key = object["key"].as_str().unwrap_or_default();

@@ -27,7 +27,7 @@ pub(super) fn stdout() -> Box<dyn Write> {
     }
 }
 
-/// Prints an error and its causes: one a line for people, a list for programs.
+/// Prints an error and its causes, either one per line or as JSON.
 pub(super) fn print_error(error: &(dyn Error + 'static), json: bool) {
     let mut chain = vec![error.to_string()];
     let mut cause = error.source();
@@ -95,7 +95,7 @@ impl TransferBar {
         bar
     }
 
-    /// Adds bytes that are done.
+    /// Advances the bar by `bytes`.
     pub(super) fn advance(&self, bytes: u64) {
         self.0.inc(bytes);
     }

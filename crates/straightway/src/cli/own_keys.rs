@@ -7,11 +7,11 @@ use super::failure::Failure;
 use crate::client::{Client, ClientError};
 use crate::http::command::{COMMAND, OWN, PUT_GOES, ROUTED, TO_ORIGIN};
 
-/// Asks the node whether keys are those of its own objects.
+/// Checks that keys refer to objects stored directly on the node, and not to paths that a route forwards to an origin.
 #[derive(Debug)]
 pub(super) struct OwnKeys<'a> {
     client: &'a Client,
-    /// Whether the node is known to refuse the keys behind routes by itself.
+    /// Whether the node is known to reject keys that match a route, which makes the client-side check unnecessary.
     node_refuses: AtomicBool,
 }
 
@@ -20,7 +20,7 @@ impl<'a> OwnKeys<'a> {
         Self { client, node_refuses: AtomicBool::new(false) }
     }
 
-    /// Fails if a route takes the path of this key. Skips the check if the node is known to refuse such keys by itself.
+    /// Fails if `key` matches a route to an origin. Skips the check if the node is known to reject such keys itself.
     pub(super) async fn check(&self, key: &str) -> Result<(), Failure> {
         if self.node_refuses.load(Ordering::Relaxed) {
             return Ok(());
@@ -54,7 +54,7 @@ impl<'a> OwnKeys<'a> {
     }
 }
 
-/// The failure for a key whose path a route takes.
+/// Builds the error for a key that matches a route to an origin.
 pub(super) fn routed(key: &str) -> Failure {
     Failure::Error(format!("{key:?} is not stored: {ROUTED}").into())
 }

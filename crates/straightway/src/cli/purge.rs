@@ -138,7 +138,8 @@ impl PurgeArgs {
     }
 }
 
-/// The kept artifacts that the purge of a name, or else the purges in `wanted`, would take.
+/// Asks the node which kept (eviction-protected) artifacts would be deleted by purging the artifact name or, without a name, by the purge
+/// requests in `wanted`.
 async fn preview(
     client: &Client,
     name: Option<&ArtifactName>,
@@ -156,7 +157,7 @@ async fn preview(
     Ok(kept)
 }
 
-/// Asks the user, unless the preview shows that no kept artifact would be taken.
+/// Asks the user to confirm the purge, unless a dry run shows that it deletes no kept artifact.
 async fn ask(
     client: &Client,
     name: Option<&ArtifactName>,
@@ -174,7 +175,7 @@ async fn ask(
     question::confirm_taking(kept?, async || preview(client, name, wanted).await).await
 }
 
-/// Sends one purge to the admin listener, and returns the answer.
+/// Sends one purge to the admin listener, and returns the response.
 async fn send(client: &Client, wanted: &Value) -> Result<Value, Failure> {
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

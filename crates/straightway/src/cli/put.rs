@@ -60,7 +60,7 @@ pub(super) struct MetadataOptions {
 }
 
 impl MetadataOptions {
-    /// Whether any option is set. Then equal bytes do not prove that an object is up to date.
+    /// Whether any metadata option is set. If so, a stored object may need updating even though its content is unchanged.
     pub(super) fn is_given(&self) -> bool {
         self.max_age.is_some() || !self.tags.is_empty()
     }
@@ -162,7 +162,7 @@ impl PutArgs {
     }
 }
 
-/// The key of a file without a KEY argument: its name.
+/// Returns the file's name, which is the default key if there is no `KEY` argument.
 fn key_of(file: &Path) -> Result<String, Failure> {
     if file.as_os_str() == "-" {
         return Err(wrong("KEY", "standard input has no name; give a KEY"));

@@ -10,12 +10,12 @@ use super::global::GlobalOptions;
 use super::output::harmless;
 use crate::shown::{counted, redacted_key};
 
-/// Longest answer of a node that names kept artifacts.
+/// Maximum size of a node's response that lists kept artifacts.
 pub(super) const MAX_ANSWER_BYTES: usize = 4 << 20;
-/// Longest reply of a user.
+/// Maximum length of the user's reply to a confirmation prompt.
 const MAX_REPLY_BYTES: u64 = 4096;
 
-/// Whether a user would see a question, and nothing suggests a script.
+/// Whether the command may prompt for confirmation: a user would see the prompt, and the command does not appear to run in a script.
 pub(super) fn can_ask(global: &GlobalOptions) -> bool {
     let is_terminal =
         io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
@@ -24,7 +24,7 @@ pub(super) fn can_ask(global: &GlobalOptions) -> bool {
     is_terminal && !is_in_background && !global.json && !global.quiet
 }
 
-/// Fails unless the user replies with yes.
+/// Prompts with `question`, and fails unless the user answers yes.
 pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     eprint!("{question} [y/N] ");
     let mut reply = Vec::new();
@@ -39,8 +39,8 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     Err(Failure::Printed)
 }
 
-/// Fails unless the user agrees to lose the artifacts in `kept`. More can be kept while the question waits, so `preview` names them
-/// again after each yes.
+/// Asks the user to confirm deleting the kept artifacts in `kept`, and fails if the user declines. More artifacts may become kept while the
+/// prompt waits, so `preview` fetches the list again after each confirmation.
 pub(super) async fn confirm_taking(
     mut kept: KeptNames,
     mut preview: impl AsyncFnMut() -> Result<KeptNames, Failure>,
@@ -58,7 +58,7 @@ pub(super) async fn confirm_taking(
     Ok(())
 }
 
-/// Lists the kept artifacts that were taken, if there are any.
+/// Prints the kept artifacts that the command deleted, if any.
 pub(super) fn report_taken(kept: &KeptNames) {
     if !kept.is_empty() {
         list("warning: this has removed", kept);

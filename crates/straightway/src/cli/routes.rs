@@ -4,7 +4,7 @@ use straightway_proxy::Route;
 use crate::config::settings::RouteSettings;
 use crate::mirror_list::{origins, reachable};
 
-/// A line for each route that is no mirror.
+/// Formats one output line for each route that is not a mirror.
 pub(super) fn lines(routes: &[RouteSettings]) -> impl Iterator<Item = String> {
     reachable(routes).into_iter().filter(|route| route.mirror.is_none()).map(|route| {
         let to = if route.origins.is_empty() {

@@ -28,7 +28,7 @@ use crate::node::{self, Ready};
 use crate::server::inherited::InheritedSockets;
 use crate::shown::counted;
 
-/// Flags of client commands, which `serve` accepts too, and what may be meant by them.
+/// Client flags that `serve` parses but does not use, each with a hint about what the user probably meant.
 const OF_CLIENTS: [(&str, &str); 4] = [
     ("url", "use --listen for the node's address, or --origin for a server to fetch from"),
     ("admin_url", "use --admin"),
@@ -119,7 +119,7 @@ impl ServeArgs {
     }
 }
 
-/// Logs the settings that have no effect. Beside mirrors and narrower routes, `ttl` has one, but maybe not the expected one.
+/// Warns about settings that have no effect. On a node with origins, also points out that `ttl` applies only to uploaded objects.
 fn warn_of_idle_settings(settings: &Settings) {
     let warnings = idle::warnings(settings);
     for (_, warning) in &warnings {
@@ -131,7 +131,8 @@ fn warn_of_idle_settings(settings: &Settings) {
     }
 }
 
-/// Logs the conflicts of the routes of `--mirror` with earlier ones. They follow the `tables` routes of the file.
+/// Warns about `--mirror` routes that conflict with an earlier route. The first `tables` entries of `routes` come from the configuration
+/// file, and the `--mirror` routes follow.
 fn warn_of_mirrors(routes: &[RouteSettings], tables: usize) {
     let all: Vec<&RouteSettings> = routes.iter().collect();
     for (index, route) in routes.iter().enumerate().skip(tables) {
@@ -144,7 +145,7 @@ fn warn_of_mirrors(routes: &[RouteSettings], tables: usize) {
     }
 }
 
-/// How a warning names an earlier route.
+/// Describes `route` for use in a warning about conflicting routes.
 fn name_of(route: &RouteSettings, is_table: bool) -> String {
     match route.mirror.as_ref().filter(|_| !is_table) {
         Some(mirror) => format!("the mirror {}", mirror.preset.about().name),
@@ -215,13 +216,13 @@ fn log_to_stderr(json: bool) -> Tracing {
     }
 }
 
-/// Length of the cache file; 0 where there is none, and for a block device.
+/// Returns the length of the cache file, or 0 if it does not exist or is a block device.
 fn file_len(path: &Path) -> u64 {
     std::fs::metadata(path).map_or(0, |file| file.len())
 }
 
-/// Prints a line for each listener, the state of the cache, the routes and mirrors, and READY as the last line.
-/// `size`: the length of the cache file before the start and now. `max_response`: the limit on a response of known length.
+/// Prints the startup summary: the listeners, the cache's state, the routes and mirrors, and finally `READY`. `size` is the cache file's
+/// length before and after startup. `max_response` is the size limit for caching a response of known length.
 fn announce(
     ready: &Ready,
     size: (u64, u64),

@@ -20,7 +20,7 @@ impl SpanExport {
     }
 }
 
-/// The layer that turns spans of requests into those of OpenTelemetry, if a collector is named.
+/// Creates the tracing layer and the exporter that send request spans to OpenTelemetry, if a collector is configured.
 pub(super) fn start<S>() -> (Option<impl Layer<S>>, Option<SpanExport>)
 where
     S: Subscriber + for<'a> LookupSpan<'a>,

@@ -78,7 +78,8 @@ impl StatArgs {
     }
 }
 
-/// Fails with the reasons of a node that is failing. A degraded one serves its clients, so a restart would not help.
+/// Returns an error with the node's problems if its health is `failing`. A `degraded` node passes, because it still serves clients and a
+/// restart would not help.
 fn check_health(statistics: &Value) -> Result<(), Failure> {
     let reasons = statistics["health"]["reasons"].as_array().into_iter().flatten();
     let failing = reasons.filter(|reason| reason["status"] == "failing");
@@ -280,7 +281,7 @@ fn cluster(all: &Value) -> Option<(&'static str, String)> {
     ))
 }
 
-/// A summary of the faults since the node started. `None`: there were none.
+/// A summary of the faults since the node started. `None` if there were none.
 fn faults(all: &Value) -> Option<String> {
     let counts = [
         ("/cache/checksum_failures", "damaged object", ""),

@@ -48,7 +48,7 @@ pub(super) struct SyncArgs {
     token_file: Option<PathBuf>,
 }
 
-/// Counts of the files that were stored or would be.
+/// Counts of the files that were uploaded, or would be in a dry run.
 #[derive(Debug, Default)]
 struct Tally {
     stored: AtomicU64,
@@ -193,7 +193,7 @@ impl SyncArgs {
     }
 }
 
-/// Whether the node has the bytes of a file under its key. They are read only if the lengths are the same.
+/// Whether the node already stores the content of `file` under its key. The file is hashed only if the lengths match.
 async fn is_stored(client: &Client, file: &LocalFile) -> Result<bool, Failure> {
     let path = Client::key_path(&file.key);
     let reply = client.expect_success(Method::HEAD, &file.key, &path, HeaderMap::new(), None).await;

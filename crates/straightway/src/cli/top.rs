@@ -100,8 +100,8 @@ fn table(rows: &[Row]) -> Vec<String> {
     std::iter::once(headings).chain(cells).map(line).collect()
 }
 
-/// The text that draws a screen of this height over the last one. It changes no mode of the terminal for longer than itself, so an
-/// interrupt leaves nothing to restore.
+/// Renders one screen of `top`, `height` lines high, with escape codes that overwrite the previous screen. The text restores each terminal
+/// mode that it changes, so Ctrl-C needs no cleanup.
 fn frame(ranking: &Ranking, by: &str, height: usize) -> String {
     let none = if ranking.urls.is_empty() { ": none" } else { "" };
     let title = format!("URLs by {by} in the last {} s{none} (Ctrl-C ends)", ranking.window_s);

@@ -6,8 +6,8 @@ use clap::{Command, Error};
 
 use crate::suggestion::may_suggest;
 
-/// The command in which some words are unknown, these words, and their tip. `""` is the top level, and `"*"` any command. The first
-/// row that fits counts.
+/// Tips for unknown arguments, as `(subcommand, unknown words, tip)`. The subcommand `""` means the top level, and `"*"` any subcommand.
+/// The first matching row wins.
 const TIPS: &[(&str, &str, &str)] = &[
     (
         "",
@@ -78,7 +78,8 @@ const TIPS: &[(&str, &str, &str)] = &[
     ("*", "--format", "'--json' prints JSON"),
 ];
 
-/// Mends the tips of the error that `command` has for these arguments, which begin with the program's name.
+/// Improves clap's suggestions in an `error` about an unknown argument or subcommand. `arguments` is the full command line, including the
+/// program name.
 pub(super) fn mend(mut error: Error, command: &Command, arguments: &[OsString]) -> Error {
     let typed = match error.kind() {
         ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand),

@@ -4,10 +4,10 @@ use clap::Command;
 use crate::suggestion::may_suggest;
 
 const PREFIX: &str = "STRAIGHTWAY_";
-/// Variables that belong to no flag.
+/// Environment variables that have no corresponding command-line flag.
 const WITHOUT_FLAG: [&str; 2] = ["STRAIGHTWAY_LOG", "STRAIGHTWAY_LOGIN"];
 
-/// A warning for each environment variable of this process that looks like a misspelling of ours.
+/// Returns a warning for each environment variable that looks like a misspelled `STRAIGHTWAY_*` variable.
 pub(super) fn warnings(command: &Command) -> Vec<String> {
     let mut known = WITHOUT_FLAG.to_vec();
     collect(command, &mut known);
@@ -20,8 +20,8 @@ fn collect<'a>(command: &'a Command, known: &mut Vec<&'a str>) {
     command.get_subcommands().for_each(|inner| collect(inner, known));
 }
 
-/// The warning for a variable whose name is close to a known one. Other names may be another program's: Kubernetes sets `STRAIGHTWAY_PORT`
-/// for a service of that name.
+/// Returns a warning if `name` is similar to a `known` environment variable. Other names are ignored, because other programs may set them:
+/// Kubernetes sets `STRAIGHTWAY_PORT` for a service called `straightway`.
 fn warning(name: &str, known: &[&str]) -> Option<String> {
     let typed = name.to_ascii_uppercase();
     let is_ours = strsim::osa_distance(typed.get(..PREFIX.len())?, PREFIX) <= 3;

@@ -20,7 +20,7 @@ use crate::config::units::{clean, human_bytes};
 use crate::shown::counted;
 
 const ENDPOINT: &str = "/api/verify";
-/// Longest report. A file takes about 200 bytes of it.
+/// Maximum size of the verification report, which arrives as one line. It takes about 200 bytes per listed file.
 const MAX_LINE_BYTES: usize = 1 << 30;
 
 /// Arguments of `verify`.

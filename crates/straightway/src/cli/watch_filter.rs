@@ -11,7 +11,7 @@ use crate::client::Client;
 /// Selects the events that match the prefix or name given to `watch`.
 #[derive(Debug)]
 pub(super) enum EventFilter {
-    /// The sorted prefixes of keys, or the prefix of the paths of requests.
+    /// Matches object keys against these sorted prefixes. When watching requests, holds the request path prefix instead.
     Prefixes(Vec<String>),
     Name(NameFilter),
 }
@@ -32,7 +32,7 @@ impl EventFilter {
         Ok(Self::Prefixes(resolved.unwrap_or_else(|| vec![typed])))
     }
 
-    /// The prefix for the feed.
+    /// Returns the prefix for server-side filtering of the feed. Empty (all events) unless the filter has exactly one prefix.
     pub(super) fn common_prefix(&self) -> &str {
         match self {
             Self::Prefixes(prefixes) if prefixes.len() == 1 => &prefixes[0],

@@ -5,10 +5,11 @@ use super::output::harmless;
 use crate::config::units::human_bytes;
 use crate::shown::counted;
 
-/// The length of the longest reason.
+/// Width of the column that shows why a request was not a cache hit. It fits the longest reason.
 const REASON_WIDTH: usize = 16;
 
-/// A request or a gap, without its time: status, result, reason, size, duration, method, target and client.
+/// Formats a request event (status, cache result, reason, size, duration, method, target and client) or a notice of missed events. Omits
+/// the timestamp.
 pub(super) fn describe(event: &Value, color: bool) -> String {
     let number = |name: &str| event[name].as_u64().unwrap_or(0);
     if event["kind"] == "gap" {

@@ -67,7 +67,7 @@ pub enum ClientError {
     Silent {
         /// Host and port.
         authority: String,
-        /// The operation that it did not complete.
+        /// The operation that timed out.
         what: &'static str,
         /// The time limit.
         seconds: u64,
@@ -75,7 +75,7 @@ pub enum ClientError {
     /// A value that no HTTP header can hold.
     #[error("the {what} holds a line break or another control character; take it out")]
     Header {
-        /// The name of the value.
+        /// What the invalid value was for, as shown in the error message.
         what: &'static str,
     },
     /// The node refused the request.
@@ -85,9 +85,9 @@ pub enum ClientError {
         method: Method,
         /// The key.
         key: String,
-        /// The node's answer.
+        /// The response status.
         status: StatusCode,
-        /// The explanation in the node's answer.
+        /// The explanation in the node's response.
         detail: String,
     },
     /// The body does not match its digest.
@@ -98,7 +98,7 @@ pub enum ClientError {
         /// A description of the mismatch.
         what: &'static str,
     },
-    /// A local file failed.
+    /// An operation on a local file failed.
     #[error("{act} {} failed", path.display())]
     File {
         /// The operation.
@@ -126,10 +126,10 @@ pub enum ClientError {
     /// A message of the feed cannot be read.
     #[error("the feed cannot be read")]
     Codec(#[source] straightway_codec::CodecError),
-    /// The node's answer is not valid.
+    /// The node's response is not valid.
     #[error("the node's answer is not understood: {reason}; is it a Straightway node?")]
     Answer {
-        /// Why the answer is not valid.
+        /// Why the response is not valid.
         reason: &'static str,
     },
 }
@@ -137,7 +137,7 @@ pub enum ClientError {
 /// A request body.
 pub type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
-/// An answer, whose body may still be on its way.
+/// A response whose headers have arrived. The body may still be streaming.
 #[derive(Debug)]
 pub struct Reply {
     /// Status code.
@@ -169,7 +169,7 @@ pub(super) async fn heard<T>(
 }
 
 impl Reply {
-    /// The next piece of the body. Fails after a minute without one.
+    /// Returns the next body chunk. Fails if no data arrives for a minute.
     pub async fn chunk(&mut self) -> Option<Result<Bytes, ClientError>> {
         loop {
             let Self { body, authority, .. } = self;
@@ -188,7 +188,7 @@ impl Reply {
         }
     }
 
-    /// The whole body, if it is not larger than `limit` bytes.
+    /// Reads the body as text, truncated to `limit` bytes. After a read error, returns the text received so far.
     pub async fn text(mut self, limit: usize) -> String {
         let mut bytes = Vec::new();
         while let Some(Ok(chunk)) = self.chunk().await {
@@ -206,7 +206,7 @@ impl Reply {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
-    /// The node's member of `Cache-Status`. Caches in front of it add theirs (RFC 9211 §2).
+    /// Returns the node's entry in the `Cache-Status` header. Caches between the node and the client append further entries (RFC 9211 §2).
     pub(crate) fn cache_status(&self) -> Option<&str> {
         let lines = self.headers.get_all("cache-status").iter();
         let members = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(','));
@@ -220,22 +220,22 @@ pub struct Client {
     base: Uri,
     token: Option<Secret>,
     is_token_kept_back: bool,
-    /// Whether the node is asked what the key of a read stands for behind its routes.
+    /// Whether reads ask the node to resolve the key as user input, which may be a path or URL served by a route.
     is_key_typed: bool,
-    /// Whether the node is to refuse a `PUT` or `HEAD` that a route would pass on.
+    /// Whether to ask the node to reject a `PUT` or `HEAD` that a route would forward to an origin.
     are_keys_own: bool,
     tls: Option<Arc<rustls::ClientConfig>>,
     /// Where the address and the token came from, for errors.
     note: Option<Arc<str>>,
 }
 
-/// All characters except those that stand for themselves in a path: the unreserved characters of RFC 3986 and the slash.
+/// The characters to percent-encode in a path: all except `/` and the unreserved characters of RFC 3986.
 const PATH: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 impl Client {
-    /// A client for the node at `url`, which may lack its `http://`. For `https`, `ca_file` holds the certificates to trust; without it
-    /// they are the system's.
+    /// Creates a client for the node at `url`, where `http://` is optional. For `https`, trusts the certificates in `ca_file`, or the
+    /// system's if `ca_file` is `None`.
     pub fn new(
         url: &str,
         token: Option<Secret>,
@@ -244,7 +244,7 @@ impl Client {
         Self::trusting(url, token, || trust(ca_file))
     }
 
-    /// A client that, for `https`, also trusts the node with the certificate in `file`.
+    /// Creates a client that, for `https`, trusts the server certificate in `file` in addition to the system's root certificates.
     pub(crate) fn pinning(
         url: &str,
         token: Option<Secret>,
@@ -293,14 +293,15 @@ impl Client {
         })
     }
 
-    /// Shows the token only to a node that asks for it. A node passes on the headers of a `GET` to the server behind a route.
+    /// Makes the client send its token only after the node demands authentication, because a node may forward the headers of a `GET` to an
+    /// origin.
     #[must_use]
     pub fn keep_token_back(mut self) -> Self {
         self.is_token_kept_back = true;
         self
     }
 
-    /// A client to read what an operator has typed: a key, or behind a route also a path or a URL.
+    /// Configures the client to read `name` as the user entered it: an object key, or a path or URL served by a route.
     pub(crate) fn for_name(mut self, name: &str) -> Self {
         // Any other name has the same request with and without a route.
         self.is_key_typed =
@@ -308,12 +309,12 @@ impl Client {
         self
     }
 
-    /// A client to store the node's own objects.
+    /// Configures the client to store objects on the node itself. The node then rejects keys that a route would forward to an origin.
     pub(crate) fn for_own_keys(self) -> Self {
         Self { are_keys_own: true, ..self }
     }
 
-    /// The path under which a key is stored.
+    /// Converts an object key to its percent-encoded URL path.
     pub fn key_path(key: &str) -> String {
         format!("/{}", utf8_percent_encode(key, PATH))
     }
@@ -323,7 +324,7 @@ impl Client {
         format!("{}://{}{path}", self.base.scheme()?, self.base.authority()?).parse().ok()
     }
 
-    /// The path and query of a URL, if that is at the node.
+    /// Returns the path and query of `url`, or `None` if `url` does not point to this node.
     pub(crate) fn path_of(&self, url: &Uri) -> Option<String> {
         let is_at_node = url.host()?.eq_ignore_ascii_case(self.base.host()?)
             && port_of(url) == port_of(&self.base);
@@ -331,7 +332,7 @@ impl Client {
         is_at_node.then(|| format!("{}{query}", url.path()))
     }
 
-    /// Sends a request and waits for the head of its answer.
+    /// Sends a request and waits for the response headers.
     pub async fn send(
         &self,
         method: Method,
@@ -429,7 +430,7 @@ impl Client {
         })
     }
 
-    /// As [`Self::send`], but a status outside 200 to 299 is an error with the node's explanation.
+    /// Like [`Self::send`], but a status outside 200 to 299 is an error with the node's explanation.
     pub async fn expect_success(
         &self,
         method: Method,
@@ -481,7 +482,7 @@ impl Client {
     }
 }
 
-/// Turns the answer of a refusal into an error.
+/// Converts an error response into a [`ClientError`].
 pub(super) async fn refused(method: Method, key: &str, reply: Reply) -> ClientError {
     let status = reply.status;
     let showed_token = reply.showed_token;
@@ -505,8 +506,8 @@ pub(super) async fn refused(method: Method, key: &str, reply: Reply) -> ClientEr
     ClientError::Refused { method, key: key.to_owned(), status, detail }
 }
 
-/// The explanation in the body of a refusal: title and detail of a problem document, or the beginning of any other text. The
-/// title is left out if it only repeats the status.
+/// Extracts the message from an error response body: the title and detail of a JSON problem document, or the start of any other text. Omits
+/// a title that only repeats the status.
 pub(crate) fn detail_of(status: StatusCode, text: &str) -> String {
     let problem: Option<serde_json::Value> = serde_json::from_str(text).ok();
     let field = |name| {
@@ -521,7 +522,7 @@ pub(crate) fn detail_of(status: StatusCode, text: &str) -> String {
     }
 }
 
-/// A body that comes piece by piece.
+/// Wraps a stream of chunks as a request body.
 pub(super) fn streamed<S>(stream: S) -> Body
 where
     S: futures_core::Stream<Item = std::io::Result<Bytes>> + Send + 'static,

@@ -22,9 +22,9 @@ use super::connection::{ByteStream, CONNECT_TIMEOUT, Client, ClientError};
 use super::message::{FeedMessage, FeedView, MessageForm};
 use super::place::{Backoff, FeedPosition};
 
-/// Longest message that is accepted from a node.
+/// Maximum length of a message that is accepted from a node.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
-/// Longest message after decompression.
+/// Maximum length of a message after decompression.
 const MAX_PLAIN_BYTES: usize = 64 * 1024;
 /// After this time without any message or pong, the connection counts as lost.
 const SILENCE: Duration = Duration::from_mins(1);
@@ -57,7 +57,7 @@ pub struct FeedClient {
     registry: Arc<TypeRegistry>,
     pool: BufferPool,
     encoding: Encoding,
-    /// The node's message layouts differ from this build's, so the client asks for JSON.
+    /// Whether the node's rkyv message layouts differ from this build's. If so, the client requests JSON.
     foreign: bool,
     link: Option<Link>,
     place: FeedPosition,
@@ -66,17 +66,17 @@ pub struct FeedClient {
     silence: Duration,
 }
 
-/// A connection that was made.
+/// An established WebSocket connection to the feed.
 struct Link {
     socket: Box<Socket>,
     since: Instant,
-    /// When to send a ping or, after a ping, when to give up. Kept between calls, so that a caller that cancels
-    /// [`FeedClient::next`] after short waits also detects a lost connection.
+    /// The deadline for sending a ping or, once the ping is sent, for declaring the connection lost. Stored here so that it survives
+    /// cancellation of [`FeedClient::next`].
     due: Instant,
     asked: bool,
 }
 
-/// The meaning of a frame.
+/// The result of interpreting a WebSocket frame from the node.
 enum Said {
     Message(FeedMessage),
     /// The node refused a subscription.
@@ -94,7 +94,7 @@ impl std::fmt::Debug for FeedClient {
 }
 
 impl FeedClient {
-    /// A subscriber of the node whose admin listener `client` leads to. Connects with the first [`Self::next`].
+    /// Creates a feed client. `client` must point to the node's admin listener. The first call of [`Self::next`] connects.
     ///
     /// # Errors
     /// [`ClientError::Codec`], if the types of this build contradict each other.
@@ -124,7 +124,7 @@ impl FeedClient {
         self
     }
 
-    /// Asks for finished requests with one of these statuses and results, in place of the events about objects.
+    /// Subscribes to completed HTTP requests instead of object events, filtered by HTTP status and cache result.
     pub(crate) fn for_requests(mut self, statuses: Vec<String>, results: Vec<String>) -> Self {
         self.parameters.push(("requests", "true".to_owned()));
         self.parameters.extend(statuses.into_iter().map(|status| ("status", status)));
@@ -132,8 +132,8 @@ impl FeedClient {
         self.with_encoding(Encoding::Json)
     }
 
-    /// After this time without a message, a connection counts as lost. After half of it, the client sends a ping. The default is
-    /// one minute.
+    /// Sets the idle timeout after which the connection counts as lost. The client sends a ping after half the timeout. The default is one
+    /// minute.
     #[must_use]
     pub fn with_silence(mut self, silence: Duration) -> Self {
         self.silence = silence;
@@ -145,7 +145,8 @@ impl FeedClient {
         self.reconnects
     }
 
-    /// The offset of the next event and its epoch. A later subscriber can resume from them.
+    /// Returns the offset of the next event and the epoch, which identifies the current run of the feed. A new subscription can resume from
+    /// this position.
     pub fn place(&self) -> (Option<u64>, Option<u64>) {
         (self.place.epoch, self.place.next)
     }
@@ -190,9 +191,9 @@ impl FeedClient {
         }
     }
 
-    /// Changes the subscription. If it names a position, the client reconnects, because events that are under way would otherwise
-    /// be taken for requested ones. This does not wait for the reply: if the node refuses the subscription, [`Self::next`]
-    /// returns the error, and the caller has to subscribe again.
+    /// Changes the subscription. If `wanted` has a start position, the client reconnects, so that in-flight events are not mistaken for the
+    /// requested events. Does not wait for the reply. If the node rejects the subscription, [`Self::next`] returns the error, and the
+    /// caller must subscribe again.
     pub async fn subscribe(&mut self, wanted: Subscribe) -> Result<(), ClientError> {
         self.wanted = wanted;
         if self.wanted.from.is_some() {
@@ -418,13 +419,13 @@ impl FeedClient {
     }
 }
 
-/// The position in the answer to an upgrade: the epoch and the first offset.
+/// Parses the feed's start position (epoch and first offset) from the headers of the WebSocket upgrade response.
 fn place_of(headers: &http::HeaderMap) -> Option<(u64, u64)> {
     let (epoch, seen) = headers.get("last-event-id")?.to_str().ok()?.split_once('-')?;
     Some((epoch.parse().ok()?, seen.parse::<u64>().ok()?.checked_add(1)?))
 }
 
-/// Whether a refusal is temporary.
+/// Whether `error` is temporary, so that connecting again may succeed.
 fn is_passing(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { status, .. } if status.is_server_error() || status.as_u16() == 429)
 }

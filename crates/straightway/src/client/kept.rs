@@ -7,7 +7,7 @@ use hyper_util::rt::TokioIo;
 
 use super::connection::{Client, ClientError, SILENCE, detail_of, heard};
 
-/// Most bytes of the explanation of a refusal that are kept.
+/// Maximum number of bytes retained from the body of an error response.
 const WORDS: usize = 4096;
 
 /// A reusable connection to a node. It cannot be used after an error.
@@ -19,12 +19,12 @@ pub struct Kept {
     sender: SendRequest<Full<Bytes>>,
 }
 
-/// An answer whose body was received and discarded.
+/// A response whose body was received and discarded.
 #[derive(Debug)]
 pub struct Answered {
     /// Status code.
     pub status: StatusCode,
-    /// Bytes of the body.
+    /// The body's length in bytes.
     pub bytes: u64,
     /// The explanation, if the node refused the request.
     pub detail: String,
@@ -33,7 +33,7 @@ pub struct Answered {
 }
 
 impl Client {
-    /// Opens a connection for many requests.
+    /// Opens a keep-alive connection that can be reused for many requests.
     pub async fn keep(&self) -> Result<Kept, ClientError> {
         let (io, authority) = self.open().await?;
         let broken = |source| ClientError::Broken { authority: authority.clone(), source };
@@ -51,7 +51,7 @@ impl Client {
 }
 
 impl Kept {
-    /// Sends a request and receives the whole answer. Only the length of the body is kept.
+    /// Sends a request and receives the whole response. Only the length of the body is kept.
     pub async fn request(
         &mut self,
         method: Method,

@@ -46,7 +46,7 @@ impl FeedMessage {
         }
     }
 
-    /// Validates and reads it, without copying anything.
+    /// Validates the message and returns a zero-copy view of it.
     ///
     /// # Errors
     /// Those of [`TypeRegistry::check`].
@@ -66,7 +66,7 @@ impl FeedMessage {
         }
     }
 
-    /// The same JSON that browsers get.
+    /// Converts the message to the JSON form that the feed sends to browsers.
     pub fn to_json(&self) -> Result<serde_json::Value, CodecError> {
         let MessageForm::Archive { header, payload, .. } = &self.0 else {
             let MessageForm::Text(text) = &self.0 else { return Ok(serde_json::Value::Null) };

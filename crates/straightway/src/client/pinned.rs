@@ -10,7 +10,7 @@ use rustls_platform_verifier::Verifier;
 
 use crate::config::pem;
 
-/// Trusts a server that has the key of a certificate in this file, and those that the system trusts.
+/// Builds a TLS configuration that accepts a server if it has the private key of a certificate in `file`, or if the system trusts it.
 pub(super) fn pinned(file: &Path) -> Result<ClientConfig, String> {
     let chain = pem::chain(file).map_err(|error| format!("{}: {error}", file.display()))?;
     let provider = Arc::new(ring::default_provider());

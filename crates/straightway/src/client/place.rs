@@ -5,11 +5,11 @@ use std::time::Duration;
 use straightway_codec::event::Subscribe;
 use tokio::time::Instant;
 
-/// The longest first pause before an attempt to connect. The limit doubles with each attempt.
+/// Upper bound of the first reconnect delay. The bound doubles with each attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
-/// The longest pause before any attempt to connect.
+/// Upper bound of any reconnect delay.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// A connection that lasted this long counts as good, and resets the pauses.
+/// A connection that lasts this long counts as stable and resets the reconnect backoff.
 const GOOD_AFTER: Duration = Duration::from_mins(1);
 
 /// The position of a subscriber in the stream.
@@ -18,17 +18,17 @@ pub(super) struct FeedPosition {
     pub(super) epoch: Option<u64>,
     /// The offset of the next event.
     pub(super) next: Option<u64>,
-    /// Later offsets of urgent events that were received early.
+    /// Offsets beyond `next` that were already received, because urgent events are delivered out of order.
     ahead: BTreeSet<u64>,
 }
 
 impl FeedPosition {
-    /// The position that a subscription names.
+    /// Returns the start position that `wanted` requests.
     pub(super) fn of(wanted: &Subscribe) -> Self {
         Self { epoch: wanted.epoch, next: wanted.from, ahead: BTreeSet::new() }
     }
 
-    /// Notes an event. Returns whether it is new.
+    /// Records an event. Returns whether it is new.
     pub(super) fn see(&mut self, offset: u64, urgent: bool) -> bool {
         let seen = self.next.is_some_and(|next| offset < next) || self.ahead.contains(&offset);
         if !urgent {
@@ -45,13 +45,14 @@ impl FeedPosition {
         self.ahead = self.ahead.split_off(&next);
     }
 
-    /// Notes a gap. It may lead to a lower offset, if a new epoch has begun.
+    /// Moves the position to `to` after the node has reported missed events. The offset can decrease if the feed has `restarted`.
     pub(super) fn skip(&mut self, to: u64, restarted: bool) {
         self.next = Some(to);
         self.ahead = if restarted { BTreeSet::new() } else { self.ahead.split_off(&to) };
     }
 
-    /// Notes a new connection, with the node's epoch and the `first` offset that it would send by default.
+    /// Updates the position after connecting. `epoch` identifies the current run of the node's feed, and `first` is the offset to start at
+    /// if there is no position yet.
     pub(super) fn meet(&mut self, epoch: u64, first: u64) {
         if self.epoch.is_some_and(|known| known != epoch) {
             // The node will report a gap. If the connection breaks before that, the next one starts at the beginning of this
@@ -63,11 +64,10 @@ impl FeedPosition {
     }
 }
 
-/// When the next attempt to connect may start. Stored, so that a caller that cancels the wait and calls again neither starts it
-/// anew nor skips it.
+/// The reconnect backoff. It stores the deadline, so that cancelling the wait and calling again neither restarts nor skips the delay.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
-    /// Attempts since the last good connection, including that one.
+    /// Number of connection attempts since the backoff was reset. The last stable connection counts as the first attempt.
     attempts: u32,
     next: Option<Instant>,
 }
@@ -78,19 +78,19 @@ impl Backoff {
         self.next
     }
 
-    /// Notes the start of an attempt.
+    /// Records the start of an attempt.
     pub(super) fn begin(&mut self) {
         self.attempts = self.attempts.saturating_add(1);
         self.rest();
     }
 
-    /// Notes a failed attempt.
+    /// Records a failed attempt.
     pub(super) fn rest(&mut self) {
         self.next = Some(Instant::now() + pause(self.attempts.max(1)));
     }
 
-    /// Notes that a connection was lost after it `lasted` for this time. Even after a good one there is a pause, because a
-    /// restarted node loses all its subscribers at once.
+    /// Starts the reconnect delay after losing a connection that was open for `lasted`. There is a delay even after a stable connection,
+    /// because all subscribers of a restarted node would otherwise reconnect at once.
     pub(super) fn lost(&mut self, lasted: Duration) {
         if lasted > GOOD_AFTER {
             self.attempts = 1;

@@ -19,9 +19,9 @@ use crate::http::cache_status::{HIT, MEMBER_HIT, MISS};
 
 /// Reports the progress of a transfer.
 pub trait Progress: Send + Sync {
-    /// The whole length became known.
+    /// Called when the total length of the transfer becomes known.
     fn total(&self, bytes: u64);
-    /// The number of bytes that were transferred.
+    /// Called with the number of bytes transferred.
     fn done(&self, bytes: u64);
 }
 
@@ -39,7 +39,7 @@ pub struct PutOptions {
 /// The result of a download.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Fetched {
-    /// Bytes of the body.
+    /// The body's length in bytes.
     pub bytes: u64,
     /// Bytes that were already there from an interrupted download.
     pub resumed: u64,
@@ -50,7 +50,7 @@ pub struct Fetched {
 /// The name of standard output in errors.
 pub const STANDARD_OUTPUT: &str = "standard output";
 const PIECE_BYTES: usize = 256 * 1024;
-/// Most consecutive attempts to resume without receiving a byte.
+/// Maximum number of consecutive attempts to resume without receiving a byte.
 const MAX_RETRIES: u32 = 5;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
@@ -75,7 +75,7 @@ pub async fn put_file(
     }
 }
 
-/// The SHA-256 of a file in hex, as [`put_file`] returns it. A node's `ETag` is its first 32 characters.
+/// Computes a file's SHA-256 in hex, as [`put_file`] returns it. The node uses the first 32 digits as the object's `ETag`.
 pub async fn digest_of_file(path: &Path) -> Result<String, ClientError> {
     let failed = |source| ClientError::File { act: "reading", path: path.to_path_buf(), source };
     let mut file = File::open(path).await.map_err(failed)?;
@@ -164,14 +164,15 @@ fn describe(options: &PutOptions) -> Result<HeaderMap, ClientError> {
     Ok(headers)
 }
 
-/// Describes an interrupted download, in a file beside the received bytes.
+/// Metadata for resuming an interrupted download. It is saved in a file next to the partial download.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Partial {
     key: String,
     /// The object's `ETag`. Empty if the download cannot be resumed.
     etag: String,
     total: u64,
-    /// Whether the response came from an origin, whose `ETag` is no digest even if it looks like one.
+    /// Whether the response came from an origin server. An origin's `ETag` must not be treated as a content digest, even if it looks like a
+    /// digest.
     #[serde(default)]
     is_of_origin: bool,
 }
@@ -188,7 +189,7 @@ pub async fn fetch_to_file(
     Ok(download_to_file(client, key, path, progress).await?.0)
 }
 
-/// As [`fetch_to_file`]. Also says whether a digest was verified.
+/// Like [`fetch_to_file`]. Also returns whether a digest was verified.
 pub(crate) async fn download_to_file(
     client: &Client,
     key: &str,
@@ -261,7 +262,7 @@ pub async fn fetch_to_writer(
     Ok(download_to_writer(client, key, writer, progress).await?.0)
 }
 
-/// As [`fetch_to_writer`]. Also says whether a digest was verified.
+/// Like [`fetch_to_writer`]. Also returns whether a digest was verified.
 pub(crate) async fn download_to_writer(
     client: &Client,
     key: &str,
@@ -282,7 +283,7 @@ pub(crate) async fn download_to_writer(
 /// The destination of a download.
 trait Sink {
     async fn put(&mut self, bytes: &[u8]) -> Result<(), ClientError>;
-    /// Tells the sink which version it receives. `restart`: the bytes received so far belong to another version.
+    /// Tells the sink which version of the object follows. If `restart` is true, the bytes written so far belong to a different version.
     async fn identify(&mut self, partial: &Partial, restart: bool) -> Result<(), ClientError>;
 }
 
@@ -385,7 +386,7 @@ async fn fetch(
     Ok((Fetched { bytes: have, resumed, sha256 }, has_digest))
 }
 
-/// One request for the missing bytes.
+/// Sends one request for the bytes that the download still lacks.
 async fn attempt(
     client: &Client,
     key: &str,
@@ -454,7 +455,7 @@ async fn attempt(
     Ok(())
 }
 
-/// Whether a 206 has exactly the bytes of the known version from `have` on.
+/// Whether the 206 response `reply` is for the object version `known` and covers exactly the bytes from offset `have` to the end.
 fn is_rest(reply: &Reply, known: &Partial, have: u64) -> bool {
     let range = format!("bytes {have}-{}/{}", known.total.saturating_sub(1), known.total);
     reply.header(header::ETAG) == Some(known.etag.as_str())

@@ -10,7 +10,7 @@ use straightway_proxy::ListedVerifier;
 
 use crate::config::pem;
 
-/// Trusts the certificates of `ca_file`, or those of the system.
+/// Builds a TLS configuration that trusts the certificates in `ca_file`, or the system's root certificates if `ca_file` is `None`.
 pub(super) fn trust(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())

@@ -6,7 +6,7 @@ use http::Uri;
 
 use crate::config::units::clean;
 
-/// The address of the node at `url`. `None`: it takes DNS to find it.
+/// Returns the socket address in `url`, or `None` if the host needs a DNS lookup.
 pub(crate) fn address_of(url: &str) -> Option<SocketAddr> {
     let base: Uri = with_scheme(url).parse().ok()?;
     let host = base.host()?;
@@ -14,7 +14,7 @@ pub(crate) fn address_of(url: &str) -> Option<SocketAddr> {
     format!("{host}:{}", port_of(&base)).parse().ok()
 }
 
-/// The default address of the admin listener of the node at `url`: the port after that of the data listener, without TLS.
+/// Derives the default admin URL from the data listener's `url`: the same host, port + 1, without TLS.
 pub(crate) fn admin_url_of(url: &str) -> Option<String> {
     let base: Uri = with_scheme(url).parse().ok()?;
     Some(format!("http://{}:{}", base.host()?, port_of(&base).checked_add(1)?))
@@ -30,7 +30,7 @@ pub(super) fn port_of(url: &Uri) -> u16 {
     url.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 })
 }
 
-/// Completes a URL as users type it: `:8080` is a port of this machine.
+/// Expands an abbreviated URL by adding the missing scheme. A bare port such as `:8080` refers to this machine.
 pub(super) fn with_scheme(url: &str) -> Cow<'_, str> {
     match clean(url) {
         url if url.contains("://") => url.into(),

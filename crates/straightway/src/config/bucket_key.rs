@@ -10,10 +10,10 @@ const SEVERAL: &str = "holds several keys or profiles; keep one, or leave creden
 const INDIRECT: &str = "names a role, a program or SSO, which the node does not use; write the output of `aws configure export-credentials` into it";
 const STRAY: &str = "has a placeholder, a comment or other text beside a value; put each value on a line of its own";
 
-/// Reads the text of a key file. `sends_token`: the route adds a session token itself.
+/// Parses an S3 credentials file. `sends_token` is true if the route already adds a session token header.
 ///
 /// # Errors
-/// The rest of a sentence that begins with the name of the file.
+/// Returns a message to be printed after the file's name.
 pub(super) fn read(text: &str, sends_token: bool) -> Result<BucketKey, String> {
     let KeyParts { id, secret, token } = KeyParts::of(text.trim())?;
     let id = id.unwrap_or_default();
@@ -58,7 +58,7 @@ impl KeyParts {
         if parts.id.is_none() && parts.secret.is_none() { Err(NO_KEY) } else { Ok(parts) }
     }
 
-    /// Adds the parts of a key from a JSON object and the objects in it. The JSON parser has limited the depth of this recursion.
+    /// Collects S3 credential fields from a JSON object and its nested objects. The JSON parser's depth limit bounds the recursion.
     fn add_json(&mut self, json: &Value) -> Result<(), &'static str> {
         json.as_object().into_iter().flatten().try_for_each(|(name, value)| match value {
             Value::String(text) => self.add(name, text),
@@ -66,7 +66,8 @@ impl KeyParts {
         })
     }
 
-    /// Adds the parts of a key from the CSV file of the AWS console. Excel saves it with semicolons in some countries.
+    /// Collects S3 credential fields from a CSV file of the AWS console. Also accepts semicolons, which Excel uses as separators in some
+    /// locales.
     fn add_table(&mut self, names: &str, rows: &[&str]) -> Result<(), &'static str> {
         let separator = if names.contains(',') { ',' } else { ';' };
         rows.iter().try_for_each(|row| {
@@ -80,7 +81,7 @@ impl KeyParts {
         })
     }
 
-    /// Adds the parts of a key from an AWS profile, or from assignments of shell variables.
+    /// Collects S3 credential fields from an AWS profile or from shell variable assignments.
     fn add_assignments(&mut self, lines: &[&str]) -> Result<(), &'static str> {
         if lines.iter().filter(|line| line.starts_with('[')).count() > 1 {
             return Err(SEVERAL);
@@ -95,7 +96,7 @@ impl KeyParts {
         Ok(())
     }
 
-    /// Sets the part of the key that `name` stands for. Ignores other names, such as `region`.
+    /// Sets the credential field called `name`. Ignores unrelated names, such as `region`.
     fn add(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
         let part = match &*plain_name(name) {
             _ if value.is_empty() => return Ok(()),
@@ -114,7 +115,7 @@ impl KeyParts {
     }
 }
 
-/// One spelling for `aws_access_key_id`, `AccessKeyId` and `Access key ID`.
+/// Normalizes a field name, so that `aws_access_key_id`, `AccessKeyId` and `Access key ID` compare equal.
 fn plain_name(name: &str) -> String {
     let name = unquoted(name);
     behind(name, "aws").unwrap_or(name).replace([' ', '_'], "").to_ascii_lowercase()

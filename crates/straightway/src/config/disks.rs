@@ -5,7 +5,7 @@ use super::settings::DiskSettings;
 use super::units::size;
 use super::values::path;
 
-/// Separates the disks in the one text of the setting. A comma may be part of a path.
+/// Separates the disks when the `cache` setting is held as a single string. It is not a comma, because paths may contain commas.
 pub(super) const SEPARATOR: &str = "\n";
 
 /// Reads lines of `FILE` or `FILE=SIZE`. Returns at least one disk.

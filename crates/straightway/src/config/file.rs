@@ -29,23 +29,23 @@ mod token;
 pub(crate) use findings::ConfigFinding;
 use findings::ConfigFindings;
 
-/// A configuration file that was read, with its faults.
+/// A parsed configuration file, with its errors and warnings.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigFile {
     /// The file's path.
     pub(crate) path: PathBuf,
-    /// The file's options, without the unreadable ones.
+    /// The options set in the file, except for options that failed to parse.
     pub(crate) options: ServeOptions,
-    /// The file's further options and its routes.
+    /// The file's routes, and its options that are not part of [`ServeOptions`].
     pub(crate) more: MoreOptions,
-    /// The file's faults, in the order of its lines.
+    /// The file's errors and warnings, sorted by line.
     pub(crate) findings: Vec<ConfigFinding>,
-    /// Line and column of the value of each setting, and under `TABLE FILE` of each file that a table names.
+    /// The `(line, column)` of each setting's value, keyed by the setting's name. File paths inside tables are keyed by `"{table} {path}"`.
     places: BTreeMap<String, (usize, usize)>,
 }
 
 impl ConfigFile {
-    /// Reads the file that was named, or the default one if it exists.
+    /// Reads the configuration file `named`. If `named` is `None`, reads the default file if it exists.
     pub(crate) fn read(named: Option<&Path>) -> Result<Self, ConfigError> {
         let path = named.unwrap_or(Path::new(DEFAULT_FILE)).to_path_buf();
         match std::fs::read(&path) {
@@ -57,7 +57,8 @@ impl ConfigFile {
         }
     }
 
-    /// The file, unless it has a fault that no flag or variable can replace.
+    /// Returns `self`, or fails if the file has errors. Invalid values of individual settings are tolerated, because a flag or environment
+    /// variable may still override them.
     pub(super) fn usable(self) -> Result<Self, ConfigError> {
         let errors =
             self.findings.iter().filter(|finding| !finding.is_warning && finding.setting.is_none());
@@ -68,7 +69,7 @@ impl ConfigFile {
         Err(ConfigError::File { path: self.path, message: messages.join("; ") })
     }
 
-    /// Removes the faults of settings that flags or variables replace.
+    /// Drops the errors and warnings about the settings in `replaced`, which flags or environment variables override.
     pub(crate) fn forgive(&mut self, replaced: &toml::Table) {
         let is_replaced = |finding: &ConfigFinding| {
             finding.setting.as_ref().is_some_and(|name| replaced.contains_key(name))
@@ -76,7 +77,7 @@ impl ConfigFile {
         self.findings.retain(|finding| !is_replaced(finding));
     }
 
-    /// Adds a fault that reading the file does not show, at the value of a setting.
+    /// Adds an error or warning that was found after parsing, at the line and column of the value of `setting`.
     pub(crate) fn add_finding(&mut self, setting: &str, message: String, is_warning: bool) {
         let (line, column) = self.places.get(setting).copied().unwrap_or((1, 1));
         self.findings.push(ConfigFinding { line, column, message, is_warning, setting: None });
@@ -93,7 +94,7 @@ impl ConfigFile {
         }
     }
 
-    /// All errors as one with a chain of causes, if there are any.
+    /// Combines all errors in the file into one error, chained as sources. Returns `None` if there are no errors.
     pub(crate) fn refusal(&self) -> Option<ConfigError> {
         let errors = self.findings.iter().rev().filter(|finding| !finding.is_warning);
         let first = errors.fold(None, |next, finding| {
@@ -253,20 +254,20 @@ impl ConfigFile {
 }
 
 impl ServeOptions {
-    /// Reads the file that was named, or the default one if it exists.
+    /// Reads the configuration file `named`. If `named` is `None`, reads the default file if it exists.
     pub fn from_file(named: Option<&Path>) -> Result<Self, ConfigError> {
         ConfigFile::read(named)?.usable().map(|file| file.options)
     }
 }
 
 impl MoreOptions {
-    /// Reads the file that was named, or the default one if it exists.
+    /// Reads the configuration file `named`. If `named` is `None`, reads the default file if it exists.
     pub fn from_file(named: Option<&Path>) -> Result<Self, ConfigError> {
         ConfigFile::read(named)?.usable().map(|file| file.more)
     }
 }
 
-/// One fault, and the next one as its source: errors are printed with their sources.
+/// One configuration error in a linked list. The next error is its `source`, so printing the error chain shows them all.
 #[derive(Debug, Error)]
 #[error("{message}")]
 struct Fault {
@@ -275,7 +276,8 @@ struct Fault {
     next: Option<Box<Fault>>,
 }
 
-/// Puts an option into `group` and notes its faults. `judge` returns `Ok(Some(_))` for an error that does not matter to this node.
+/// Parses one option into `group`, and records its problems in `found`. `judge` validates the option, and returns `Ok(Some(_))` for an
+/// error that does not affect this node.
 fn read_option<T: DeserializeOwned>(
     name: &str,
     value: &Spanned<DeValue<'_>>,
@@ -319,7 +321,7 @@ fn read_option<T: DeserializeOwned>(
     group.extend(setting);
 }
 
-/// Reads all tables of one name, such as `[[route]]`. Returns each usable one with its place, as typed and as checked.
+/// Parses an array of tables, such as `[[route]]`. Returns `(source span, raw table, parsed value)` for each valid table.
 fn read_tables<T>(
     key: &Spanned<std::borrow::Cow<'_, str>>,
     value: &Spanned<DeValue<'_>>,
@@ -353,7 +355,7 @@ fn read_tables<T>(
     tables.into_iter()
 }
 
-/// Notes a route whose credentials serve clients without a token.
+/// Warns if clients without a token can use the route's origin credentials.
 fn note_open_credentials(
     route: &RouteSettings,
     private: &[PathPrefix],
@@ -372,7 +374,7 @@ fn note_open_credentials(
     }
 }
 
-/// Notes routes that no request can reach, and those that share stored responses with an earlier route.
+/// Warns about routes that an earlier route shadows, or that share cached responses with an earlier route.
 fn note_doubts(routes: &[(Range<usize>, &RouteSettings)], found: &mut ConfigFindings<'_>) {
     let settings: Vec<&RouteSettings> = routes.iter().map(|(_, route)| *route).collect();
     for (index, (at, _)) in routes.iter().enumerate() {
@@ -383,8 +385,8 @@ fn note_doubts(routes: &[(Range<usize>, &RouteSettings)], found: &mut ConfigFind
     }
 }
 
-/// Why the last of these routes gets no requests, or shares stored responses with an earlier one. `name` names the earlier one by its
-/// place in the list.
+/// Returns a warning if the last of `routes` is shadowed by an earlier route, or shares cached responses with it. `name` turns the earlier
+/// route's index into a description for the warning.
 pub(crate) fn doubt(routes: &[&RouteSettings], name: impl Fn(usize) -> String) -> Option<String> {
     let (last, earlier) = routes.split_last()?;
     if let Some(first) = earlier.iter().position(|earlier| earlier.takes_all_of(last)) {
@@ -419,14 +421,14 @@ pub(crate) fn doubt(routes: &[&RouteSettings], name: impl Fn(usize) -> String) -
     ))
 }
 
-/// Notes an origin whose folder does not exist.
+/// Records a warning if `origin` is a local folder that does not exist.
 fn note_missing(origin: &OriginAddress, at: &Range<usize>, found: &mut ConfigFindings<'_>) {
     if let Some(why) = missing(origin) {
         found.doubtful(at, why);
     }
 }
 
-/// The warning for an origin whose folder does not exist.
+/// Returns a warning if `origin` is a local folder that does not exist.
 pub(crate) fn missing(origin: &OriginAddress) -> Option<String> {
     match origin {
         OriginAddress::Folder(folder) if !folder.is_dir() => {
@@ -436,7 +438,7 @@ pub(crate) fn missing(origin: &OriginAddress) -> Option<String> {
     }
 }
 
-/// A value as the text of a flag. Numbers and booleans need no quotes.
+/// Converts a TOML scalar to the string that a command-line flag would take, so that the file need not quote numbers and booleans.
 fn text(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),
@@ -448,7 +450,7 @@ fn text(value: &DeValue<'_>) -> Option<String> {
     }
 }
 
-/// The kind of a value, for messages.
+/// Names the TOML type of `value`, for error messages.
 fn kind(value: &DeValue<'_>) -> &'static str {
     match value {
         DeValue::Array(_) => "a list",

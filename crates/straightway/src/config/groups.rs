@@ -67,7 +67,7 @@ pub(crate) struct StorageSettings {
     pub(crate) disks: Vec<DiskSettings>,
     /// The size of the cache in bytes. `None`: an existing cache keeps its size.
     pub(crate) size: Option<u64>,
-    /// Percent of the free space, in the place of `size`.
+    /// The cache size as a percentage of the free disk space. An alternative to `size`.
     pub(crate) size_share: Option<u8>,
     pub(crate) io: IoMode,
     pub(crate) format: bool,
@@ -81,7 +81,7 @@ pub(crate) struct StorageSettings {
     pub(crate) data_dir: PathBuf,
 }
 
-/// The feed of events and the log.
+/// Settings for the event feed and for logging.
 #[derive(Debug, Clone)]
 pub(crate) struct EventSettings {
     pub(crate) node_name: Option<String>,
@@ -90,7 +90,7 @@ pub(crate) struct EventSettings {
     pub(crate) json_log: bool,
 }
 
-/// The settings that a reload applies. `node/reload.rs` takes this apart without `..`, so it cannot forget a field.
+/// The settings that a reload can change. `node/reload.rs` destructures this struct without `..`, so that a new field cannot be overlooked.
 #[derive(Debug, Clone)]
 pub(crate) struct LiveSettings {
     pub(crate) access: AccessSettings,
@@ -123,7 +123,7 @@ pub(crate) struct RoutingSettings {
     pub(crate) allow_clients: Vec<Network>,
 }
 
-/// How long each state of a connection may last, and how many connections there may be.
+/// Connection timeouts, and the maximum number of connections.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConnectionLimits {
     pub(crate) header_timeout: Duration,
@@ -133,7 +133,7 @@ pub(crate) struct ConnectionLimits {
     pub(crate) max_connections: usize,
 }
 
-/// Gives the node's `proxy`, `no_proxy` and `fill_connections` to the routes that have none of their own.
+/// Applies the node-wide `proxy`, `no_proxy` and `fill_connections` settings to routes that do not set them.
 fn with_defaults(
     mut routes: Vec<RouteSettings>,
     proxy: Option<&Arc<OutgoingProxy>>,
@@ -148,7 +148,7 @@ fn with_defaults(
     routes
 }
 
-/// Gives the node's `origin_ca_file` to the routes that have no `ca_file`.
+/// Applies the node-wide `origin_ca_file` to routes that do not set `ca_file`.
 fn trusting(mut routes: Vec<RouteSettings>, default: Option<&Arc<RouteTls>>) -> Vec<RouteSettings> {
     let Some(default) = default else { return routes };
     for route in routes.iter_mut().filter(|route| !route.origins.is_empty()) {
@@ -160,7 +160,7 @@ fn trusting(mut routes: Vec<RouteSettings>, default: Option<&Arc<RouteTls>>) -> 
     routes
 }
 
-/// Gives the node's `allow_clients` to the routes that have none of their own.
+/// Applies the node-wide `allow_clients` to routes that do not set it.
 fn admitting(mut routes: Vec<RouteSettings>, clients: &[Network]) -> Vec<RouteSettings> {
     for route in routes.iter_mut().filter(|_| !clients.is_empty()) {
         route.allow_clients.get_or_insert_with(|| clients.iter().map(Network::addresses).collect());
@@ -315,7 +315,8 @@ impl RoutingSettings {
         self.routes.iter().any(|route| !route.origins.is_empty())
     }
 
-    /// The refusal of a mirror without a URL. Only all settings together tell whether the node is offline, and so needs none.
+    /// Returns an error message if a mirror lacks its origin URL. This is checked after all settings are merged, because an offline node
+    /// needs no URL.
     pub(crate) fn missing_url(&self) -> Option<String> {
         self.routes.iter().find_map(RouteSettings::missing_url)
     }

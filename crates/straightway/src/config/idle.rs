@@ -2,7 +2,8 @@
 use super::groups::Settings;
 use super::settings::RouteSettings;
 
-/// What to do in place of the node's `ttl`. That never reaches routes, because their `ttl` also shares responses between users.
+/// Advice for users who expect the node-wide `ttl` to apply to origin responses. Routes do not inherit it, because a route's `ttl` also
+/// shares responses between users.
 pub(crate) const TTL_OF_ROUTES: &str = "for responses of an origin, set ttl in a [[route]]; all clients then get them, also those that \
                                         were fetched with a cookie or an API key";
 

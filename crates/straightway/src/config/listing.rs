@@ -63,7 +63,7 @@ fn has_password(url: &Value) -> bool {
     url.as_str().is_some_and(|url| url.contains('@'))
 }
 
-/// Takes headers and URLs with credentials out of a value, and returns their names.
+/// Recursively removes credential headers and proxy URLs with passwords from `value`. Returns the removed keys.
 fn hide_credentials(value: &mut Value) -> Vec<String> {
     match value {
         Value::Array(list) => list.iter_mut().flat_map(hide_credentials).collect(),

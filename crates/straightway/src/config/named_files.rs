@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use super::values::path;
 use super::{encoding, token_file};
 
-/// The keys that name a file with a token, at the top of the settings or in a table.
+/// The configuration keys, top-level or inside a table, whose value is the path of a token file.
 const TOKEN_KEYS: [&str; 4] = ["token_file", "read_token_file", "cluster_secret_file", "file"];
 const OTHER_KEYS: [&str; 7] = [
     "credentials_file",
@@ -24,7 +24,7 @@ const OTHER_KEYS: [&str; 7] = [
 pub(crate) struct NamedFile {
     /// The key of the setting, or the name of its table.
     pub(crate) setting: String,
-    /// The file's path as typed.
+    /// The file's path as the user wrote it.
     pub(crate) name: String,
     has_token: bool,
 }
@@ -55,8 +55,8 @@ impl NamedFile {
         files.collect()
     }
 
-    /// A digest of the file's content that ignores how an editor has saved it. `None` for an unreadable file, and for a pipe, which can be
-    /// read only once.
+    /// Hashes the file's text, ignoring differences in how editors save it. Returns `None` for an unreadable file, and for a pipe, which
+    /// can be read only once.
     pub(crate) fn digest(&self) -> Option<[u8; 32]> {
         let path = path(&self.name);
         let bytes = path.is_file().then(|| std::fs::read(&path))?.ok()?;
@@ -64,7 +64,7 @@ impl NamedFile {
         Some(Sha256::digest(text.map_or(bytes, String::into_bytes)).into())
     }
 
-    /// The warning for a token that all users can read.
+    /// Returns a warning if this is a world-readable token file.
     pub(crate) fn warning(&self) -> Option<String> {
         let name = &self.name;
         let path = path(name);

@@ -14,21 +14,21 @@ pub use route::RouteOptions;
 pub use serve::ServeOptions;
 pub use token::{TokenOptions, read_token};
 
-/// The file that is read when it exists and none was named.
+/// The default configuration file, which is read if it exists and the user has specified no other file.
 pub const DEFAULT_FILE: &str = "straightway.toml";
 
-/// Tables of the file. A reload applies them.
+/// The arrays of tables in the configuration file. A reload applies changes to them.
 const TABLES: [&str; 2] = ["route", "token"];
 
-/// Repeatable settings of [`ServeOptions`], whose fields hold one text with a [`separator`] between the values.
+/// The repeatable settings in [`ServeOptions`] whose values are joined into one string with a [`separator`].
 pub(crate) const JOINED: [&str; 4] = ["listen", "cluster_advertise", "origins", "cache"];
 
-/// The text between the values of one of [`JOINED`].
+/// Returns the separator between the values of `key`, which is one of the [`JOINED`] settings.
 pub(crate) fn separator(key: &str) -> &'static str {
     if key == "cache" { super::disks::SEPARATOR } else { "," }
 }
 
-/// All settings as text, under the keys of the file.
+/// Returns all unparsed settings as a TOML table, keyed as in the configuration file.
 pub(super) fn as_table(options: &ServeOptions, more: &MoreOptions) -> toml::Table {
     // Both hold nothing but text, so they can be tables.
     let mut text = toml::Table::try_from(options).unwrap_or_default();
@@ -36,7 +36,7 @@ pub(super) fn as_table(options: &ServeOptions, more: &MoreOptions) -> toml::Tabl
     text
 }
 
-/// The names of all settings in the file, those of its tables included.
+/// Returns all valid top-level keys of the configuration file, including the table names.
 pub(super) fn keys() -> Vec<&'static str> {
     declared().map(|(key, _)| key).chain(TABLES).collect()
 }

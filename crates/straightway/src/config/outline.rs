@@ -23,7 +23,7 @@ impl ConfigOutline {
         text_of(file).map(Self)
     }
 
-    /// The value of a setting. That of a list has commas between the items, as in a variable.
+    /// Returns the value of the setting `key` as a string. List items are joined with commas, as in an environment variable.
     pub(crate) fn text(&self, key: &str) -> Option<String> {
         let (table, _) = DeTable::parse_recoverable(&self.0);
         let value = table.get_ref().get(key)?.get_ref();
@@ -34,7 +34,7 @@ impl ConfigOutline {
         (!items.is_empty()).then(|| items.join(","))
     }
 
-    /// The files of the `[[token]]` tables with this access.
+    /// Returns the token file paths of the `[[token]]` tables that have the access level `access`.
     pub(crate) fn token_files(&self, access: &str) -> Vec<PathBuf> {
         let (table, _) = DeTable::parse_recoverable(&self.0);
         let list = table.get_ref().get("token").and_then(|value| value.get_ref().as_array());

@@ -15,12 +15,12 @@ use super::units::clean;
 const CERTIFICATE: &str = "CERTIFICATE";
 const KEYS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
 
-/// Reads all certificates of a file, one at least.
+/// Reads all certificates in a PEM file. Fails if the file has no certificate.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     certificates_in(&std::fs::read(path).map_err(Error::Io)?)
 }
 
-/// Reads the certificates that a server shows.
+/// Reads a server's certificate chain from a PEM file.
 pub(crate) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let bytes = std::fs::read(path).map_err(Error::Io)?;
     if is_der(&bytes) {
@@ -101,7 +101,7 @@ fn fault(line: usize, what: &str) -> Error {
     Error::Io(io::Error::new(ErrorKind::InvalidData, format!("line {line}: {what}")))
 }
 
-/// The error for a file that lacks `what`. It names the block that the file has `instead`.
+/// Builds the error for a PEM file that lacks the expected item `what`. `instead` is another PEM block that was found, if any.
 fn missing(what: &str, instead: Option<&Block<'_>>) -> Error {
     match instead {
         Some(block) if block.label == "ENCRYPTED PRIVATE KEY" => encrypted(block.line),
@@ -123,7 +123,7 @@ fn encrypted(line: usize) -> Error {
 /// A block of a PEM file.
 #[derive(Debug)]
 struct Block<'a> {
-    /// The line with its BEGIN, from 1.
+    /// The line number of the block's `BEGIN` marker, starting at 1.
     line: usize,
     label: &'a str,
     lines: Vec<(usize, &'a str)>,
@@ -153,7 +153,7 @@ impl Block<'_> {
     }
 }
 
-/// The blocks of a text in their order, or what is wrong with them.
+/// Splits `text` into PEM blocks, in order. A malformed block yields an error.
 fn blocks(text: &str) -> Vec<Result<Block<'_>, Error>> {
     let mut found = Vec::new();
     let mut open: Option<Block<'_>> = None;
@@ -188,7 +188,8 @@ fn blocks(text: &str) -> Vec<Result<Block<'_>, Error>> {
     found
 }
 
-/// The lines of a text with their numbers. `cat` puts blocks on one line if the first file does not end with a line break.
+/// Iterates over the numbered lines of `text`. Separates an `END` and a `BEGIN` marker on the same line, which `cat` produces if the first
+/// file lacks a final newline.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.split('\n').enumerate().flat_map(|(index, line)| {
         line.split('\r')

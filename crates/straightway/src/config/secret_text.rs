@@ -2,10 +2,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// Words that tell the name of a variable from the beginning of a token with an equals sign.
+/// Words that identify `NAME` in `NAME=VALUE` as a variable name, and not as the start of a token that contains `=`.
 const VARIABLE_WORDS: [&str; 9] =
     ["TOKEN", "KEY", "APIKEY", "SECRET", "LOGIN", "CREDENTIALS", "PASSWORD", "PAT", "AUTH"];
-/// Some tokens end with `=CHECKSUM`, after far more characters than this.
+/// Maximum length of `NAME` in `NAME=VALUE`. The limit prevents mistaking a long token that ends in `=CHECKSUM` for an assignment.
 const MAX_VARIABLE_BYTES: usize = 32;
 
 /// A token or a login, in the form in which it was written.
@@ -19,10 +19,11 @@ pub(crate) enum Credentials<'a> {
 }
 
 impl<'a> Credentials<'a> {
-    /// Reads a token, `USER:PASSWORD`, `Bearer …` or `Basic …`, also in quotes, as a header, or as the value of a variable.
+    /// Parses a token, `USER:PASSWORD`, `Bearer …` or `Basic …`. The value may be quoted, or written as a header line or a variable
+    /// assignment.
     ///
     /// # Errors
-    /// The rest of a sentence that begins with the name of the file or variable.
+    /// Returns a message to be printed after the name of the file or environment variable.
     pub(crate) fn read(text: &'a str) -> Result<Self, &'static str> {
         let whole = text.trim();
         let text = unwrapped(text);
@@ -46,7 +47,7 @@ impl<'a> Credentials<'a> {
         if text.contains(':') { login(text) } else { token(text).map(Self::Token) }
     }
 
-    /// The value of `Authorization`.
+    /// Formats the credentials as an `Authorization` header value.
     pub(crate) fn to_header(self) -> String {
         match self {
             Self::Token(token) => format!("Bearer {token}"),
@@ -56,7 +57,8 @@ impl<'a> Credentials<'a> {
     }
 }
 
-/// The token of a node in a text. Operators choose these tokens freely, so a text of no known form is the token itself.
+/// Extracts a node's access token from `text`, removing wrappers such as quotes or `Bearer`. Operators choose tokens freely, so text in no
+/// recognized form is itself the token.
 pub(crate) fn node_token(text: &str) -> &str {
     match Credentials::read(text) {
         Ok(Credentials::Token(token)) => token,
@@ -103,7 +105,7 @@ fn login(text: &str) -> Result<Credentials<'_>, &'static str> {
     }
 }
 
-/// The text without quotes, and without the name of a variable that it is assigned to.
+/// Strips surrounding quotes and a leading `VARIABLE=` from `text`.
 fn unwrapped(text: &str) -> &str {
     let text = unquoted(text);
     let command = ["export ", "set ", "$env:"].into_iter().find_map(|start| behind(text, start));
@@ -118,7 +120,8 @@ fn unwrapped(text: &str) -> &str {
     if command.is_some() || is_variable(name) && !is_token { unquoted(value) } else { text }
 }
 
-/// Whether a text is like `TOKEN` or `hf_token`. A secret may begin with `key=`, `KEY1=` or `monkey=`.
+/// Whether `name` looks like a credential variable, such as `TOKEN` or `hf_token`. False for `key`, `KEY1` and `monkey`, which could be the
+/// start of a token that contains `=`.
 fn is_variable(name: &str) -> bool {
     let capitals = name.to_ascii_uppercase();
     (name == capitals || name.contains('_'))
@@ -147,7 +150,7 @@ pub(super) fn unquoted(text: &str) -> &str {
     inner.next().map_or(text, str::trim)
 }
 
-/// The text after the prefix `start`, which is compared without case. `None`: the text begins otherwise.
+/// Strips the prefix `start` from `text`, ignoring case. Returns `None` if the prefix does not match.
 pub(super) fn behind<'a>(text: &'a str, start: &str) -> Option<&'a str> {
     let (beginning, rest) = text.split_at_checked(start.len())?;
     beginning.eq_ignore_ascii_case(start).then(|| rest.trim_start())

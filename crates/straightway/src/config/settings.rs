@@ -43,7 +43,7 @@ pub struct NodeSettings {
     pub size: u64,
     /// I/O backend.
     pub io: IoMode,
-    /// Bearer token that changing methods must show.
+    /// The bearer token required for requests that modify data, such as PUT and DELETE.
     pub token: Option<Secret>,
     /// Certificate and key; the data listeners then speak TLS only.
     pub tls: Option<TlsPaths>,
@@ -53,29 +53,30 @@ pub struct NodeSettings {
     pub format: bool,
     /// Alignment of large objects in bytes.
     pub block_size: u32,
-    /// Lifetime of objects stored without one; zero: they do not expire.
+    /// Default time to live for objects stored without an explicit lifetime. Zero means that they never expire.
     pub ttl: Duration,
     /// Largest object in bytes; a quarter of the cache when `None`.
     pub max_object: Option<u64>,
-    /// How bytes leave the cache.
+    /// Which zero-copy methods are used to send cached bytes to clients.
     pub zero_copy: ZeroCopyConfig,
     /// Objects up to this many bytes are verified whole before their first byte is served.
     pub verify_ahead: u64,
-    /// Bytes per second at which all objects are verified; 0: only kept files are.
+    /// The rate of the background checksum verification of all objects, in bytes per second. With 0, only kept (eviction-protected) files
+    /// are verified.
     pub scrub_rate: u64,
-    /// Network threads; 0: one a core.
+    /// Number of network threads. 0 means one per CPU core.
     pub workers: usize,
     /// A transfer that makes no progress for this long is cut off.
     pub send_timeout: Duration,
-    /// A request head must be complete this long after its first byte.
+    /// Timeout for receiving a request's headers, measured from its first byte.
     pub header_timeout: Duration,
     /// A connection without a request is closed after this long.
     pub idle_timeout: Duration,
     /// Time that running requests have to finish when the node stops.
     pub drain_timeout: Duration,
-    /// Data connections held at a time; further ones wait in the kernel's queue.
+    /// Maximum number of open data connections. Further connections wait in the kernel's accept queue.
     pub max_connections: usize,
-    /// Identity and log of a cluster node.
+    /// The folder for the node's state, such as a cluster member's identity and Raft log.
     pub data_dir: PathBuf,
     /// The cluster that the node is a member of.
     pub cluster: Option<ClusterSettings>,
@@ -83,9 +84,9 @@ pub struct NodeSettings {
     pub node_name: Option<String>,
     /// Limits of the live feed.
     pub feed: FeedLimits,
-    /// Whether the encoding of events adapts to measurements.
+    /// Whether the feed tunes its event encoding from measurements at run time.
     pub optimizer: OptimizerMode,
-    /// Origins of pages that may use the admin listener, besides its own.
+    /// The web origins, besides the dashboard's, from which browsers may call the admin listener.
     pub origins: Vec<String>,
     /// Format of the access log.
     pub access_log: AccessLog,
@@ -96,19 +97,19 @@ pub struct NodeSettings {
 pub struct ClusterSettings {
     /// Whether the node starts a cluster or joins one.
     pub start: Start,
-    /// The address of the cluster listener. Port 0 means the port of the last start, otherwise 8082, otherwise any free one.
+    /// The address of the cluster listener. With port 0, the node tries the port of its previous run, then 8082, then any free port.
     pub listen: SocketAddr,
-    /// Addresses under which other members reach this one; empty: the one it listens on.
+    /// The addresses at which other members reach this node. If empty, the listen address is used.
     pub advertise: Vec<SocketAddr>,
-    /// Whether members that have moved are looked for on the local network.
+    /// Whether to search the local network for members whose address has changed.
     pub discover: bool,
-    /// Members that keep a copy of each object.
+    /// Number of members that store a copy of each object.
     pub copies: usize,
-    /// Time without an answer from a member after which its copies are recreated on others; zero: never.
+    /// How long a member may be unreachable before its copies are recreated on other members. Zero disables this repair.
     pub repair_after: Duration,
-    /// Compression of log entries between members with the same setting.
+    /// Compression for replicated Raft log entries. It is used only between members that have the same setting.
     pub compress: Option<Compression>,
-    /// Entries at which the log is truncated.
+    /// Number of entries at which the Raft log is truncated.
     pub log_entries: u64,
 }
 
@@ -129,22 +130,22 @@ impl ClusterSettings {
     }
 }
 
-/// Default number of copies of each object. Two members may be lost.
+/// Default number of copies of each object, so that an object survives the loss of two members.
 pub const DEFAULT_COPIES: usize = 3;
 
-/// Default of [`ClusterSettings::repair_after`]. A machine that restarts is back by then.
+/// Default for [`ClusterSettings::repair_after`]. It is long enough for a machine to reboot.
 pub const DEFAULT_REPAIR_AFTER: Duration = Duration::from_mins(10);
 
-/// Default of [`ClusterSettings::log_entries`]: some megabytes, some minutes of changes.
+/// Default for [`ClusterSettings::log_entries`]. It amounts to a few megabytes, or a few minutes of changes.
 pub const DEFAULT_LOG_ENTRIES: u64 = 10_000;
 
 /// How requests are logged, one line each, on standard error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum AccessLog {
-    /// Not at all.
+    /// Requests are not logged.
     #[default]
     Off,
-    /// As text, in the combined format of other servers.
+    /// As text, in the combined log format of Apache and nginx.
     Text,
     /// As JSON objects.
     Json,

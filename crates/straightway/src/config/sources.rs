@@ -11,14 +11,14 @@ use super::settings::{TokenAccess, TokenSettings};
 use super::units::percent;
 use super::{token_file, values};
 
-/// Flags and variables as typed, and the configuration file.
+/// The sources of a node's settings: unparsed flags and environment variables, and the configuration file.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ConfigSources {
-    /// The file of `--config`. `None`: the default file, if it exists.
+    /// The path given with `--config`. If `None`, the default file is read if it exists.
     pub(crate) file: Option<PathBuf>,
-    /// Flags and variables.
+    /// The options from command-line flags and environment variables.
     pub(crate) options: ServeOptions,
-    /// Further flags and variables.
+    /// The flags and environment variables that are not part of `options`.
     pub(crate) more: MoreOptions,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct LoadedConfig {
     pub(crate) settings: Settings,
     /// The settings as text, before they were checked.
     pub(crate) options: ServeOptions,
-    /// Further settings as text.
+    /// The unparsed settings that are not part of `options`.
     pub(crate) more_options: MoreOptions,
     /// The path of the configuration file.
     pub(crate) path: PathBuf,
@@ -37,7 +37,7 @@ pub(crate) struct LoadedConfig {
 }
 
 impl ConfigSources {
-    /// The admin tokens that are in the files now, whatever faults the other settings have.
+    /// Reads the current admin tokens from their files, even if other settings are invalid.
     pub(crate) fn admin_tokens(&self) -> Vec<TokenSettings> {
         let file = self.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
         let outline = ConfigOutline::read(file).unwrap_or_default();
@@ -49,7 +49,7 @@ impl ConfigSources {
         secrets.map(|secret| TokenSettings::new(secret, TokenAccess::Admin)).collect()
     }
 
-    /// Reads the file, and puts flags and variables over it.
+    /// Reads the configuration file, and overrides its values with flags and environment variables.
     pub(crate) fn read(&self) -> Result<LoadedConfig, ConfigError> {
         let mut file = ConfigFile::read(self.file.as_deref())?;
         for replaced in [toml::Table::try_from(&self.options), toml::Table::try_from(&self.more)] {
@@ -82,12 +82,12 @@ impl ConfigSources {
 }
 
 impl LoadedConfig {
-    /// All settings as text, under the keys of the file.
+    /// Returns all unparsed settings as a TOML table, keyed as in the configuration file.
     pub(crate) fn text(&self) -> toml::Table {
         as_table(&self.options, &self.more_options)
     }
 
-    /// The warnings about the file, and about token files, which flags may name too.
+    /// Returns the warnings about the configuration file and about token files, including token files given by flags.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let of_file = self.findings.iter().map(|doubt| format!("{}:{doubt}", self.path.display()));
         let files = NamedFile::all(&self.text());

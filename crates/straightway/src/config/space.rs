@@ -9,8 +9,8 @@ use super::disks::disks;
 use super::options::ServeOptions;
 use super::units::{human_bytes, size};
 
-/// A warning for each cache file that does not fit, with the key of its size. It is no error, because the settings may be for another
-/// machine. `first` is the path of the cache if `options` name none.
+/// Returns `(setting name, warning)` for each cache file that exceeds the free disk space. These are not errors, because the settings may
+/// be meant for another machine. `first` is the cache path to use if `options` has no `cache`.
 pub(crate) fn warnings(options: &ServeOptions, first: &Path) -> Vec<(&'static str, String)> {
     let common = options.size.as_deref().and_then(|text| size(text).ok());
     let names = options.cache.clone().unwrap_or_else(|| first.display().to_string());
@@ -36,7 +36,8 @@ pub(crate) fn warnings(options: &ServeOptions, first: &Path) -> Vec<(&'static st
     warnings
 }
 
-/// The device of a cache file and its free bytes. `None`: the cache is a block device, or cannot be created here.
+/// Returns `(device ID, free bytes)` for the file system that holds `cache`. `None` if the cache is a block device or cannot be created on
+/// this machine.
 fn free_space(cache: &Path) -> Option<(u64, u64)> {
     let cache = std::path::absolute(cache).ok()?;
     let place = match cache.metadata() {

@@ -5,32 +5,32 @@ use super::secret_text::node_token;
 use super::settings::Secret;
 use super::values::text_of;
 
-/// Most tokens in one file. A file with more lines is probably something else, such as a key.
+/// Maximum number of tokens in one file. A file with more lines is probably something else, such as a key.
 const MAX_TOKENS: usize = 4;
-/// Tokens of this length are taken to be random, and not words.
+/// Minimum length at which a token is assumed to be randomly generated, and not a word chosen by a person.
 pub(crate) const RANDOM_BYTES: usize = 32;
 
-/// Reads the tokens of a file into the lines of one secret.
+/// Reads a token file, and returns its tokens joined by newlines in one [`Secret`].
 pub(crate) fn read(path: &Path) -> Result<Secret, String> {
     let text = text_of(path)?;
     let tokens = parse(&text).map_err(|why| format!("{} {why}", path.display()))?;
     Ok(Secret::new(tokens.join("\n")))
 }
 
-/// The tokens in a secret of [`read`]. There is at least one.
+/// Splits a value returned by [`read`] into its tokens. Yields at least one token.
 pub(crate) fn tokens(secret: &Secret) -> impl Iterator<Item = &str> {
     secret.expose().split('\n')
 }
 
-/// The first token of a file, which a node sends to an upstream node during a rotation. `None`: the file is unusable, or its lines are
-/// short enough to be a user and a password.
+/// Returns the first token in a file that holds several during a token rotation, for sending to an upstream node. Returns `None` if the
+/// file is unusable, or if a line is so short that the file may hold a user name and password instead.
 pub(super) fn first_of_several(path: &Path) -> Option<Secret> {
     let secret = path.is_file().then(|| read(path))?.ok()?;
     let are_random = tokens(&secret).all(|token| token.len() >= RANDOM_BYTES);
     tokens(&secret).next().filter(|_| are_random).map(Secret::new)
 }
 
-/// The lines that are not blank. `cat` leaves the byte order mark of a second file at the start of one.
+/// Returns the non-blank lines, without byte order marks. Joining files with `cat` can leave such a mark at the start of any line.
 pub(super) fn lines(text: &str) -> Vec<&str> {
     let trimmed = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
     trimmed.filter(|line| !line.is_empty()).collect()

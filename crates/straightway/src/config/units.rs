@@ -29,7 +29,7 @@ pub fn size(text: &str) -> Result<u64, String> {
     })
 }
 
-/// Reads a share such as `80%`, in percent. `None`: the text has no percent sign.
+/// Reads a share such as `80%`, in percent. `None` if the text has no percent sign.
 pub(crate) fn percent(text: &str) -> Result<Option<u8>, String> {
     let Some(number) = clean(text).strip_suffix('%') else { return Ok(None) };
     let percent = number.trim().parse().ok().filter(|percent| (1..=99).contains(percent));
@@ -71,7 +71,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     })
 }
 
-/// Milliseconds of `1h30m`: each unit is smaller than the one before.
+/// Parses a compound duration such as `1h30m` into milliseconds. The units must be in descending order.
 fn sum_of_parts(mut rest: &str) -> Option<u64> {
     let mut total: u64 = 0;
     let mut last = u64::MAX;
@@ -112,18 +112,19 @@ fn ms_factor(unit: &str) -> Option<u64> {
     })
 }
 
-/// A text without the white space and byte order marks around it, which editors, shells and files of Windows leave there.
+/// Trims white space and byte order marks, which editors and shells leave behind, especially on Windows.
 pub(crate) fn clean(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 
-/// The number at the beginning, and what follows it.
+/// Splits `text` into its leading number and the rest.
 fn split(text: &str) -> (&str, &str) {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     (&text[..end], text[end..].trim_start())
 }
 
-/// A decimal number times `factor`, rounded down, but never to 0, because 0 would disable a setting that was meant to be small.
+/// Multiplies the decimal `number` by `factor` and rounds down. Returns `None` for invalid input, and if a positive value would round to 0,
+/// because 0 would disable a setting that was meant to be small.
 fn scaled(number: &str, factor: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if number.ends_with('.') || fraction.len() > 9 {

@@ -43,7 +43,7 @@ pub(super) fn count(text: &str) -> Result<usize, String> {
     clean(text).parse().map_err(|_| format!("{text:?} is not a number; write a whole number"))
 }
 
-/// Reads the number of requests at a time for one body.
+/// Parses `fill_connections`, the maximum number of concurrent origin requests for one response body.
 pub(super) fn fill_connections(text: &str) -> Result<usize, String> {
     let is_allowed = |count: &usize| (1..=64).contains(count);
     count(text)
@@ -52,12 +52,12 @@ pub(super) fn fill_connections(text: &str) -> Result<usize, String> {
         .ok_or_else(|| format!("{text:?} is not a number from 1 to 64"))
 }
 
-/// Reads a size that is kept in a smaller type.
+/// Parses a size in bytes. Fails if it does not fit in `T`.
 pub(super) fn size_of<T: TryFrom<u64, Error: Display>>(text: &str) -> Result<T, String> {
     T::try_from(size(text)?).map_err(|error| error.to_string())
 }
 
-/// Reads a switch, in capitals too.
+/// Parses a boolean such as `yes` or `false`, ignoring case.
 pub(super) fn yes_or_no(text: &str) -> Result<bool, String> {
     match &*clean(text).to_ascii_lowercase() {
         "yes" | "true" | "on" | "1" | "y" => Ok(true),
@@ -66,7 +66,7 @@ pub(super) fn yes_or_no(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Reads one of several names, whatever its capitals, hyphens and underscores. `what` is for the message.
+/// Looks up `text` in `names`, ignoring case, hyphens and underscores. `what` describes the value in the error message.
 pub(super) fn choice<T: Copy>(text: &str, what: &str, names: &[(&str, T)]) -> Result<T, String> {
     let plain = |text: &str| clean(text).to_ascii_lowercase().replace(['-', '_'], "");
     let wanted = plain(text);
@@ -78,7 +78,7 @@ pub(super) fn choice<T: Copy>(text: &str, what: &str, names: &[(&str, T)]) -> Re
     Err(format!("{text:?} is no {what}; choose {} or {last}", others.join(", ")))
 }
 
-/// Reads a [`choice`] that may also be written as a switch, such as `false`. Without `on`, yes is refused.
+/// Like [`choice`], but also accepts a boolean: false gives `off`, and true gives `on`. True is rejected if `on` is `None`.
 pub(super) fn choice_or_switch<T: Copy>(
     text: &str,
     what: &str,
@@ -93,7 +93,7 @@ pub(super) fn choice_or_switch<T: Copy>(
     }
 }
 
-/// Reads which `Host` an origin is sent: `origin`, `client` or a name.
+/// Parses the setting for the `Host` header sent to an origin: `origin`, `client` or a host name.
 pub(super) fn host_header(text: &str) -> Result<HostHeader, String> {
     let name = match &*text.to_ascii_lowercase() {
         "origin" => return Ok(HostHeader::Origin),
@@ -106,7 +106,7 @@ pub(super) fn host_header(text: &str) -> Result<HostHeader, String> {
         .ok_or_else(|| format!("{text:?} is no host; write \"origin\", \"client\" or a name such as \"files.example\""))
 }
 
-/// Reads a path. A carriage return at its end comes from a file that Windows saved, unless there is such a path.
+/// Parses a path. Strips a trailing carriage return left by Windows line endings, unless a file with that exact name exists.
 pub(crate) fn path(text: &str) -> PathBuf {
     let plain = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
     if plain == text || Path::new(text).exists() { text.into() } else { plain.into() }
@@ -132,7 +132,7 @@ pub(super) fn token(path: &Path) -> Result<Secret, String> {
     }
 }
 
-/// The route of the preset with this name. Without `origins`, it asks the preset's public service.
+/// Creates the route for the mirror kind `name`. If `origins` is empty, the route uses that kind's public service as its origin.
 pub(super) fn mirror_route(
     name: &str,
     origins: Vec<OriginAddress>,

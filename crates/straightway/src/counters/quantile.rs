@@ -1,7 +1,7 @@
 //! Quantiles of histograms.
 
-/// A quantile of a histogram, given in thousandths, as Prometheus computes it: the values of a bucket count as evenly spread
-/// between its bounds. Values above the last bound count as that bound. 0 for an empty histogram.
+/// Estimates a quantile of a histogram by linear interpolation within its bucket, as Prometheus does. The quantile is given in thousandths
+/// (990 for p99). Values above the last bound count as that bound. Returns 0 for an empty histogram.
 pub(crate) fn quantile(bounds: &[u64], buckets: &[u64], thousandths: u64) -> u64 {
     let total: u64 = buckets.iter().sum();
     // Both in thousandths of a value.

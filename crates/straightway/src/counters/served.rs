@@ -6,16 +6,16 @@ use straightway_proxy::{OriginStats, Reason, RouteId, bump};
 use super::names::METHODS;
 use crate::served::{RouteOutcome, Served};
 
-/// Statuses that only the responses of origins have, and failures to get one. [`HttpStats`](super::HttpStats), which is public and
-/// has no room for them, counts them among the others.
+/// HTTP statuses that occur only when proxying: in an origin's response, or when the origin fails. They are counted here because the public
+/// [`HttpStats`](super::HttpStats) has a fixed status list, and counts them as "other".
 pub(crate) const ORIGIN_STATUSES: [u16; 11] =
     [301, 302, 303, 307, 308, 403, 410, 429, 451, 502, 504];
 
-/// Most names of routes that are counted apart. All further ones share one more set of counters.
+/// Maximum number of route names with separate counters. Any further routes share one extra set of counters.
 const MAX_ROUTES: u16 = 128;
 const PLACES: usize = MAX_ROUTES as usize + 1;
 
-/// One network thread's counters for requests behind routes. Only that thread writes them.
+/// One network thread's counters for requests handled by routes. Only that thread writes them.
 #[derive(Debug)]
 pub(crate) struct ServedCounters {
     statuses: [[AtomicU64; ORIGIN_STATUSES.len()]; METHODS.len()],
@@ -29,19 +29,19 @@ pub(crate) struct RouteCounts<N = u64> {
     pub(crate) requests: [N; Served::ALL.len()],
     /// Bytes sent to clients, headers included, by [`Served`].
     pub(crate) sent_bytes: [N; Served::ALL.len()],
-    /// Requests that were no fresh hits, by [`Reason`].
+    /// Requests that were not fresh cache hits, by [`Reason`].
     pub(crate) reasons: [N; Reason::ALL.len()],
 }
 
-/// A snapshot of the node's counters for requests behind routes.
+/// A snapshot of the node's counters for requests handled by routes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ServedStats {
-    /// All routes together, former ones included.
+    /// The totals over all routes, including routes that a reload has removed.
     pub(crate) total: RouteCounts,
     routes: Vec<RouteCounts>,
     /// Requests by method ([`METHODS`]) and status ([`ORIGIN_STATUSES`]).
     pub(crate) statuses: [[u64; ORIGIN_STATUSES.len()]; METHODS.len()],
-    /// The origins that were asked, in the order of their addresses.
+    /// The statistics of each origin that has received requests, sorted by address.
     pub(crate) origins: Vec<OriginStats>,
 }
 
@@ -66,7 +66,7 @@ impl ServedCounters {
         }
     }
 
-    /// Counts a request whose status is in no other statistic. `method` is its place in [`METHODS`].
+    /// Counts a request if `status` is in [`ORIGIN_STATUSES`]. `method` is an index into [`METHODS`].
     pub(crate) fn count_status(&self, method: usize, status: u16) {
         if let Some(at) = ORIGIN_STATUSES.iter().position(|known| *known == status) {
             bump(&self.statuses[method][at], 1);

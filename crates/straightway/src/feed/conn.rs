@@ -14,11 +14,11 @@ use straightway_codec::{Encoding, Peer};
 use super::ring::EventEncoding;
 use super::seats::SubscriberSeat;
 
-/// Most fragments in a message of a subscriber.
+/// Maximum number of fragments in a message of a subscriber.
 const MAX_FRAGMENTS: u32 = 16;
-/// Most frames that are queued behind an unfinished write.
+/// Maximum number of frames that are queued behind an unfinished write.
 const MAX_WAITING: usize = 96;
-/// Most frames in one write.
+/// Maximum number of frames in one write.
 const MAX_SLICES: usize = 64;
 
 /// The connection of one subscriber.
@@ -37,9 +37,10 @@ pub(super) struct SubscriberConnection {
     pub(super) ahead: Vec<u64>,
     /// The offset up to which urgent events have been considered for early delivery.
     pub(super) ahead_to: u64,
-    /// Whether the connection is in [`FeedHub::talkative`](super::hub::FeedHub), and so will be served again soon.
+    /// Whether the connection has unfinished reads or writes and is queued in [`FeedHub::talkative`](super::hub::FeedHub) to be served
+    /// again soon.
     pub(super) talkative: bool,
-    /// Number of events that the subscriber may be behind. Higher until it has caught up with the kept events that it resumed from.
+    /// Maximum number of events that the subscriber may lag behind. The limit is raised while a resumed subscriber replays past events.
     pub(super) may_lag: u64,
     /// The connection's index in the hub's list of connections.
     pub(super) index: usize,
@@ -51,12 +52,12 @@ pub(super) struct SubscriberConnection {
     /// Bytes of the first frame in `out` that have been written.
     out_at: usize,
     pub(super) closing: Option<ClosingHandshake>,
-    /// Sweeps since the last message from the subscriber.
+    /// Number of timeout checks (one per second) since the subscriber's last message.
     pub(super) silent_for: u16,
     pub(super) pinged: bool,
-    /// Sweeps for which the subscriber's current message has been incomplete.
+    /// Number of timeout checks (one per second) for which the subscriber's current message has been incomplete.
     pub(super) partial_for: u16,
-    /// Commands and pings that the subscriber may still send before the next sweep.
+    /// Number of commands and pings that the subscriber may still send. Refilled once per second.
     pub(super) budget: u16,
     pub(super) seat: SubscriberSeat,
 }
@@ -64,7 +65,7 @@ pub(super) struct SubscriberConnection {
 /// The state of the closing handshake.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClosingHandshake {
-    /// Sweeps until the connection is dropped even if the peer has not closed it.
+    /// Number of timeout checks (one per second) until the connection is dropped, even if the peer has not closed it.
     pub(super) sweeps_left: u8,
     /// Everything was written, and the write side is shut down.
     pub(super) shut: bool,
@@ -168,7 +169,7 @@ impl SubscriberConnection {
         drop(self.queue(Opcode::Close, &close_payload(code, reason)));
     }
 
-    /// As [`Self::close`], but discards further input, because the peer broke the protocol.
+    /// Like [`Self::close`], but discards further input, because the peer broke the protocol.
     pub(super) fn close_deaf(&mut self, code: CloseCode, reason: &str) {
         self.close(code, reason);
         if let Some(closing) = &mut self.closing {
@@ -240,7 +241,7 @@ impl SubscriberConnection {
         }
     }
 
-    /// Writes several frames by reference.
+    /// Writes several frames without copying them.
     pub(super) fn send_all(&mut self, frames: &[SharedPacket]) -> io::Result<WriteProgress> {
         self.out.extend(frames.iter().cloned());
         self.flush()
@@ -252,7 +253,7 @@ impl SubscriberConnection {
     }
 }
 
-/// Runs a write, repeats it if a signal interrupts it, and returns the number of bytes written. `None`: the send buffer is full.
+/// Runs a write, repeats it if a signal interrupts it, and returns the number of bytes written. `None` if the send buffer is full.
 fn write(mut attempt: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
     loop {
         match attempt() {

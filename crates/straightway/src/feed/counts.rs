@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Default)]
 pub(super) struct FeedCounters {
     pub(super) events: AtomicU64,
-    /// Event streams that were refused at their limit. Refused subscribers are counted in `SubscriberSeats`.
+    /// Number of server-sent event streams rejected because of the stream limit. Rejected WebSocket subscribers are counted in
+    /// `SubscriberSeats`.
     pub(super) refused: AtomicU64,
     pub(super) deliveries: AtomicU64,
     pub(super) sent_bytes: AtomicU64,
@@ -27,9 +28,9 @@ pub(super) fn count(counter: &AtomicU64, by: u64) {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FeedStats {
-    /// Subscribers now.
+    /// Number of currently connected WebSocket subscribers.
     pub subscribers: u64,
-    /// Server-sent event streams now.
+    /// Number of currently open server-sent event streams.
     pub streams: u64,
     /// The offset that the next event gets.
     pub head: u64,
@@ -49,11 +50,11 @@ pub struct FeedStats {
     pub sent_bytes: u64,
     /// Writes to sockets.
     pub writes: u64,
-    /// Gaps reported to subscribers.
+    /// Number of times that a subscriber was notified of missed events.
     pub gaps: u64,
     /// Events not sent because their lifetime had ended.
     pub expired: u64,
-    /// Urgent events that went ahead of others.
+    /// Urgent events that were delivered ahead of earlier events.
     pub overtaken: u64,
     /// Subscribers disconnected because they fell behind (`on_lag=disconnect`).
     pub lagging_closed: u64,
@@ -69,10 +70,10 @@ pub struct FeedStats {
     pub zstd_encoded: u64,
     /// Times that JSON was used in place of rkyv.
     pub fallbacks: u64,
-    /// Peers that went back to rkyv.
+    /// Subscribers that returned to rkyv after a fallback to JSON.
     pub fallbacks_recovered: u64,
-    /// Clients that watch requests now.
+    /// Number of clients currently watching the node's HTTP requests.
     pub(crate) request_watchers: u64,
-    /// Requests published for them.
+    /// Request events published for the clients that watch HTTP requests.
     pub(crate) request_events: u64,
 }

@@ -6,9 +6,9 @@ use thiserror::Error;
 use super::request::RequestFilter;
 use super::ring::{EventSlot, SlotContent};
 
-/// Longest key prefix in a filter, in bytes.
+/// Maximum length of a key prefix in a filter, in bytes.
 const MAX_PREFIX_BYTES: usize = 512;
-/// Most tags in a filter.
+/// Maximum number of tags in a filter.
 const MAX_TAGS: usize = 16;
 
 /// An invalid subscription.
@@ -16,7 +16,7 @@ const MAX_TAGS: usize = 16;
 #[error("{0}")]
 pub struct BadFilter(String);
 
-/// Kinds of events, and a prefix or tags of objects. Subscribers with equal filters share the result for each event.
+/// Selects events by kind, key prefix or tags. Equal filters are evaluated only once per event, for all their subscribers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Filter {
     kinds: u16,
@@ -55,7 +55,7 @@ impl Filter {
         Ok(Self { kinds, prefix: wanted.prefix.clone(), tags: wanted.tags.clone(), requests: None })
     }
 
-    /// The filter of a subscriber of the feed of requests.
+    /// Creates the filter for a subscriber that watches HTTP requests.
     pub(crate) fn of_requests(requests: RequestFilter) -> Self {
         Self { kinds: Kind::Gap.bit(), requests: Some(requests), ..Self::default() }
     }

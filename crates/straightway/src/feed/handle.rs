@@ -23,17 +23,17 @@ use super::subscriber::{JoiningSubscriber, Reserved, Subscriber};
 use super::watchers::RequestWatchers;
 use crate::clock::now_ms;
 
-/// Idle bytes that the feed's buffer pool keeps.
+/// Maximum total size of the unused buffers that the feed's pool retains.
 const POOL_BYTES: usize = 8 << 20;
 
-/// The live feed of a node. It also works without a node.
+/// Publishes live events, such as cache changes, to subscribers. It can also be used standalone, without a node.
 #[derive(Debug)]
 pub struct Feed {
     pub(super) shared: Arc<FeedState>,
     hub: Mutex<Option<std::thread::JoinHandle<()>>>,
-    /// The feed of requests, once a client has watched them.
+    /// A second feed that carries HTTP request events. It starts when the first client watches requests.
     pub(super) requests: OnceLock<Arc<Self>>,
-    /// Held while the feed of requests starts, so that it starts once and [`Self::stop`] does not miss it.
+    /// Held while the request feed starts, so that it starts once and [`Self::stop`] does not miss it.
     pub(super) starting: Mutex<()>,
     pub(super) watchers: Arc<RequestWatchers>,
 }
@@ -98,7 +98,7 @@ impl Feed {
         self.shared.publish(event, OBJECT_PRIORITY, 0);
     }
 
-    /// As [`Self::publish`], for an event that expires after `ttl_ms` milliseconds or has a higher priority.
+    /// Like [`Self::publish`], for an event that expires after `ttl_ms` milliseconds or has a higher priority.
     pub fn publish_with(&self, event: &EventRef<'_>, priority: u8, ttl_ms: u32) {
         self.shared.publish(event, priority, ttl_ms);
     }
@@ -113,7 +113,7 @@ impl Feed {
         self.shared.seats.taken() > 0 || self.shared.head.receiver_count() > 0
     }
 
-    /// The encodings of events.
+    /// Returns the encoder that converts events to the subscribers' wire formats.
     pub(crate) fn forms(&self) -> &EventEncoder {
         &self.shared.forms
     }
@@ -150,12 +150,12 @@ impl Feed {
     }
 }
 
-/// Events that were read from the ring.
+/// Events read from the feed's ring buffer.
 pub(crate) struct EventBatch {
     pub(crate) slots: Vec<Arc<EventSlot>>,
     /// The offset at which the next read starts.
     pub(crate) next: u64,
-    /// The range of offsets whose events are no longer kept, if the read began there.
+    /// The missed offsets as `(requested, oldest retained)`, if the first requested events were already dropped from the buffer.
     pub(crate) gap: Option<(u64, u64)>,
 }
 
@@ -210,7 +210,8 @@ impl Feed {
         &self.shared.limits
     }
 
-    /// A seat for one more event stream, if there is a free one. Dropping it frees the seat.
+    /// Reserves capacity for one server-sent event stream, until the returned guard is dropped. Returns `None` if the stream limit is
+    /// reached.
     pub(crate) fn stream(&self) -> Option<StreamSeat> {
         let max_streams = self.shared.limits.max_streams as u64;
         let take = |taken: u64| (taken < max_streams).then_some(taken + 1);
@@ -226,10 +227,11 @@ impl Feed {
         &self.shared.node
     }
 
-    /// Reserves a seat for a subscriber from `address`. It will get all events from now on.
+    /// Reserves capacity for a subscriber from `address`, which will receive the events published from now on. Returns `Ok(None)` if a
+    /// subscriber limit is reached.
     ///
     /// # Errors
-    /// The filter is invalid. `Ok(None)`: a limit on subscribers was reached.
+    /// The filter is invalid.
     pub fn reserve(
         &self,
         wanted: &Subscribe,
@@ -238,7 +240,7 @@ impl Feed {
         Ok(self.reserve_for(Filter::of(wanted)?, address))
     }
 
-    /// As [`Self::reserve`], with a checked filter.
+    /// Like [`Self::reserve`], with a checked filter.
     pub(crate) fn reserve_for(&self, filter: Filter, address: Option<IpAddr>) -> Option<Reserved> {
         if self.is_stopping() {
             return None;
@@ -258,7 +260,7 @@ impl Feed {
     }
 }
 
-/// One event stream's share of the limit on streams, from [`Feed::stream`]. Dropping it frees the seat.
+/// A guard from [`Feed::stream`] that counts one event stream against the stream limit until it is dropped.
 pub(crate) struct StreamSeat(Arc<FeedState>);
 
 impl Drop for StreamSeat {

@@ -28,21 +28,21 @@ use crate::clock::now_ms;
 
 /// The token of the waker. All other tokens are indexes of connections.
 pub(super) const WAKE: Token = Token(usize::MAX);
-/// Time between two sweeps over all subscribers.
+/// Interval at which the timeouts of all subscribers are checked.
 pub(super) const SWEEP: Duration = Duration::from_secs(1);
 /// Subscribers served between two polls of the sockets.
 const STEP: usize = 128;
-/// Most events in one write.
+/// Maximum number of events in one write.
 const BURST_EVENTS: usize = 64;
-/// Most bytes in one write, unless a single event is longer.
+/// Maximum number of bytes in one write, unless a single event is longer.
 const BURST_BYTES: usize = 64 * 1024;
-/// Runs of frames up to this length are copied into one buffer.
+/// A batch of frames of at most this many bytes is copied into one contiguous buffer before it is written.
 const FLATTEN_BYTES: usize = 16 * 1024;
-/// Most consecutive writes to one subscriber.
+/// Maximum number of consecutive writes to one subscriber.
 const BURSTS: usize = 16;
-/// Most urgent events that one subscriber has received early and not yet passed.
+/// Maximum number of urgent events that may be delivered to a subscriber ahead of its cursor.
 const MAX_AHEAD: usize = 32;
-/// Sweeps within which a message has to arrive completely.
+/// Timeout for receiving the rest of a subscriber's message, as a number of [`SWEEP`] intervals.
 const MAX_PARTIAL: u16 = 10;
 /// Time for the closing handshakes when the node stops.
 const DRAIN: Duration = Duration::from_secs(1);
@@ -55,13 +55,14 @@ pub(super) struct FeedHub {
     pub(super) free: Vec<usize>,
     pub(super) filters: FilterTable,
     pub(super) view: RingView,
-    /// The index at which the current pass continues.
+    /// The index of the next connection to serve in the current delivery round over all subscribers. `None` between rounds.
     pass: Option<usize>,
     last_pass: Instant,
-    /// Whether there are events that no pass has covered.
+    /// Whether new events have arrived that need another delivery round over all subscribers.
     dirty: bool,
     bursts: Vec<Burst>,
-    /// Connections that are served again before the next pass, because they had more to read or to write than one turn allows.
+    /// Connections that reached their limit of consecutive reads or writes with work left. They are served again before the next delivery
+    /// round.
     pub(super) talkative: Vec<usize>,
     pub(super) scratch: Vec<u8>,
     next_sweep: Instant,
@@ -144,7 +145,7 @@ impl FeedHub {
         }
     }
 
-    /// The time until the next pass or sweep.
+    /// Returns the poll timeout: the time until the next delivery round or timeout check.
     fn patience(&self) -> Duration {
         let now = Instant::now();
         if self.pass.is_some() || !self.talkative.is_empty() {
@@ -158,7 +159,7 @@ impl FeedHub {
         if self.drained_by.is_some() { Duration::from_millis(10) } else { sweep }
     }
 
-    /// Starts a pass if one is due, and advances the current one.
+    /// Starts a delivery round over all subscribers if one is due, and serves the next batch of subscribers in the current round.
     fn step(&mut self) {
         if self.pass.is_none() {
             let due = self.last_pass.elapsed() >= self.shared.limits.flush_window;
@@ -180,7 +181,7 @@ impl FeedHub {
         }
     }
 
-    /// Takes over newly published events from the ring.
+    /// Copies newly published events from the shared ring buffer into this thread's view.
     pub(super) fn catch_up(&mut self) {
         if self.view.catch_up(&self.shared.ring.read()) {
             self.bursts.clear();
@@ -246,15 +247,15 @@ impl FeedHub {
         Ok(())
     }
 
-    /// Schedules another turn for a subscriber before the next pass.
+    /// Queues `conn` to be served again before the next delivery round over all subscribers.
     pub(super) fn hear_again(&mut self, conn: &mut SubscriberConnection) {
         if !std::mem::replace(&mut conn.talkative, true) {
             self.talkative.push(conn.index);
         }
     }
 
-    /// Reports a gap to a subscriber whose next event is no longer kept, or that is too far behind. Returns whether it reported one, or
-    /// began to disconnect the subscriber instead.
+    /// Handles a subscriber that lags too far or whose next event has been dropped. Either skips ahead and reports the missed events, or
+    /// disconnects it, as its `on_lag` says. Returns `false` if neither was needed.
     fn tell_gap(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let oldest = self.view.oldest();
         let next = self.view.next();
@@ -291,7 +292,8 @@ impl FeedHub {
         conn.queue_frame(slot.frame(conn.form(), forms).clone())
     }
 
-    /// Sends an urgent event early if more events are pending before it than fit into one write. `false`: no urgent event was considered.
+    /// Sends the next urgent event out of order, if the backlog before it exceeds one write. Returns `true` if such an event was processed,
+    /// even if the subscriber's filter rejected it.
     fn overtake(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let soon = conn.cursor + BURST_EVENTS as u64;
         if self.view.next() <= soon || conn.ahead.len() == MAX_AHEAD {
@@ -403,7 +405,7 @@ impl FeedHub {
         *frames = vec![run.share()];
     }
 
-    /// Sends the node's statistics if there are newer ones. `false`: there are none.
+    /// Sends the node's latest statistics if the subscriber does not have them yet. Returns `false` if there was nothing to send.
     fn send_stats(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let version = self.shared.stats_version.load(Ordering::Acquire);
         if conn.stats_seen == version {
@@ -480,7 +482,7 @@ impl FeedHub {
         u16::try_from(self.shared.limits.commands_per_second.saturating_mul(2)).unwrap_or(u16::MAX)
     }
 
-    /// Closes all connections once the feed is stopped. Returns whether they have ended, or their time is over.
+    /// Closes all connections once the feed is stopped. Returns `true` when all have closed or the shutdown timeout has expired.
     fn is_drained(&mut self, now: Instant) -> bool {
         if !self.shared.stopping.load(Ordering::Acquire) {
             return false;
@@ -505,7 +507,7 @@ impl FeedHub {
     }
 }
 
-/// However the thread ends, waiting and later subscribers are dropped, which closes their connections.
+/// Closes the connections of subscribers that are waiting to join, or that join later, even if the thread panicked.
 impl Drop for FeedHub {
     fn drop(&mut self) {
         drop(self.shared.joining.lock().take());

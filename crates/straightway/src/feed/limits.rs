@@ -6,19 +6,19 @@ use std::time::Duration;
 pub struct FeedLimits {
     /// Bytes of encoded events kept for subscribers that resume.
     pub history_bytes: usize,
-    /// Most events that are kept for subscribers that resume.
+    /// Maximum number of events that are kept for subscribers that resume.
     pub history_events: usize,
     /// How long events are kept.
     pub history_age: Duration,
-    /// Most subscribers at a time.
+    /// Maximum number of subscribers at a time.
     pub max_subscribers: usize,
-    /// Most subscribers at a time from one address. Does not apply to loopback addresses.
+    /// Maximum number of subscribers at a time from one address. Does not apply to loopback addresses.
     pub max_per_address: usize,
-    /// Most streams of server-sent events at a time. Each occupies a connection of the admin listener.
+    /// Maximum number of streams of server-sent events at a time. Each occupies a connection of the admin listener.
     pub max_streams: usize,
-    /// Longest message that a subscriber may send, in bytes.
+    /// Maximum length of a message that a subscriber may send, in bytes.
     pub max_message: usize,
-    /// Most events that a subscriber may be behind.
+    /// Maximum number of events that a subscriber may be behind.
     pub max_lag: u64,
     /// How long events are collected for one write. The first event after a pause is written at once.
     pub flush_window: Duration,

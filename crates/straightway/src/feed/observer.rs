@@ -19,7 +19,7 @@ impl FeedObserver {
         self.0.publish(&event, OBJECT_PRIORITY, 0);
     }
 
-    /// Publishes a purge, which overtakes other events.
+    /// Publishes a purge event as urgent, so that it can be delivered ahead of a subscriber's backlog.
     pub(crate) fn tell_purge(&self, key: &str, scope: Scope) {
         let event =
             EventRef { kind: Kind::Purged, key, scope, node: &self.0.node, ..EventRef::default() };

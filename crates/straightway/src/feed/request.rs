@@ -7,11 +7,11 @@ use straightway_proxy::redacted;
 
 use crate::served::Served;
 
-/// Most bytes of the target in an event. Longer targets are cut.
+/// Maximum length in bytes of the target in an event. Longer targets are cut.
 const MAX_TARGET_BYTES: usize = 2048;
-/// Most bytes of the method and of the host in an event. Longer ones are cut.
+/// Maximum length in bytes of the method and of the host in an event. Longer ones are cut.
 const MAX_NAME_BYTES: usize = 256;
-/// Most statuses in a filter.
+/// Maximum number of statuses in a filter.
 const MAX_STATUSES: usize = 32;
 
 /// A finished request to a data listener.
@@ -21,7 +21,7 @@ pub(crate) struct RequestEvent {
     pub(crate) host: Option<String>,
     /// Path and query.
     pub(crate) target: String,
-    /// The name of the route. `None` for the node's own objects, like `result`.
+    /// The name of the route that handled the request. For an object stored directly on the node, this and `result` are `None`.
     pub(crate) route: Option<String>,
     pub(crate) status: u16,
     pub(crate) result: Option<&'static str>,
@@ -33,7 +33,7 @@ pub(crate) struct RequestEvent {
     pub(crate) complete: bool,
     /// The client's address.
     pub(crate) client: Option<IpAddr>,
-    /// The name of the node's token that the client has shown.
+    /// The name of the access token that the client presented, if this node knows the token.
     pub(crate) token: Option<String>,
     /// Whether this is the form of the event for admins, which includes `client` and `token`. Each watcher gets only one form.
     #[serde(skip)]
@@ -41,7 +41,8 @@ pub(crate) struct RequestEvent {
 }
 
 impl RequestEvent {
-    /// Hides secrets and limits the client's texts. Filters see only the result, so a prefix cannot reveal a secret.
+    /// Redacts secrets in the target, and truncates the client-supplied strings. Filters run on the redacted event, so a watcher cannot
+    /// guess a secret by trying prefixes.
     pub(super) fn fit_to_show(mut self) -> Self {
         let cut = |text: &str, max_bytes| text[..text.floor_char_boundary(max_bytes)].to_owned();
         // Encodes all but printable ASCII, because some terminals obey control characters that JSON does not escape.
@@ -76,7 +77,7 @@ impl RequestEvent {
 /// The requests that a watcher wants. An empty list accepts all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct RequestFilter {
-    /// The wanted beginning of the target. It is percent-decoded, so that it matches however a client has encoded the path.
+    /// The required prefix of the request target. It is percent-decoded, so that it matches however a client has encoded the path.
     prefix: Vec<u8>,
     statuses: Vec<RangeInclusive<u16>>,
     results: Vec<&'static str>,
@@ -85,7 +86,7 @@ pub(crate) struct RequestFilter {
 }
 
 impl RequestFilter {
-    /// Checks the values that a user gave. The error names the valid ones.
+    /// Builds a filter from user input. The error message lists the valid values.
     pub(crate) fn new(
         prefix: &str,
         statuses: &[String],

@@ -10,15 +10,15 @@ use super::limits::FeedLimits;
 use super::request::{RequestEvent, RequestFilter};
 use super::watchers::RequestWatcher;
 
-/// Most requests that are kept for slow watchers.
+/// Maximum number of requests that are kept for slow watchers.
 const HISTORY_EVENTS: usize = 8192;
-/// Most bytes of the requests that are kept for slow watchers.
+/// Maximum number of bytes of the requests that are kept for slow watchers.
 const HISTORY_BYTES: usize = 4 << 20;
-/// Most requests that a watcher may be behind.
+/// Maximum number of requests that a watcher may be behind.
 const MAX_LAG: u64 = 4096;
 
 impl Feed {
-    /// The feed of requests that belongs to this one. `Ok(None)`: the node stops.
+    /// Returns the companion feed for HTTP request events, and starts it on first use. Returns `Ok(None)` if the node is stopping.
     pub(crate) fn of_requests(&self) -> Result<Option<Arc<Self>>, FeedError> {
         let _starting = self.starting.lock();
         if self.is_stopping() {
@@ -38,7 +38,7 @@ impl Feed {
         Ok(Some(self.requests.get_or_init(|| Arc::new(feed)).clone()))
     }
 
-    /// Registers a watcher, so that the requests that its filter accepts are published. `None`: there are too many watchers.
+    /// Registers a watcher, so that the requests that its filter accepts are published. `None` if there are too many watchers.
     pub(crate) fn add_watcher(&self, filter: &RequestFilter) -> Option<RequestWatcher> {
         self.watchers.add(filter)
     }

@@ -15,12 +15,13 @@ use straightway_codec::{
 use super::counts::count;
 use super::request::RequestEvent;
 
-/// Priority of events about objects. The node's statistics have none.
+/// The delivery priority of object events, which is above the priority of statistics messages.
 pub(super) const OBJECT_PRIORITY: u8 = 1;
 /// Events of this priority, such as purges, overtake others.
 pub(super) const URGENT_PRIORITY: u8 = 2;
 
-/// An event in each encoding that a subscriber has needed. Each is a whole WebSocket frame and is made once.
+/// One event in the ring buffer, with a cached WebSocket frame for each encoding that a subscriber has needed. Each frame is built only
+/// once.
 #[derive(Debug)]
 pub(crate) struct EventSlot {
     pub(crate) offset: u64,
@@ -34,7 +35,7 @@ pub(crate) struct EventSlot {
     /// The offset of the message in `frame`.
     head: usize,
     json: OnceLock<Text>,
-    /// The compressed JSON for connections with permessage-deflate. `None`: compression does not help.
+    /// The compressed JSON for connections with permessage-deflate. `None` if compression does not help.
     deflated: OnceLock<Option<SharedPacket>>,
     zstd: OnceLock<Option<SharedPacket>>,
     /// The same event, marked as urgent for early delivery.
@@ -51,7 +52,7 @@ pub(super) enum SlotContent {
     Request(Box<FinishedRequest>),
 }
 
-/// A request, with the time and the node at which it ended.
+/// A completed HTTP request, with its end time and the node that served it.
 #[derive(Debug, serde::Serialize)]
 pub(super) struct FinishedRequest {
     pub(super) timestamp: u64,
@@ -60,7 +61,7 @@ pub(super) struct FinishedRequest {
     pub(super) event: RequestEvent,
 }
 
-/// Memory of the encodings that were made on request. Dropping the slot subtracts it from the total.
+/// Tracks the memory of one event's lazily built encodings. Dropping it subtracts that amount from the feed's total.
 #[derive(Debug)]
 struct Weight {
     all: Arc<AtomicUsize>,
@@ -80,7 +81,7 @@ impl Drop for Weight {
     }
 }
 
-/// The JSON form: a text frame, and where its text begins.
+/// An event encoded as JSON: a WebSocket text frame, and the offset of the JSON in that frame.
 #[derive(Debug, Clone, Default)]
 struct Text {
     frame: SharedPacket,
@@ -96,14 +97,14 @@ pub(crate) enum EventEncoding {
     JsonDeflated,
 }
 
-/// Makes the encodings and counts them: one for each event and form, however many subscribers there are.
+/// Encodes events and counts the work. Each event is encoded once per wire format, regardless of the number of subscribers.
 #[derive(Debug)]
 pub(crate) struct EventEncoder {
     pub(crate) encoder: Encoder,
     pub(super) json: AtomicU64,
     pub(super) deflated: AtomicU64,
     pub(super) zstd: AtomicU64,
-    /// Bytes of all encodings that were made on request and still exist.
+    /// Total size in bytes of the lazily built event encodings that are still in memory.
     weight: Arc<AtomicUsize>,
 }
 
@@ -114,7 +115,7 @@ impl EventEncoder {
     }
 }
 
-/// Shorter texts are not compressed. Without the context of earlier messages they hardly shrink.
+/// Minimum length of a JSON message to compress. Shorter messages hardly shrink, because each is compressed independently.
 const DEFLATE_FROM: usize = 1024;
 
 impl EventSlot {
@@ -138,7 +139,7 @@ impl EventSlot {
         })
     }
 
-    /// A slot without any encoding.
+    /// Creates a ring buffer entry that has no encoded frames yet.
     pub(super) fn unencoded(
         offset: u64,
         content: SlotContent,
@@ -169,7 +170,7 @@ impl EventSlot {
         }
     }
 
-    /// Length of the form that always exists: the frame in rkyv, or the request.
+    /// Returns the size in bytes of the event's rkyv frame, or of the request for a request event. Excludes lazily built encodings.
     pub(crate) fn len(&self) -> usize {
         match &self.content {
             SlotContent::Archive(_) => self.frame.len(),
@@ -193,7 +194,8 @@ impl EventSlot {
         text.frame.slice(text.head..)
     }
 
-    /// The frame in this encoding. If it cannot be made, the uncompressed one.
+    /// Returns the event's WebSocket frame in the encoding `form`. Falls back to the uncompressed frame if no compressed frame is
+    /// available.
     pub(crate) fn frame(&self, form: EventEncoding, forms: &EventEncoder) -> &SharedPacket {
         match form {
             EventEncoding::Rkyv => &self.frame,
@@ -209,7 +211,8 @@ impl EventSlot {
         }
     }
 
-    /// The event for early delivery. Its mark tells the subscriber not to move its position to this offset.
+    /// Returns a copy of the event that is flagged for out-of-order delivery. The flag tells the subscriber not to advance its position to
+    /// this offset.
     pub(crate) fn ahead(&self, forms: &EventEncoder) -> Result<&EventSlot, CodecError> {
         let SlotContent::Archive(kind) = self.content else { return Ok(self) };
         if let Some(ahead) = self.ahead.get() {
@@ -318,7 +321,7 @@ impl EventSlot {
     }
 }
 
-/// The archived event of a slot.
+/// A view of an rkyv-archived event that exposes the fields that filters match on.
 #[derive(Clone, Copy)]
 pub(crate) struct EventSubject<'a>(&'a straightway_codec::Archived<Event>);
 
@@ -413,7 +416,7 @@ impl EventRing {
         self.next
     }
 
-    /// The offset of the oldest event that is kept, or of the next one if there is none.
+    /// The offset of the oldest retained event. If the ring is empty, the offset that the next event will get.
     pub(crate) fn oldest(&self) -> u64 {
         self.next - self.slots.len() as u64
     }

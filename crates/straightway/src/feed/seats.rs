@@ -10,7 +10,7 @@ use super::counts::count;
 use super::limits::FeedLimits;
 use super::watchers::RequestWatcher;
 
-/// The seats for subscribers.
+/// Counts the subscribers, and enforces the total and per-address limits on them.
 #[derive(Debug)]
 pub(super) struct SubscriberSeats {
     limit: usize,
@@ -31,14 +31,14 @@ impl FeedPermit {
     }
 }
 
-/// One subscriber's seat. Dropping it frees the seat.
+/// A guard that counts one subscriber against the subscriber limits until it is dropped.
 #[derive(Debug)]
 pub(super) struct SubscriberSeat {
     seats: Arc<SubscriberSeats>,
     address: Option<IpAddr>,
     /// The registration of the subscriber's filter, if the subscriber watches requests.
     pub(super) watcher: Option<Box<RequestWatcher>>,
-    /// The permit of the subscriber's token, if it has shown one.
+    /// Tracks whether the subscriber's token is still valid. `None` if the subscriber presented no token.
     pub(super) permit: Option<FeedPermit>,
 }
 
@@ -59,7 +59,7 @@ impl SubscriberSeats {
         self.taken.load(Ordering::Relaxed)
     }
 
-    /// Takes a seat for a subscriber from `address`. `None`: there is no free one.
+    /// Reserves capacity for a subscriber from `address`. Returns `None` if a subscriber limit is reached.
     pub(super) fn take(self: &Arc<Self>, address: Option<IpAddr>) -> Option<SubscriberSeat> {
         let take = |taken: usize| (taken < self.limit).then_some(taken + 1);
         if self.taken.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).is_err() {

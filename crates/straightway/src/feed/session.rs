@@ -18,7 +18,7 @@ use super::limits::FeedLimits;
 use super::subscriber::{JoiningSubscriber, Subscriber};
 use crate::clock::now_ms;
 
-/// Most consecutive reads from one socket.
+/// Maximum number of consecutive reads from one socket.
 const READS: usize = 4;
 /// Size of a subscriber's send buffer in the kernel.
 const SEND_BUFFER_BYTES: usize = 128 * 1024;
@@ -98,8 +98,8 @@ impl FeedHub {
         self.pump(conn)
     }
 
-    /// Moves the cursor to the position that the subscriber asked for, and reports a gap if events from there on are missing.
-    /// Returns whether there is no gap.
+    /// Moves the subscriber's cursor to its requested position. If events from that position are no longer available, notifies the
+    /// subscriber and returns `false`.
     fn place(&self, conn: &mut SubscriberConnection, wanted: &Subscribe) -> io::Result<bool> {
         conn.on_lag = wanted.on_lag;
         conn.may_lag = self.shared.limits.max_lag;
@@ -270,7 +270,7 @@ impl FeedHub {
         }
     }
 
-    /// Handles a command in rkyv, whose type the registry checks. An invalid one is answered in JSON.
+    /// Validates and handles an rkyv-encoded command from a subscriber. An invalid command gets a reply in JSON.
     fn command(&mut self, conn: &mut SubscriberConnection, bytes: &[u8]) -> io::Result<()> {
         let shared = self.shared.clone();
         let pool = shared.forms.encoder.pool();
@@ -353,8 +353,8 @@ impl FeedHub {
     }
 }
 
-/// Limits the kernel's memory and retransmission time for a subscriber. By default it may buffer megabytes for one that does not read, and
-/// retransmit for a quarter of an hour to one that is gone.
+/// Limits the send buffer and the TCP retransmission time of a subscriber's socket. By default, the kernel may buffer megabytes for a peer
+/// that does not read, and retransmit for 15 minutes to a dead peer.
 fn bound_kernel(stream: &StdTcpStream, limits: &FeedLimits) -> io::Result<()> {
     rustix::net::sockopt::set_socket_send_buffer_size(stream, SEND_BUFFER_BYTES)?;
     crate::sys::set_user_timeout(stream, limits.heartbeat.saturating_add(limits.pong_timeout))

@@ -19,7 +19,7 @@ use crate::clock::{now_ms, now_us};
 /// The node's statistics expire after this time, in milliseconds.
 const STATS_TTL_MS: u32 = 10_000;
 
-/// The ring with its encodings, the seats and the counters.
+/// The feed's shared state: the ring buffer of events, the encoder, the subscriber limits and the counters.
 #[derive(Debug)]
 pub(super) struct FeedState {
     pub(super) node: String,
@@ -32,12 +32,12 @@ pub(super) struct FeedState {
     /// The node's newest statistics. Older ones are not kept.
     pub(super) stats: Mutex<Option<Arc<EventSlot>>>,
     pub(super) stats_version: AtomicU64,
-    /// Notifies event streams, which read the ring themselves, of each event.
+    /// Signals each new event to the server-sent event streams, which then read the ring buffer directly.
     pub(super) head: watch::Sender<u64>,
     pub(super) waker: mio::Waker,
     pub(super) woken: AtomicBool,
     pub(super) stopping: AtomicBool,
-    /// New subscribers that wait for the hub to add them. `None` once the hub has ended.
+    /// New subscribers waiting for the feed's thread to add them. `None` once that thread has ended.
     pub(super) joining: Mutex<Option<Vec<JoiningSubscriber>>>,
     pub(super) seats: Arc<SubscriberSeats>,
     pub(super) counts: FeedCounters,
@@ -74,7 +74,7 @@ impl FeedState {
         self.announce(offset);
     }
 
-    /// Appends a request. The first watcher that reads it encodes it, so the network thread does not.
+    /// Appends a request event without encoding it. Encoding is deferred to the first reader, to keep that work off the network thread.
     pub(super) fn publish_request(&self, event: RequestEvent) {
         let request =
             Box::new(FinishedRequest { timestamp: now_ms(), node: self.node.clone(), event });

@@ -11,12 +11,12 @@ use super::filter::Filter;
 use super::seats::{FeedPermit, SubscriberSeat};
 use super::watchers::RequestWatcher;
 
-/// An upgraded connection with the result of the negotiation.
+/// A connection that was upgraded to a WebSocket, with its negotiated options.
 #[derive(Debug)]
 pub struct Subscriber {
     /// The socket.
     pub stream: StdTcpStream,
-    /// Bytes that were read beyond the request.
+    /// Bytes already read from the socket after the end of the upgrade request.
     pub unread: Bytes,
     /// Encoding and compression.
     pub agreed: Agreed,
@@ -30,12 +30,12 @@ pub struct Subscriber {
 pub(super) struct JoiningSubscriber {
     pub(super) subscriber: Subscriber,
     pub(super) filter: Filter,
-    /// The offset of the next event when the seat was reserved. The subscriber gets all events from there on.
+    /// The feed's next offset at the time the subscriber was admitted. The subscriber gets all events from that offset on.
     pub(super) since: u64,
     pub(super) seat: SubscriberSeat,
 }
 
-/// A seat that was reserved for a subscriber before its connection was upgraded.
+/// Capacity reserved for one subscriber before its connection is upgraded to a WebSocket.
 #[derive(Debug)]
 pub struct Reserved {
     pub(super) filter: Filter,
@@ -49,12 +49,12 @@ impl Reserved {
         self.since
     }
 
-    /// Sets the permit of the subscriber's token, so that it is disconnected when the token is withdrawn.
+    /// Ties the subscriber to its token, so that the subscriber is disconnected when the token is revoked.
     pub(crate) fn set_permit(&mut self, permit: Option<FeedPermit>) {
         self.seat.permit = permit;
     }
 
-    /// Keeps a watcher of requests for as long as the subscriber has its seat.
+    /// Keeps `watcher` registered for as long as the subscriber is connected.
     pub(crate) fn keep(&mut self, watcher: Option<RequestWatcher>) {
         self.seat.watcher = watcher.map(Box::new);
     }

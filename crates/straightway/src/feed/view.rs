@@ -16,7 +16,7 @@ pub(super) struct RingView {
 }
 
 impl RingView {
-    /// Takes over the changes of the ring. Returns whether there were any.
+    /// Updates this view to match `ring`. Returns whether anything changed.
     pub(super) fn catch_up(&mut self, ring: &EventRing) -> bool {
         let oldest = ring.oldest();
         let next = ring.next();
@@ -66,8 +66,8 @@ impl RingView {
 pub(super) struct FilterTable {
     by_value: HashMap<Filter, u32>,
     entries: HashMap<u32, SharedFilter>,
-    /// The number for the next new filter. Numbers are never reused, because bursts that were made for a removed filter must not be sent to
-    /// subscribers with another one.
+    /// The ID for the next new filter. IDs are never reused, because an event batch cached for a removed filter must not reach the
+    /// subscribers of a different filter.
     next: u32,
 }
 
@@ -135,7 +135,7 @@ impl FilterTable {
         }
     }
 
-    /// Drops the verdicts on events that are no longer kept.
+    /// Drops the cached filter results for events before the offset `oldest`.
     pub(super) fn forget_before(&mut self, oldest: u64) {
         for entry in self.entries.values_mut().filter(|entry| !entry.verdicts.is_empty()) {
             while entry.from < oldest && entry.verdicts.pop_front().is_some() {

@@ -6,18 +6,18 @@ use parking_lot::RwLock;
 
 use super::request::{RequestEvent, RequestFilter};
 
-/// Most watchers at a time. A request is compared with the filter of each.
+/// Maximum number of clients that watch requests at once. Every request is checked against each watcher's filter.
 const MAX_WATCHERS: usize = 64;
 
 /// The filters of all watchers.
 #[derive(Debug, Default)]
 pub(super) struct RequestWatchers {
-    /// The length of `filters`, which every request reads.
+    /// A copy of the length of `filters`, so that every request can check for watchers without locking.
     count: AtomicUsize,
     filters: RwLock<Vec<RequestFilter>>,
 }
 
-/// One watcher. The requests that it wants are published until it is dropped.
+/// The registration of a client that watches requests. Requests that match its filter are published until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct RequestWatcher {
     watchers: Arc<RequestWatchers>,
@@ -29,7 +29,7 @@ impl RequestWatchers {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Adds a watcher. `None`: the limit is reached.
+    /// Adds a watcher. `None` if the limit is reached.
     pub(super) fn add(self: &Arc<Self>, filter: &RequestFilter) -> Option<RequestWatcher> {
         let mut filters = self.filters.write();
         if filters.len() == MAX_WATCHERS {

@@ -13,21 +13,21 @@ use crate::objects::MissingMember;
 use crate::state::NodeState;
 use crate::state::catalogue::NameRow;
 
-/// Rows in an answer if the request has no `limit`.
+/// Number of rows in a response if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 50;
 const MAX_LIMIT: usize = 1000;
-/// Longest wait for the requests of other visitors.
+/// How long a catalogue request may wait for earlier catalogue requests to finish.
 const TURN_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// One page of the answer to `/api/catalogue`.
+/// One page of the response to `/api/catalogue`.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct CataloguePage {
     names: Vec<NameRow>,
-    /// The number of names on all pages.
+    /// The number of matching artifact names, over all pages.
     total: usize,
-    /// The number of versions of the names on all pages.
+    /// The number of versions of the matching artifacts, over all pages.
     versions: usize,
-    /// How many names of each kind the search finds, whichever kind is chosen.
+    /// The number of search matches per mirror kind, ignoring the request's filter by kind.
     kinds: BTreeMap<&'static str, usize>,
     missing_members: Vec<MissingMember>,
 }

@@ -19,18 +19,18 @@ use crate::http::problem::Problem;
 use crate::mirror_list::ListedMirror;
 use crate::state::NodeState;
 
-/// Limits the model cards that are read at a time.
+/// Limits how many model cards are read concurrently.
 static CARDS: Semaphore = Semaphore::const_new(2);
 /// How long to wait for a model card before answering without it. The member that stores the card may be down.
 const CARD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The answer to `/api/catalogue/version`.
+/// The response to `/api/catalogue/version`.
 #[derive(Debug, Serialize)]
 pub(super) struct VersionDetails {
     holds: Vec<HoldSummary>,
     mirror: Option<ListedMirror>,
     card: Option<ModelCard>,
-    /// Whether the card is left out because the request lacks the right to it.
+    /// Whether the model card is omitted because the request is not authorized to read it.
     card_needs_token: bool,
 }
 
@@ -84,7 +84,7 @@ pub(super) async fn answer(
     Ok(details)
 }
 
-/// Whether the node's rules let this token read the card and the description from any network.
+/// Whether a request with these `headers` may read the model's card and description, regardless of the client's network address.
 fn may_read(node: &NodeState, headers: &HeaderMap, model: &Artifact) -> bool {
     let settings = &model.route.settings;
     let repository = &model.name.repository;

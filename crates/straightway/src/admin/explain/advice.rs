@@ -5,13 +5,14 @@ use straightway_proxy::route::{FieldChanges, OriginAddress};
 use straightway_proxy::{Reason, Route};
 
 const MIB: u64 = 1 << 20;
-/// The advised cache is this many times as large as the object, which leaves room for others.
+/// The recommended cache size, as a multiple of the object's size. The factor leaves room for other objects.
 const SIZE_PER_OBJECT: u64 = 4;
 const FOR_ALL: &str = "All clients then get the same response, also one that was fetched with a cookie or an API key, so do this only for \
                        paths that are the same for all users.";
-/// A caution for an advised path pattern: `/a*` also matches `/account`, which may be personal.
+/// A warning appended to a suggested path pattern, because `/a*` also matches `/account`, which may have personal content.
 const STAR: &str = " Check what else its path takes: the star stands for any text without a slash.";
-/// The advised response header for a lifetime. It overrides `Cache-Control` and `Expires` for the node alone.
+/// The suggested setting that gives responses a freshness lifetime. `CDN-Cache-Control` overrides `Cache-Control` and `Expires` only for
+/// the node, not for its clients.
 const LIFETIME: &str = "cdn-cache-control = \"max-age=600\"";
 
 /// The changes by which an operator can turn a request into a hit.
@@ -19,15 +20,15 @@ const LIFETIME: &str = "cdn-cache-control = \"max-age=600\"";
 pub(super) struct Advice {
     #[serde(rename = "advice")]
     pub(super) sentences: Vec<String>,
-    /// The advised flags of `serve`.
+    /// The suggested flags for `straightway serve`.
     pub(super) flags: Option<String>,
-    /// The advised line for the route's `[[route]]` table.
+    /// The suggested line for the route's `[[route]]` table.
     pub(super) setting: Option<String>,
-    /// The advised `[[route]]` table, for a route that has none.
+    /// A suggested `[[route]]` table, if the configuration file has no table for the route yet.
     pub(super) table: Option<String>,
 }
 
-/// The advice for a request with this finding. `path` is the path that the client requested.
+/// Builds the advice from `finding`, the diagnosis of how the cache treats a request. `path` is the path that the client requested.
 pub(super) fn of(finding: &RequestFinding, route: &Route, path: &str) -> Advice {
     let mut advisor = Advisor { finding, route, path, advice: Advice::default() };
     if finding.is_evicted() {
@@ -180,7 +181,7 @@ impl Advisor<'_> {
         }
     }
 
-    /// Advises a line in the route's table.
+    /// Suggests adding the line `setting` to the route's `[[route]]` table.
     fn set(&mut self, setting: &str) {
         self.say(format!(
             "Set {setting} in the [[route]] in straightway.toml, and run straightway reload."
@@ -222,7 +223,7 @@ impl Advisor<'_> {
     }
 }
 
-/// The advice for a reason that no single setting removes.
+/// Returns general advice for a cause of cache misses that no single setting can fix.
 fn remark(reason: Reason) -> &'static str {
     match reason {
         Reason::NotYetStored => {
@@ -257,7 +258,7 @@ fn remark(reason: Reason) -> &'static str {
     }
 }
 
-/// A size as it is typed, rounded up.
+/// Formats a size in the syntax of command-line flags, rounded up.
 fn size_text(bytes: u64) -> String {
     match bytes.div_ceil(MIB) {
         mebibytes @ ..10_240 => format!("{mebibytes}MiB"),

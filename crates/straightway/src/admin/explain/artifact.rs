@@ -8,7 +8,7 @@ use crate::http::problem::Problem;
 use crate::shown::counted;
 use crate::state::NodeState;
 
-/// The state of a named artifact, and the file that is explained on its behalf.
+/// The result of looking up an artifact name for `explain`: the artifact's state, and one of its files to explain.
 pub(super) struct NameFinding {
     /// The path or URL of the file to explain.
     pub(super) target: String,

@@ -26,11 +26,11 @@ use crate::objects::names::is_url;
 use crate::shown::redacted_key;
 use crate::state::NodeState;
 
-/// The answer to `/api/explain`.
+/// The response to `/api/explain`.
 #[derive(Debug, Serialize)]
 pub(super) struct Explanation {
     url: String,
-    /// The name of the route that takes the request. `None`: the request is for the node's own objects.
+    /// The name of the route that matches the request. `None` if the request is for an object stored directly on the node.
     route: Option<String>,
     key: String,
     result: Served,
@@ -161,7 +161,7 @@ async fn of_own_object(node: &NodeState, typed: &str) -> Result<Explanation, Pro
     })
 }
 
-/// The path and query of a URL or a path.
+/// Extracts the path and query, with a leading slash, from a URL or path that the user entered.
 fn target_in(typed: &str) -> String {
     let rest = match typed.split_once("://").filter(|_| is_url(typed)) {
         Some((_, rest)) => rest.split_once('/').map_or("", |(_, rest)| rest),

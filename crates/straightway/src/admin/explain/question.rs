@@ -6,12 +6,12 @@ use straightway_proxy::key::{KeyForm, ResponseKey};
 use crate::admin::query::{bad, parameters, unknown};
 use crate::http::problem::Problem;
 
-/// Most header fields of the request to explain.
+/// Maximum number of header fields of the request to explain.
 const MAX_FIELDS: usize = 100;
 
 #[derive(Debug)]
 pub(super) struct ExplainRequest {
-    /// A path, a client's URL or a key, without the fragment of a URL.
+    /// The path, URL or key that the user wants explained. A URL's fragment has been removed.
     pub(super) typed: String,
     /// The host by which the operator reaches the node.
     pub(super) host: String,
@@ -53,7 +53,7 @@ impl ExplainRequest {
     }
 }
 
-/// Reads `Name: value`. The message does not repeat the text, which may hold a password.
+/// Parses a `Name: value` header line. The error message does not quote the line, which may contain a password.
 pub(crate) fn field(line: &str) -> Result<(HeaderName, HeaderValue), &'static str> {
     let parsed = line.split_once(':').and_then(|(name, value)| {
         Some((name.trim().parse().ok()?, HeaderValue::from_str(value.trim()).ok()?))

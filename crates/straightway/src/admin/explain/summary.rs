@@ -72,7 +72,7 @@ fn refusal(last: &UnstoredResponse, max_object: u64) -> String {
     format!("The last response, {ago} ago, was not stored, because {why}.{since}")
 }
 
-/// The clause that explains a reason after the word "because".
+/// Describes `reason` as a clause that can follow the word "because".
 fn cause(reason: Reason) -> &'static str {
     match reason {
         Reason::NotYetStored => "nothing is stored for this URL",

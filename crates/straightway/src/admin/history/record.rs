@@ -23,7 +23,7 @@ impl From<RoutingStats> for CounterRecord {
 }
 
 impl CounterRecord {
-    /// The growth of the counters of each origin that was asked since an earlier record.
+    /// Returns the increase of each origin's counters since `before`. Omits origins that received no requests.
     pub(super) fn origins_since(&self, before: &Self) -> BTreeMap<String, Value> {
         let grown = self.origins.iter().map(|origin| {
             let earlier = before.origins.iter().find(|earlier| earlier.origin == origin.origin);
@@ -33,7 +33,7 @@ impl CounterRecord {
         asked.map(|stats| (stats.origin.clone(), origin(&stats))).collect()
     }
 
-    /// The growth of each route's counters since an earlier record. Counters that have not grown are left out.
+    /// The increase of each route's counters since an earlier record. Counters that have not grown are left out.
     pub(super) fn routes_since(&self, before: &Self) -> BTreeMap<String, Value> {
         let none = RouteCounts::default();
         let grown = self.routes.iter().map(|(name, counts)| {

@@ -5,10 +5,10 @@ use crate::counters::{
 };
 use crate::served::Served;
 
-/// A counter whose history is kept, and where it comes from.
+/// A counter whose history is recorded: its name, and a function that reads it from a snapshot.
 type Column = (&'static str, fn(&StatsSnapshot) -> u64);
 
-/// The counters whose history is kept. Requests behind routes follow by result, under the names of [`Served`].
+/// The counters whose history is recorded. In a sample, they are followed by one request counter per cache result ([`Served`]).
 const COLUMNS: [Column; 14] = [
     ("requests", |now| now.http.requests_total()),
     ("server_errors", server_errors),
@@ -47,8 +47,8 @@ fn of_origins(now: &StatsSnapshot, read: fn(&OriginStats) -> u64) -> u64 {
     now.routes.served.origins.iter().map(read).sum()
 }
 
-/// Counters at one moment, or their increase between two moments: the columns, the results, and the histograms of the latency of answers
-/// and of origins.
+/// Counter values at one moment, or their increase between two moments. The array holds [`COLUMNS`], the requests per cache result, and the
+/// latency histograms for responses and for origins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CounterValues([u64; WIDTH]);
 
@@ -77,7 +77,7 @@ impl CounterValues {
         figures
     }
 
-    /// The growth of the counters since an earlier moment.
+    /// The increase of the counters since an earlier moment.
     pub(super) fn since(&self, earlier: &Self) -> Self {
         let mut grown = self.clone();
         for (figure, before) in grown.0.iter_mut().zip(&earlier.0) {
@@ -86,14 +86,14 @@ impl CounterValues {
         grown
     }
 
-    /// Adds the growth in another period.
+    /// Adds the increase in another period.
     pub(super) fn add(&mut self, other: &Self) {
         for (sum, grown) in self.0.iter_mut().zip(&other.0) {
             *sum += grown;
         }
     }
 
-    /// The figures under their names, with quantiles in place of the histograms.
+    /// Returns the values as `(name, value)` pairs, with each histogram reduced to quantiles.
     pub(super) fn named(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let names = COLUMNS.iter().map(|(name, _)| *name).chain(Served::ALL.map(Served::name));
         let latency = &self.0[LATENCY..ORIGIN_LATENCY];
@@ -110,7 +110,7 @@ impl CounterValues {
 
 #[cfg(test)]
 impl CounterValues {
-    /// The figures of a node that counted only requests.
+    /// Creates test values in which only the requests are counted.
     pub(super) fn counted(requests: u64) -> Self {
         let mut figures = Self::default();
         figures.0[0] = requests;

@@ -8,7 +8,7 @@ use super::stat::{self, Kind, Stat, counts};
 use crate::counters::{RouteCounts, ServedStats};
 use crate::served::Served;
 
-/// Counts, each with the value of its label.
+/// The `(label value, count)` pairs of one metric.
 type Labelled = Vec<(&'static str, u64)>;
 
 /// The statistics of the routes that share one name, at one moment.
@@ -18,19 +18,19 @@ pub(in crate::admin) struct NamedRoute {
     pub(in crate::admin) name: Arc<str>,
     is_mirror: bool,
     is_offline: bool,
-    /// The origins of these routes, named as in the statistics of origins.
+    /// The addresses of these routes' origins, spelled as in the per-origin statistics.
     origins: Vec<String>,
     pub(in crate::admin) counts: RouteCounts,
 }
 
-/// A counter that each route has, with one more label.
+/// A per-route counter that is broken down by a second label, such as the cache result.
 pub(in crate::admin) struct RouteMetric {
     pub(in crate::admin) stats: &'static [Stat<u64>],
     pub(in crate::admin) label: &'static str,
     pub(in crate::admin) read: fn(&RouteCounts) -> Labelled,
 }
 
-/// The counters of each route: group `routes.by_route`, then the route's name.
+/// The per-route counters, under `routes.by_route.NAME` in `/api/stats`.
 pub(in crate::admin) const FAMILIES: [RouteMetric; 3] = [
     RouteMetric {
         stats: stats! { Counter requests "" "Requests behind one route, by result." |count| *count; },
@@ -49,7 +49,7 @@ pub(in crate::admin) const FAMILIES: [RouteMetric; 3] = [
     },
 ];
 
-/// The statistics of the routes to origins, with one entry for each route name that has its own counters.
+/// Collects the statistics of the routes that have an origin. Returns one entry per route name that is counted separately.
 pub(in crate::admin) fn named(routes: &Routes, served: &ServedStats) -> Vec<NamedRoute> {
     let mut named: Vec<NamedRoute> = Vec::new();
     for route in routes.iter().filter(|route| !route.settings.origins.is_empty()) {
@@ -85,7 +85,7 @@ impl NamedRoute {
     }
 }
 
-/// Responses that were no fresh hits, by reason.
+/// Counts of the responses that were not fresh cache hits, by reason.
 pub(in crate::admin) fn reasons(counts: &RouteCounts) -> Labelled {
     Reason::ALL.map(Reason::name).into_iter().zip(counts.reasons).collect()
 }

@@ -7,7 +7,7 @@ use straightway_cache::{CacheStats, MemoryStats, Presence, ZeroCopyManager, Zero
 use super::stat::{Kind, Stat};
 use crate::storage::KeepRoom;
 
-/// Statistics of the cache: group `cache`.
+/// Statistics of the cache, under `cache` in `/api/stats`.
 pub const CACHE: &[Stat<CacheStats>] = stats! {
     Gauge objects "" "Objects in the index. The head and each slice of a large response count as one each." |s| s.objects;
     Gauge bytes "bytes" "Bytes of live extents, headers included." |s| s.bytes;
@@ -29,7 +29,7 @@ pub const CACHE: &[Stat<CacheStats>] = stats! {
     Counter scrubbed_bytes "bytes" "Bytes that were read only to verify them: by the scrubber of kept files, for `--scrub-rate`, and for imports." |s| s.scrubbed_bytes;
 };
 
-/// Evictions by reason: group `cache`, then `evicted`, then the reason.
+/// Eviction counts, under `cache.evicted.REASON` in `/api/stats`.
 pub const EVICTED: &[Stat<u64>] = stats! {
     Counter evicted "" "Objects dropped to make room, by reason: `space` in the file, or `index_memory`, the limit of the index." |count| *count;
 };
@@ -45,12 +45,12 @@ pub const CACHE_FILE: &[Stat<Presence>] = stats! {
     Gauge file_in_place "" "Whether the cache file is still at its path, with its full length; 0: it was deleted, replaced or truncated, and `/health/ready` says what to do." |found| u64::from(*found == Presence::InPlace);
 };
 
-/// The state of the kept files.
+/// Statistics of the kept files, which are protected from eviction.
 #[derive(Debug)]
 pub(in crate::admin) struct KeepStats {
     pub(super) room: KeepRoom,
     pub(super) losses: Vec<KeepLoss>,
-    /// How many keeps lack replicas.
+    /// The number of keeps (sets of files protected from eviction) that have too few replicas.
     pub(super) short_keeps: usize,
     pub(super) oldest_check: Duration,
 }
@@ -65,7 +65,7 @@ pub(in crate::admin) const KEEPS: &[Stat<KeepStats>] = stats! {
     Gauge kept_check_age_seconds "seconds" "Age of the oldest check of this node's kept files. The scrubber reads each one back from the disk every two weeks." |keeps| keeps.oldest_check.as_secs();
 };
 
-/// Statistics of the memory for the bodies of large objects: group `memory`.
+/// Statistics of the memory for the bodies of large objects, under `memory` in `/api/stats`.
 pub(in crate::admin) const MEMORY: &[Stat<MemoryStats>] = stats! {
     Gauge setting "bytes" "The most memory for the bodies of large objects: `--memory`, or its default." |s| s.setting;
     Gauge limit "bytes" "The part of the setting that they may take now; less while the system is short of memory." |s| s.limit;
@@ -75,7 +75,7 @@ pub(in crate::admin) const MEMORY: &[Stat<MemoryStats>] = stats! {
     Counter miss_bytes "bytes" "Bytes that were read from the disk into it for a reader." |s| s.bytes_from_disk;
 };
 
-/// Statistics of the methods by which stored bytes are sent: group `zero_copy`.
+/// Statistics of the methods by which stored bytes are sent, under `zero_copy` in `/api/stats`.
 pub const ZERO_COPY: &[Stat<ZeroCopyStats>] = stats! {
     Counter mmap_reads "" "Reads answered by a slice of the mapping or of a frame." |s| s.mmap_reads;
     Counter mmap_bytes "bytes" "Bytes of those reads." |s| s.mmap_bytes;

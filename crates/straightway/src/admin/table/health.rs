@@ -2,12 +2,12 @@
 use super::stat::{self, Kind, Stat};
 use crate::admin::health::{self, Health};
 
-/// Statistics of the node's health: group `health`.
+/// Statistics of the node's health, under `health` in `/api/stats`.
 pub(in crate::admin) const HEALTH: &[Stat<Health>] = stats! {
     Gauge status "" "Health status: 0 is `ok`, 1 `degraded`, 2 `failing`." |health| health.status() as u64;
 };
 
-/// Reasons for the health status, by kind.
+/// The metric that counts the node's health problems, labelled by kind.
 pub(in crate::admin) const REASONS: Stat<u64> = Stat {
     name: "reasons",
     unit: "",
@@ -16,7 +16,7 @@ pub(in crate::admin) const REASONS: Stat<u64> = Stat {
     read: |count| *count,
 };
 
-/// The number of reasons of each kind.
+/// Counts the node's health problems by kind.
 pub(in crate::admin) fn reasons(health: &Health) -> [(String, u64); health::ReasonKind::ALL.len()] {
     health::ReasonKind::ALL.map(|(kind, name)| {
         let count = health.reasons.iter().filter(|reason| reason.kind == kind).count();

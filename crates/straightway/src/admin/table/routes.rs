@@ -21,10 +21,10 @@ pub(in crate::admin) struct RoutingStats {
     pub(in crate::admin) by_route: Vec<NamedRoute>,
 }
 
-/// Requests and sent bytes of one result.
+/// `(requests, bytes sent)` for one cache result, such as hit or miss.
 pub(in crate::admin) type ResultCounts = (u64, u64);
 
-/// Statistics of all routes together: group `routes`.
+/// Statistics of all routes together, under `routes` in `/api/stats`.
 pub(in crate::admin) const ROUTES: &[Stat<RoutingStats>] = stats! {
     Gauge configured "" "Routes that the node has." |s| s.configured as u64;
     Counter wrong_digests "" "Files of mirrors that did not have the digest that their origin promised, and were discarded." |s| s.wrong_digests;
@@ -32,19 +32,19 @@ pub(in crate::admin) const ROUTES: &[Stat<RoutingStats>] = stats! {
     Gauge background_tasks "" "Requests to origins that no client waits for, such as revalidations and the lists that mirrors fetch." |s| s.background_tasks as u64;
 };
 
-/// Statistics for each result, such as a hit: group `routes`, then the statistic's name, then the result.
+/// Statistics per cache result, such as hit or miss, under `routes.STATISTIC.RESULT` in `/api/stats`.
 pub(in crate::admin) const RESULT: &[Stat<ResultCounts>] = stats! {
     Counter requests "" "Requests behind routes, by result: `hit`, `stale`, `revalidated`, `miss`, `joined` (answered by the request of another client), `bypass` (not cacheable) or `failed` (no origin answered)." |(requests, _)| *requests;
     Counter sent_bytes "bytes" "Bytes sent to their clients, headers included, by result." |(_, bytes)| *bytes;
 };
 
-/// Statistics for each reason why a request was no hit: group `routes`, then the statistic's name, then the reason.
+/// Statistics per reason why a request was not a cache hit, under `routes.STATISTIC.REASON` in `/api/stats`.
 pub(in crate::admin) const BY_REASON: &[Stat<u64>] = stats! {
     Counter reasons "" "Responses behind routes that were no fresh hits, by the reason that `Cache-Status` names." |count| *count;
 };
 
-/// Statistics of one origin: group `routes.origins`, then its address. A node tells about 30 of them apart; further ones are
-/// `other`.
+/// Statistics of one origin, under `routes.origins.ADDRESS` in `/api/stats`. About 30 origins are counted separately, and the rest together
+/// as `other`.
 pub(in crate::admin) const ORIGIN: &[Stat<OriginStats>] = stats! {
     Counter requests "" "Requests to the origin, including those that got no response." |s| s.requests;
     Counter received_bytes "bytes" "Body bytes of its responses." |s| s.received_bytes;
@@ -78,7 +78,7 @@ impl RoutingStats {
         Served::ALL.into_iter().map(|how| how.name().to_owned()).zip(counts).collect()
     }
 
-    /// The part `routes` of `/api/stats`.
+    /// Builds the `routes` section of `/api/stats`.
     pub(super) fn to_json(&self) -> Value {
         let mut document = group(ROUTES, self);
         let results = self.results();

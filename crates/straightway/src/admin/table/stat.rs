@@ -29,7 +29,7 @@ pub(super) fn group<S>(table: &[Stat<S>], stats: &S) -> Map<String, Value> {
     table.iter().map(|stat| (stat.name.to_owned(), Value::from((stat.read)(stats)))).collect()
 }
 
-/// How often something happened, by reason.
+/// Converts `(reason, count)` pairs to a JSON object.
 pub(super) fn counts(counts: &[(&'static str, u64)]) -> Value {
     counts.iter().map(|(why, count)| ((*why).to_owned(), Value::from(*count))).collect()
 }
@@ -38,8 +38,8 @@ pub(super) fn rows<S>(out: &mut String, prefix: &str, path: &str, table: &[Stat<
     rows_by(out, prefix, path, "", table);
 }
 
-/// Appends a Markdown row for each statistic of `table`. `by` ends the JSON path of a statistic with several values, and is otherwise
-/// empty.
+/// Appends a Markdown row for each statistic in `table`. The row shows the JSON path `{path}.{name}.{by}`, where `by` stands for the
+/// statistic's label. Pass an empty `by` for statistics without a label.
 pub(super) fn rows_by<S>(out: &mut String, prefix: &str, path: &str, by: &str, table: &[Stat<S>]) {
     let dot = if by.is_empty() { "" } else { "." };
     for Stat { name, unit, kind, help, .. } in table {

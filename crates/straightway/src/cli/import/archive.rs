@@ -54,8 +54,8 @@ fn read_head(path: &Path, mut input: impl Read) -> Result<BundleContents, Source
     }
 }
 
-/// Opens a bundle in a pipe. One from `export` is streamed. Any other archive may have its index at the end, so it is copied to a temporary
-/// file.
+/// Opens a bundle that is read from a pipe. A bundle written by `export` is streamed. Any other archive may have its index at the end, so
+/// it is first copied to a temporary file.
 fn open_pipe(path: &Path, mut pipe: Box<dyn Read + Send>) -> Result<BundleSource, SourceError> {
     let first = read_up_to(&mut pipe, 512).map_err(unreadable(path))?;
     let is_export = first == first_block();

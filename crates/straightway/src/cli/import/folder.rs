@@ -9,7 +9,7 @@ use super::scan::{FolderScan, document, len_of};
 use super::source::{BundleSource, SourceError, check_blobs};
 use super::{hub_cache, own_model};
 
-/// Opens a folder as a bundle. With `name`, the folder becomes an own model of that name.
+/// Opens a folder as a bundle. If `name` is given (`--as`), the folder is imported as a user-supplied model with that name.
 pub(super) fn open(
     folder: &Path,
     name: Option<String>,

@@ -13,15 +13,15 @@ use super::scan::{FolderScan, FoundFile, children, document, name_of};
 use super::source::{BundleSource, SourceError, unreadable};
 
 const KIND: RecordKind = RecordKind::HuggingFace;
-/// Files in one manifest, so that it stays below its limit.
+/// Maximum number of files per bundle manifest, which keeps the manifest below its size limit.
 const FILES_AT_ONCE: usize = 10_000;
 /// Names of files that file managers leave behind.
 const IGNORED: [&str; 3] = [".DS_Store", "Thumbs.db", "desktop.ini"];
 
-/// A commit with the files that its list names, and the files that the cache has of it.
+/// One commit in a Hugging Face cache folder: a record with the commit's file list, and the files actually found on disk.
 type Snapshot = (ArtifactRecord, Vec<FoundFile>);
 
-/// `trees/COMMIT.json`, in which newer clients store the list of a commit.
+/// The content of `trees/COMMIT.json`, in which newer Hugging Face clients store a commit's file list.
 #[derive(Deserialize)]
 struct CachedTree {
     files: BTreeMap<String, TreeEntry>,
@@ -84,7 +84,8 @@ pub(super) fn open(
     scan.bundle(folder, models)
 }
 
-/// The folder and the name of each repository in `HF_HOME`, `HF_HUB_CACHE` or the folder of one repository.
+/// Finds the cached repositories and returns each one's path and name. `folder` may be `HF_HOME`, `HF_HUB_CACHE` or a single repository's
+/// folder.
 pub(super) fn repositories(folder: &Path) -> Result<Vec<(PathBuf, String)>, SourceError> {
     let top = folder.canonicalize().map_err(unreadable(folder))?;
     let below = |path: &Path| children(path).map_err(unreadable(path));
@@ -163,7 +164,7 @@ fn refs(
     Ok(all)
 }
 
-/// All files of a snapshot's commit by their names, if the client has stored a usable list.
+/// Reads the complete file list of a snapshot's commit, keyed by file name. `None` if the client has not cached a usable list.
 fn tree(folder: &Path, snapshot: &Path) -> Option<BTreeMap<String, RecordedFile>> {
     let path = folder.join("trees").join(format!("{}.json", name_of(snapshot)));
     let CachedTree { files } = serde_json::from_slice(&document(&path).ok()??).ok()?;
@@ -196,7 +197,7 @@ fn digest_in(digits: &str) -> Option<Digest> {
         .find_map(|algorithm| Digest::from_hex(algorithm, digits))
 }
 
-/// The repository of a folder such as `models--ORG--NAME`.
+/// Derives the repository name from a cache folder's name: `models--ORG--NAME` gives `ORG/NAME`.
 fn repository_of(folder: &Path) -> Option<String> {
     let (kind, name) = name_of(folder).split_once("--")?;
     let name = name.replacen("--", "/", 1);

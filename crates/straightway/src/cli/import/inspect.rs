@@ -13,9 +13,10 @@ use super::weights::{BYTE_ORDER_MARK, StatedLength, shards_in, stated_length};
 /// The beginning of a Git LFS pointer, which a clone without Git LFS has in place of a large file.
 const POINTER: &[u8] = b"version https://git-lfs.github.com/spec/";
 const MAX_POINTER_BYTES: u64 = 1024;
-/// The first bytes of a zip archive, the format of a PyTorch checkpoint. A comment of 64 KiB may follow the archive's end record.
+/// The magic bytes at the start of a zip archive, which is the format of a PyTorch checkpoint.
 const ZIP_START: &[u8] = b"PK\x03\x04";
 const ZIP_END: &[u8] = b"PK\x05\x06";
+/// Maximum size of the end record of a zip archive, including the comment of up to 64 KiB that may follow it.
 const MAX_ZIP_END_BYTES: u64 = 22 + 0xffff;
 /// The first byte of a pickle, the format of a checkpoint before PyTorch 1.6.
 const PICKLE_START: &[u8] = b"\x80";
@@ -24,19 +25,20 @@ const WEIGHT_EXTENSIONS: &str =
 /// Name prefixes of the files that a trainer saves beside the weights, in the same formats.
 const TRAINING_STATE: [&str; 5] =
     ["training_args", "optimizer", "scheduler", "scaler", "rng_state"];
-/// Most files that a refusal names.
+/// Maximum number of files listed in the error message for a broken model.
 const MAX_NAMED: usize = 200;
 
 /// The length of each file, by its name in the model.
 pub(super) type FileLengths = BTreeMap<String, u64>;
 
-/// What is wrong with a file. The text completes a sentence that begins with its name.
+/// A problem with a model file. The message is printed after the file's name, as in "NAME cannot be read".
 enum Finding {
     /// No client can load the model.
     Fault(String),
-    /// The file does not have the form that its name promises. That is a fault only in a shard of an index.
+    /// The content does not match the file's extension, or is unreadable. This is an error if a weight index lists the file as a shard, and
+    /// otherwise a warning.
     Doubt(String),
-    /// The file seems truncated. That counts as a `Doubt`, and also as a fault if no sound weights lie beside the file.
+    /// The file seems truncated. Treated like `Doubt`, but is also an error if the same folder has no valid weights.
     Cut(String),
 }
 
@@ -44,11 +46,11 @@ struct Inspection<'a> {
     folder: &'a Path,
     files: &'a FileLengths,
     findings: BTreeMap<String, Finding>,
-    /// The files that an index names.
+    /// The weight shards listed in index files such as `model.safetensors.index.json`.
     shards: BTreeSet<String>,
 }
 
-/// Refuses a broken model. Otherwise it returns the warnings.
+/// Checks a model's files. Returns an error if the model is broken, and otherwise any warnings.
 pub(super) fn inspect(folder: &Path, files: &FileLengths) -> Result<Vec<String>, SourceError> {
     let judged = files.iter().filter_map(|(name, len)| {
         let unread = |error: io::Error| Some(Finding::Doubt(format!("cannot be read ({error})")));
@@ -70,7 +72,7 @@ pub(super) fn is_hidden(name: &str) -> bool {
 }
 
 impl Inspection<'_> {
-    /// Notes the shards of a file such as `model.safetensors.index.json` or `model.bin.index.fp16.json`.
+    /// Records the shards listed in an index file such as `model.safetensors.index.json` or `model.bin.index.fp16.json`.
     fn read_index(&mut self, name: &str) {
         let Some((stem, _)) = name.rsplit_once(".index.") else { return };
         if extension(name) != "json" || self.findings.contains_key(name) {
@@ -106,7 +108,8 @@ impl Inspection<'_> {
         self.shards.extend(shards);
     }
 
-    /// Whether clients pass over an index. A download of `*.json` and `*.safetensors` leaves such indexes behind.
+    /// Whether valid safetensors weights exist that clients load instead of the shards listed in `index`. Downloading only `*.json` and
+    /// `*.safetensors` leaves such unused index files behind.
     fn has_preferred_weights(&self, index: &str, stem: &str) -> bool {
         if index.ends_with(".safetensors.index.json") {
             return self.is_sound_safetensors(stem);
@@ -132,7 +135,7 @@ impl Inspection<'_> {
         }
     }
 
-    /// Notes each configuration of a model that has no weights in or below its folder.
+    /// Reports each model configuration file that has no weight files in or below its folder.
     fn look_for_weights(&mut self) {
         let weights = self.files.keys().filter(|name| is_weights(name));
         let folders: BTreeSet<_> = weights.flat_map(|name| Path::new(name).ancestors()).collect();
@@ -165,7 +168,8 @@ impl Inspection<'_> {
             && !self.findings.contains_key(name)
     }
 
-    /// Counts the numbered shards that no index names. A copy in the order of names writes the index last.
+    /// Checks for missing files among numbered shards that no index file lists. An interrupted copy can lack the index, because its name
+    /// sorts after the shards.
     fn count_series(&mut self) {
         let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
         for name in
@@ -242,18 +246,18 @@ impl Inspection<'_> {
     }
 }
 
-/// The files `PREFIX-00001-of-TOTAL.SUFFIX` and so on.
+/// A series of numbered weight shards, named like `PREFIX-00001-of-TOTAL.SUFFIX`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Series<'a> {
     prefix: &'a str,
     digits: usize,
     total: usize,
-    /// The total as it is written, with the suffix.
+    /// The part of the file name after `-of-`, such as `00004.safetensors`.
     ending: &'a str,
 }
 
 impl<'a> Series<'a> {
-    /// Parses a shard's name into its series and its number. `None`: the name has another form.
+    /// Parses a shard's name into its series and its number. `None` if the name has another form.
     fn of(name: &'a str) -> Option<(Self, usize)> {
         let (beginning, ending) = name.rsplit_once("-of-")?;
         let (prefix, number) = beginning.rsplit_once('-')?;
@@ -323,7 +327,7 @@ fn is_weights(name: &str) -> bool {
         && !TRAINING_STATE.iter().any(|start| base_name(name).starts_with(start))
 }
 
-/// The name without its folder, its number as a shard, its variant and its extensions.
+/// Strips the folder, shard number, variant and extensions from a file name: `unet/model.fp16.safetensors` gives `model`.
 fn model_stem(name: &str) -> &str {
     let name = base_name(name);
     Series::of(name).map_or(name, |(series, _)| series.prefix).split('.').next().unwrap_or_default()
@@ -341,7 +345,7 @@ fn parent(name: &str) -> &str {
     name.rsplit_once('/').unwrap_or_default().0
 }
 
-/// The name in the model of a path that is relative to the file `name`.
+/// Resolves `path` relative to the folder of the file `name`: `("a/index.json", "b.bin")` gives `"a/b.bin"`.
 fn beside(name: &str, path: &str) -> String {
     let mut parts: Vec<_> = parent(name).split_terminator('/').collect();
     for part in path.split('/').filter(|part| *part != ".") {

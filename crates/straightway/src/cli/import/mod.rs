@@ -40,7 +40,7 @@ use crate::client::{Progress as _, authority_of};
 use crate::config::units::human_bytes;
 use crate::shown::counted;
 
-/// Longest answer of the node.
+/// Maximum size of the import report that is read from the node.
 const MAX_REPORT_BYTES: usize = 64 << 20;
 
 /// Arguments of `import`.

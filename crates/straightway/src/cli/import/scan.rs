@@ -13,9 +13,9 @@ use super::source::{BundleSource, READ_BYTES, SourceError, read_up_to, unreadabl
 use crate::cli::output::{TransferBar, harmless};
 use crate::client::Progress as _;
 
-/// Most files and folders that are listed. No bundle holds more.
+/// Maximum number of files and folders to scan. A bundle cannot hold more.
 const MAX_ENTRIES: usize = 200_000;
-/// Longest percent-encoded name. It becomes part of a key of the cache, which has 2 KiB.
+/// Maximum length of a percent-encoded file name. The name becomes part of a cache key, which is limited to 2 KiB.
 const MAX_ENCODED_BYTES: usize = 1536;
 
 /// A file that is yet to be read.
@@ -31,9 +31,9 @@ pub(super) struct FoundFile {
 pub(super) struct FolderScan {
     bar: TransferBar,
     entries: usize,
-    /// The files hashed so far, by link target and expected digest, because the snapshots of a cache share their files.
+    /// The files hashed so far, keyed by symlink target and expected digest. This avoids rehashing files that several snapshots share.
     hashed: HashMap<(PathBuf, Option<Digest>), RecordedFile>,
-    /// The file of each blob.
+    /// The local path of each blob, keyed by the blob's digest.
     paths: BTreeMap<String, PathBuf>,
     report: ScanReport,
 }
@@ -41,7 +41,7 @@ pub(super) struct FolderScan {
 /// The problems that the scan of a folder reports to the operator.
 #[derive(Default)]
 pub(super) struct ScanReport {
-    /// The reason for each bad file.
+    /// The files omitted from the import, each with the reason.
     pub(super) left_out: BTreeMap<String, String>,
     /// Problems that do not fail the import.
     pub(super) warnings: Vec<String>,
@@ -118,17 +118,17 @@ impl FolderScan {
         Ok(files)
     }
 
-    /// As [`children`], but a folder that cannot be read is left out.
+    /// Like [`children`], but reports an unreadable folder as omitted instead of failing.
     pub(super) fn readable_children(&mut self, folder: &Path) -> Vec<PathBuf> {
         children(folder).inspect_err(|error| self.leave_out(folder, error)).unwrap_or_default()
     }
 
-    /// Gives the progress bar its length.
+    /// Sets the progress bar's length to the total size of `files`.
     pub(super) fn announce<'a>(&self, files: impl Iterator<Item = &'a FoundFile>) {
         self.bar.total(files.filter_map(|file| len_of(&file.path)).fold(0, u64::saturating_add));
     }
 
-    /// Hashes the files and returns the sound ones. The others are reported as left out.
+    /// Hashes `files` and returns the valid ones. The others are reported as omitted.
     pub(super) fn check(&mut self, files: &[FoundFile]) -> Vec<RecordedFile> {
         let check = |file: &FoundFile| {
             self.check_one(file).inspect_err(|error| self.leave_out(&file.path, error)).ok()
@@ -136,7 +136,7 @@ impl FolderScan {
         files.iter().filter_map(check).collect()
     }
 
-    /// The bundle of those models that have checked files.
+    /// Builds a bundle from `models`, skipping any model that has no successfully hashed file.
     pub(super) fn bundle(
         &mut self,
         folder: &Path,
@@ -197,7 +197,7 @@ impl FolderScan {
     }
 }
 
-/// The paths in a folder, at most one more than [`MAX_ENTRIES`]. Empty if `folder` is not a folder.
+/// Lists the entries of `folder`, up to [`MAX_ENTRIES`] + 1. Returns an empty list if `folder` is not a folder.
 pub(super) fn children(folder: &Path) -> io::Result<Vec<PathBuf>> {
     if !folder.is_dir() {
         return Ok(Vec::new());
@@ -210,12 +210,13 @@ pub(super) fn name_of(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
-/// The length of a file in bytes. `None`: there is no regular file at `path`.
+/// The length of a file in bytes. `None` if there is no regular file at `path`.
 pub(super) fn len_of(path: &Path) -> Option<u64> {
     fs::metadata(path).ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len())
 }
 
-/// Reads a small file, up to one byte more than a document may have. `None`: there is no regular file at `path`.
+/// Reads a small metadata file. Stops one byte past the size limit, so that an oversized file can be detected. Returns `None` if `path` is
+/// not a regular file.
 pub(super) fn document(path: &Path) -> Result<Option<Vec<u8>>, SourceError> {
     let read = |_| read_up_to(&mut File::open(path)?, MAX_DOCUMENT_BYTES + 1);
     len_of(path).map(read).transpose().map_err(unreadable(path))

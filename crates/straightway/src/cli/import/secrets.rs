@@ -10,15 +10,15 @@ const STEMS: &str = ".env .envrc .secret .secrets .token .hf_token .huggingface 
     .npmrc .pypirc .pgpass .htpasswd .vault-token .ssh .gnupg .aws .azure .boto .s3cfg .kube .docker .dockercfg \
     .bash_history .zsh_history .python_history id_rsa id_dsa id_ecdsa id_ed25519 stored_tokens kaggle.json rclone.conf \
     credentials.json application_default_credentials.json secrets.json secrets.toml secrets.yaml secrets.yml";
-/// Names of secret files that must match exactly, because the files of tokenizers begin alike.
+/// Names of credential files that must match exactly, because a prefix match would also catch files such as `tokenizer.json`.
 const FILE_NAMES: [&str; 4] = ["token", "credentials", "hf_token", "hf_token.txt"];
 const JSON_PREFIXES: [&str; 2] = ["client_secret", "service-account"];
 const SECRET_EXTENSIONS: [&str; 4] = ["env", "p12", "pfx", "ppk"];
-/// Extensions that mark a variant of a secret file as meant for sharing.
+/// Extensions that mark a credentials file as safe to share, as in `.env.example`.
 const PUBLIC_EXTENSIONS: [&str; 4] = ["example", "sample", "template", "pub"];
 /// Extensions of private keys. Certificates and the data of some models have them too, so the content decides.
 const KEY_EXTENSIONS: [&str; 2] = ["pem", "key"];
-/// Most bytes that are searched for a private key, which may follow a chain of certificates.
+/// Maximum number of bytes that are searched for a private key, which may follow a chain of certificates.
 const MAX_KEY_BYTES: u64 = 64 << 10;
 
 /// Whether a file or folder holds secrets by convention. A symbolic link is judged by its target too.

@@ -11,7 +11,7 @@ use straightway_mirrors::bundle::{
 use thiserror::Error;
 use tokio::sync::mpsc::Sender;
 
-/// Bytes that are read at a time.
+/// Number of bytes read at a time.
 pub(super) const READ_BYTES: u64 = 512 * 1024;
 
 /// Why a file or a folder cannot be imported.
@@ -43,7 +43,7 @@ pub(super) enum SourceError {
 
 /// The place from which the bytes of a bundle are read.
 pub(super) enum BundleSource {
-    /// A stream whose entries are already in the order of an export.
+    /// A stream whose entries are already in the order in which `export` writes them.
     Stream(PathBuf, Box<dyn Read + Send>),
     /// A file, with the offset of each blob.
     Archive(PathBuf, BundleContents, File, BTreeMap<String, u64>),
@@ -52,7 +52,7 @@ pub(super) enum BundleSource {
 }
 
 impl BundleSource {
-    /// The bytes that will be sent, if that is known.
+    /// The number of bytes that will be sent, if known.
     pub(super) fn len(&self) -> Option<u64> {
         match self {
             Self::Stream(..) => None,
@@ -62,7 +62,7 @@ impl BundleSource {
         }
     }
 
-    /// Sends the bundle in the order of an export. Ends early, and without an error, if the node takes no more.
+    /// Sends the bundle to the channel `to`, in the order in which `export` writes it. Returns `Ok` early if the node stops reading.
     pub(super) fn send(self, to: &Sender<Bytes>) -> Result<(), SourceError> {
         match self {
             Self::Stream(path, mut input) => {
@@ -128,7 +128,7 @@ pub(super) fn unreadable(path: &Path) -> impl Fn(io::Error) -> SourceError {
     |error| SourceError::Read(path.to_owned(), error)
 }
 
-/// Refuses a layout whose blobs are missing or of another length, before any of them is sent.
+/// Checks that every blob of the bundle exists and has its declared length, before any blob is sent.
 pub(super) fn check_blobs(
     contents: &BundleContents,
     len_of: impl Fn(&str) -> Option<u64>,

@@ -8,11 +8,11 @@ use serde::{Deserialize, Deserializer};
 
 /// The safetensors format's limit on the length of a header. It is applied to an index too.
 const MAX_JSON_BYTES: u64 = 100_000_000;
-/// Most shards of a model, because their names number them with five digits.
+/// Maximum number of shards in a model. Shard file names have five-digit numbers.
 const MAX_SHARDS: usize = 100_000;
 pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// What the beginning of a safetensors file says about its length.
+/// The length of a safetensors file according to its header.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum StatedLength {
     Bytes(u64),
@@ -39,7 +39,7 @@ pub(super) fn stated_length(mut file: impl Read) -> StatedLength {
     }
 }
 
-/// The files in the `weight_map` of an index, relative to its folder.
+/// Returns the shard paths in the `weight_map` of an index file. They are relative to the index's folder.
 pub(super) fn shards_in(index: impl Read) -> serde_json::Result<BTreeSet<String>> {
     #[derive(Deserialize)]
     struct Index {
@@ -77,7 +77,7 @@ impl<'de> Visitor<'de> for ShardNames {
     }
 }
 
-/// Finds the end of the last tensor.
+/// A serde visitor that finds the end offset of the last tensor in a safetensors header.
 struct DataLength;
 
 impl<'de> Visitor<'de> for DataLength {

@@ -11,13 +11,13 @@ use crate::config::units::clean;
 const HUB_VARIABLE: &str = "HF_TOKEN";
 const REGISTRY_VARIABLE: &str = "STRAIGHTWAY_LOGIN";
 
-/// The `Authorization` for models.
+/// Returns the `Authorization` header for downloading models from a hub, if the user has a token.
 pub(super) fn for_hub() -> Result<Option<HeaderValue>, ConfigError> {
     let Some(text) = variable(HUB_VARIABLE) else { return Ok(None) };
     header(HUB_VARIABLE, &read(HUB_VARIABLE, &text)?.to_header()).map(Some)
 }
 
-/// The `Authorization` for images.
+/// Returns the `Authorization` header for pulling images from a registry, if the user has credentials.
 pub(super) fn for_registry(file: Option<&Path>) -> Result<Option<HeaderValue>, ConfigError> {
     let (key, text) = match (file, variable(REGISTRY_VARIABLE)) {
         (Some(file), _) => {

@@ -169,7 +169,7 @@ impl WarmArgs {
     }
 }
 
-/// Returns at SIGINT or SIGTERM. They end the process as usual until this is polled.
+/// Waits for SIGINT or SIGTERM. Until this future is first polled, those signals terminate the process as usual.
 async fn stop_signal() {
     let (Ok(mut interrupt), Ok(mut terminate)) =
         (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))

@@ -6,19 +6,19 @@ use serde::Serialize;
 
 use crate::config::encoding::NotText;
 
-/// One fault of a configuration file.
+/// One error or warning in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct ConfigFinding {
-    /// Line, from 1.
+    /// The line number, starting at 1.
     pub(crate) line: usize,
-    /// Character in the line, from 1.
+    /// The column in characters, starting at 1.
     pub(crate) column: usize,
-    /// The fault, and how to correct it.
+    /// Describes the problem and how to correct it.
     pub(crate) message: String,
-    /// Whether the file can be used despite it.
+    /// Whether this is only a warning, which leaves the file usable.
     #[serde(skip)]
     pub(crate) is_warning: bool,
-    /// The setting whose value is wrong or doubtful. A flag or variable may replace it.
+    /// The setting whose value causes the problem, if a flag or environment variable can override that value.
     #[serde(skip)]
     pub(crate) setting: Option<String>,
 }
@@ -38,7 +38,7 @@ impl From<NotText> for ConfigFinding {
     }
 }
 
-/// The faults found so far in a text.
+/// Collects the errors and warnings while a configuration file is parsed.
 #[derive(Debug)]
 pub(super) struct ConfigFindings<'a> {
     text: &'a str,
@@ -50,22 +50,22 @@ impl<'a> ConfigFindings<'a> {
         Self { text, all: Vec::new() }
     }
 
-    /// Notes a fault at a range of the text.
+    /// Records an error at the byte range `at` of the file.
     pub(super) fn wrong(&mut self, at: &Range<usize>, message: impl Into<String>) {
         self.note(at, message.into(), false, None);
     }
 
-    /// Notes that the value of a setting is wrong.
+    /// Records that the value of a setting is wrong.
     pub(super) fn wrong_setting(&mut self, at: &Range<usize>, name: &str, message: String) {
         self.note(at, message, false, Some(name.to_owned()));
     }
 
-    /// Notes something that is probably a mistake.
+    /// Records a warning at the byte range `at` of the file.
     pub(super) fn doubtful(&mut self, at: &Range<usize>, message: impl Into<String>) {
         self.note(at, message.into(), true, None);
     }
 
-    /// Assigns the faults at this place to a setting.
+    /// Attributes the errors and warnings at `at` to the setting `name`, so that they are dropped if that setting is overridden.
     pub(super) fn belong(&mut self, at: &Range<usize>, name: &str) {
         let place = self.place(at.start);
         let here = |finding: &&mut ConfigFinding| (finding.line, finding.column) == place;
@@ -91,12 +91,12 @@ impl<'a> ConfigFindings<'a> {
         self.all.iter().filter(|finding| !finding.is_warning).count()
     }
 
-    /// The line of a place in the text.
+    /// Returns the number of the line in which the byte range `at` starts.
     pub(super) fn line(&self, at: &Range<usize>) -> usize {
         self.place(at.start).0
     }
 
-    /// All faults in the order of the text.
+    /// Returns all errors and warnings, sorted by their position in the file.
     pub(super) fn finish(mut self) -> Vec<ConfigFinding> {
         self.all.sort_by_key(|finding| (finding.line, finding.column));
         self.all

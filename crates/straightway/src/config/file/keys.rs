@@ -1,7 +1,7 @@
 //! Suggests a known key for an unknown one.
 use crate::suggestion::may_suggest;
 
-/// Names that other servers use for our keys.
+/// The names that other servers use for our configuration keys, for suggestions after an unknown key.
 const OTHER_NAMES: &[(&str, &[&str])] = &[
     ("host", &["server_name", "hostname", "domain"]),
     ("listen", &["port", "bind", "address"]),
@@ -59,7 +59,7 @@ pub(super) fn unknown(key: &str, known: &[&str]) -> String {
     }
 }
 
-/// The known key that differs by the fewest letters, if the difference can be a typing mistake.
+/// Finds the `known` key that is most similar to `typed`, if it is close enough to suggest a typo.
 fn nearest<'a>(typed: &str, known: &[&'a str]) -> Option<&'a str> {
     let distance = |name: &str| strsim::osa_distance(typed, name);
     let nearest = known.iter().copied().min_by_key(|name| distance(name))?;

@@ -22,10 +22,10 @@ use crate::config::values::{host_header, mirror_route};
 
 type Value<'a> = Spanned<DeValue<'a>>;
 
-/// Reads the value of a key into a route, or notes why it cannot be used.
+/// A function that parses one configuration value into the route's settings, or records an error.
 type Reader = fn(&mut RouteSettings, &Value<'_>, &mut ConfigFindings<'_>);
 
-/// All keys of a route, in the order in which messages list them.
+/// The valid keys of a `[[route]]` table with their parsers, in the order in which error messages list them.
 const KEYS: &[(&str, Reader)] = &[
     ("host", |route, value, found| {
         assign(&mut route.host, value, found, |text| text.parse().map(Some));
@@ -154,10 +154,10 @@ const KEYS: &[(&str, Reader)] = &[
     }),
 ];
 
-/// Keys of a route without an origin. Such a route changes how the node's own objects are served.
+/// The configuration keys allowed in a route without an origin. Such a route changes how uploaded objects are served.
 const OWN_KEYS: &[&str] = &["path", "web", "protocol"];
 
-/// Keys that only concern stored responses.
+/// The route's configuration keys that only have an effect if the route caches responses.
 const STORING_KEYS: &[&str] = &[
     "ttl",
     "immutable",
@@ -171,7 +171,7 @@ const STORING_KEYS: &[&str] = &[
     "fill_connections",
 ];
 
-/// Fields that frame a message or belong to one connection (RFC 9110 §7.6.1). No setting can change them.
+/// Framing and hop-by-hop headers (RFC 9110 §7.6.1). The configuration cannot change them.
 const OF_CONNECTION: &[&str] = &[
     "connection",
     "content-length",
@@ -183,11 +183,11 @@ const OF_CONNECTION: &[&str] = &[
     "upgrade",
 ];
 
-/// Fields of a request that the node makes from the stored response.
+/// Request headers that the cache generates from its stored response, so a route must not set them.
 const OF_CACHE: &[&str] =
     &["if-match", "if-modified-since", "if-none-match", "if-range", "if-unmodified-since", "range"];
 
-/// Reads one route and notes its faults. Without faults, the result is usable.
+/// Parses one `[[route]]` table and records its problems. The result is valid only if no error was recorded.
 pub(super) fn read(
     table: &DeTable<'_>,
     at: &Range<usize>,
@@ -242,7 +242,7 @@ pub(super) fn read(
     route
 }
 
-/// Notes a route without `origin`, `web` and `protocol`, and keys that do not fit the kind of the route.
+/// Reports a route that has none of `origin`, `web` and `protocol`, and configuration keys that do not apply to its kind of route.
 fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFindings<'_>) {
     let has_origin = table.contains_key("origin") || table.contains_key("mirror");
     if !has_origin && !table.contains_key("web") && !table.contains_key("protocol") {
@@ -271,7 +271,7 @@ fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFindings<
     }
 }
 
-/// Notes the keys that have no effect without another one, or beside it.
+/// Reports configuration keys that have no effect, because another key is missing or overrides them.
 fn note_idle_keys(route: &RouteSettings, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
     let follows = route.follow_redirects || table.contains_key("mirror");
     let logs_in =
@@ -287,7 +287,7 @@ fn note_idle_keys(route: &RouteSettings, table: &DeTable<'_>, found: &mut Config
     }
 }
 
-/// Notes the keys that have no effect in a route that stores nothing.
+/// Reports caching-related configuration keys in a route that does not cache.
 fn note_storing_keys(table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
     for (key, _) in table {
         let name: &str = key.get_ref();
@@ -298,7 +298,8 @@ fn note_storing_keys(table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
     }
 }
 
-/// Reads the key `cache` of a route. The node has a setting of the same name, which may have slipped below a `[[route]]`.
+/// Parses a route's boolean `cache` key. The error message also mentions the top-level `cache` setting, which the user may have put below a
+/// `[[route]]` header by mistake.
 fn cache(text: &str) -> Result<bool, String> {
     yes_or_no(text).map_err(|why| {
         format!("{why}; to name the cache file, write cache above the first [[route]]")
@@ -418,7 +419,7 @@ fn no_proxy(route: &mut RouteSettings, value: &Value<'_>, found: &mut ConfigFind
     }
 }
 
-/// Sets a value from its text, or notes why it cannot be.
+/// Parses a configuration value and stores the result, or records the parse error.
 pub(super) fn assign<T>(
     target: &mut T,
     value: &Value<'_>,
@@ -435,7 +436,7 @@ pub(super) fn assign<T>(
     }
 }
 
-/// One text or a list of them, each with its place.
+/// Reads a string or an array of strings, and returns each string with its source span.
 pub(super) fn texts(
     value: &Value<'_>,
     found: &mut ConfigFindings<'_>,
@@ -456,7 +457,7 @@ fn names(value: &Value<'_>, found: &mut ConfigFindings<'_>) -> Vec<String> {
     texts(value, found).into_iter().map(|(name, _)| name).collect()
 }
 
-/// Reads a prefix of paths, or a pattern.
+/// Parses a route's `path`, which is a path prefix or a wildcard pattern.
 fn pattern(text: &str) -> Result<(String, Option<PathPattern>), String> {
     let is_last_segment = text.contains('*') && !text.starts_with('/');
     check_path(&if is_last_segment { format!("/**/{text}") } else { text.to_owned() })?;
@@ -516,7 +517,7 @@ fn patience(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Reads `{ name = "value", other = false }`.
+/// Parses a table of header changes, such as `{ name = "value", other = false }`, where `false` removes the header.
 fn fields(value: &Value<'_>, of_request: bool, found: &mut ConfigFindings<'_>) -> FieldChanges {
     let mut changes = FieldChanges::default();
     let Some(table) = value.get_ref().as_table() else {

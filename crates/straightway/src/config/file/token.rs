@@ -10,10 +10,10 @@ use super::route::{assign, texts};
 use crate::config::settings::{Secret, TokenAccess, TokenSettings};
 use crate::config::token_file;
 
-/// All keys of a token, in the order in which messages list them.
+/// The valid keys of a `[[token]]` table, in the order in which error messages list them.
 const KEYS: &[&str] = &["file", "path", "access", "name"];
 
-/// Reads one token and notes its faults. Without faults, the result is usable.
+/// Parses one `[[token]]` table and records its problems. The result is valid only if no error was recorded.
 pub(super) fn read(
     table: &DeTable<'_>,
     at: &Range<usize>,

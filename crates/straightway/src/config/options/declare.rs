@@ -36,7 +36,7 @@ pub(super) fn read<Options, Settings>(
     Ok(())
 }
 
-/// The typed form of a setting: an `Option` for one that is given once, a `Vec` for one that may be repeated.
+/// The unparsed value of a setting: an `Option` for a single value, or a `Vec` for a repeatable setting.
 pub(super) trait SettingText: Sized {
     fn is_unset(&self) -> bool;
 
@@ -58,7 +58,7 @@ impl SettingText for Vec<String> {
         self.is_empty()
     }
 
-    /// Reads a list, or the text of a flag: names with commas between them.
+    /// Deserializes either a list or a single comma-separated string.
     fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(untagged, expecting = "expected a name or a list of names")]

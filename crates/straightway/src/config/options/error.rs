@@ -10,7 +10,7 @@ pub enum ConfigError {
     /// The file cannot be read.
     #[error("{} cannot be read; name another configuration file", path.display())]
     Unreadable {
-        /// The file.
+        /// The file's path.
         path: PathBuf,
         /// The operating system's error.
         #[source]
@@ -19,15 +19,15 @@ pub enum ConfigError {
     /// The file is not TOML, or holds an unknown key or a value of the wrong kind.
     #[error("{} is not usable: {message}", path.display())]
     File {
-        /// The file.
+        /// The file's path.
         path: PathBuf,
         /// The line, the key and the expected form.
         message: String,
     },
-    /// Several faults, each with its place.
+    /// The file has several errors, each with its line and column.
     #[error("{} is not usable", path.display())]
     Faults {
-        /// The file.
+        /// The file's path.
         path: PathBuf,
         /// The first fault, whose source is the next one.
         #[source]

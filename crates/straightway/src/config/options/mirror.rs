@@ -3,7 +3,8 @@ use crate::config::settings::RouteSettings;
 use crate::config::units::clean;
 use crate::config::values::mirror_route;
 
-/// Adds `KIND` or `KIND=URL` before the route of `origin`. A further URL for the same kind is a further origin of that mirror.
+/// Parses a `--mirror` value (`KIND` or `KIND=URL`), and inserts its route before the `--origin` route. Repeating a kind with another URL
+/// adds an origin to the existing mirror.
 pub(super) fn add_mirror(routes: &mut Vec<RouteSettings>, text: &str) -> Result<(), String> {
     let (kind, url) = text.split_once('=').map_or((text, None), |(kind, url)| (kind, Some(url)));
     let kind = clean(kind);

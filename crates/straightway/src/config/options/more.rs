@@ -135,7 +135,7 @@ options! {
 }
 
 impl MoreOptions {
-    /// Turns text into checked values.
+    /// Parses and validates the options.
     pub fn settings(&self) -> Result<MoreSettings, ConfigError> {
         let tokens = self.token.iter().map(|token| token.settings().clone()).collect();
         let mut settings = MoreSettings { tokens, ..MoreSettings::default() };
@@ -161,7 +161,7 @@ impl MoreOptions {
     }
 }
 
-/// Adds an origin to the route for all requests, and creates that route if needed. No other route exists at this point.
+/// Adds an `--origin` value to the catch-all route, and creates that route if needed. No other route exists at this point.
 fn add_origin(routes: &mut Vec<RouteSettings>, text: &str) -> Result<(), String> {
     let origin = text.parse()?;
     match routes.first_mut() {
@@ -171,7 +171,8 @@ fn add_origin(routes: &mut Vec<RouteSettings>, text: &str) -> Result<(), String>
     Ok(())
 }
 
-/// Sets the host header of the route that `origin` has made, if there is one. Mirrors and `[[route]]` tables are added later.
+/// Sets the `Host` header policy of the `--origin` route, if there is one. Mirrors and `[[route]]` tables are added later, so they are not
+/// affected.
 fn set_host_header(routes: &mut [RouteSettings], text: &str) -> Result<(), String> {
     let host = host_header(clean(text))?;
     if let Some(route) = routes.first_mut() {
@@ -207,7 +208,7 @@ fn burst(text: &str) -> Result<u32, String> {
     count.map_err(|_| format!("{text:?} is no number; write a whole number of requests"))
 }
 
-/// The origin of a page as browsers send it: without a path, and without the default port.
+/// Normalizes a web origin to the form that browsers send in `Origin`: without a path or a default port.
 fn page_origin(text: &str) -> Result<String, String> {
     if text == "*" {
         return Ok(text.to_owned());

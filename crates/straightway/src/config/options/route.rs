@@ -15,20 +15,20 @@ impl RouteOptions {
         Self { typed, settings }
     }
 
-    /// The checked values.
+    /// Returns the route's validated settings.
     pub fn settings(&self) -> &RouteSettings {
         &self.settings
     }
 }
 
-/// Serialises the table as typed.
+/// Serialises the table as the user wrote it.
 impl Serialize for RouteOptions {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         self.typed.serialize(to)
     }
 }
 
-/// Two routes are equal if they mean the same.
+/// Compares the parsed settings, ignoring how they were spelled in the file.
 impl PartialEq for RouteOptions {
     fn eq(&self, other: &Self) -> bool {
         self.settings == other.settings

@@ -152,7 +152,7 @@ options! {
 }
 
 impl ServeOptions {
-    /// Turns text into checked values.
+    /// Parses and validates the options.
     pub fn settings(&self) -> Result<NodeSettings, ConfigError> {
         self.check_tls_pair()?;
         let mut settings = NodeSettings::default();

@@ -27,20 +27,20 @@ impl TokenOptions {
         Self { typed, settings }
     }
 
-    /// The checked values.
+    /// Returns the token's validated settings.
     pub fn settings(&self) -> &TokenSettings {
         &self.settings
     }
 }
 
-/// Serialises the table as typed. It names the file of the token and not the token.
+/// Serialises the table as written in the configuration. It contains the token file's path, never the token.
 impl Serialize for TokenOptions {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         self.typed.serialize(to)
     }
 }
 
-/// Two tokens are equal if they mean the same.
+/// Compares the parsed settings, ignoring how they were spelled in the file.
 impl PartialEq for TokenOptions {
     fn eq(&self, other: &Self) -> bool {
         self.settings == other.settings

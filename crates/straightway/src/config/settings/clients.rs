@@ -27,13 +27,14 @@ pub struct ProxyPeers {
 pub struct ClientLimits {
     /// The highest rate of a client's requests. `None`: no limit.
     pub requests: Option<RequestRate>,
-    /// Requests beyond the rate that a client may send at once. `None`: as many as the rate names.
+    /// The burst size: how many requests a client may send at once beyond the rate. `None` uses the rate's request count, such as 600 for
+    /// `600/m`.
     pub burst: Option<u32>,
     /// Bytes of responses per second, over all connections of a client.
     pub bandwidth: Option<u64>,
 }
 
-/// A number of requests in some time.
+/// A rate limit of `count` requests per `period`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestRate {
     /// The number of requests in each period.
@@ -43,7 +44,7 @@ pub struct RequestRate {
 }
 
 impl Network {
-    /// Whether the address belongs to this network. An IPv4 address may be written as one of IPv6.
+    /// Whether `address` belongs to this network. An IPv4-mapped IPv6 address is treated as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
     }

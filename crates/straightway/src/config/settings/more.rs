@@ -12,7 +12,7 @@ use super::{
     ServedHost, TokenSettings,
 };
 
-/// Settings beyond [`NodeSettings`](super::NodeSettings). The default is how a node behaves without them.
+/// Node settings in addition to [`NodeSettings`](super::NodeSettings). The default value leaves the node's behaviour unchanged.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
@@ -21,44 +21,45 @@ pub struct MoreSettings {
     pub listen_plain: Vec<SocketAddr>,
     /// A listener with only the health checks and the metrics.
     pub(crate) monitor: Option<SocketAddr>,
-    /// A listener that serves the mirrors of a hub as S3 buckets.
+    /// The address of a listener that serves model hub mirrors as S3 buckets.
     pub(crate) s3: Option<SocketAddr>,
     /// Whether the data listeners speak HTTP/1.1 only, and no HTTP/2.
     pub http1_only: bool,
-    /// Names of this node in absolute request targets, besides its addresses, `localhost` and the machine's name.
+    /// Extra host names that refer to this node in absolute request targets (`GET http://host/path`). Its addresses, `localhost` and the
+    /// machine's name always do.
     pub hosts: Vec<ServedHost>,
     /// The address by which clients reach the node.
     pub(crate) public_url: Option<PublicUrl>,
-    /// Headers of a PUT that are kept, besides the usual ones.
+    /// Extra PUT request headers to store with an object, in addition to the standard set.
     pub keep_headers: KeptHeaders,
-    /// Whether an existing cache keeps its size: [`NodeSettings::size`](super::NodeSettings::size) is then that of a new
-    /// one.
+    /// Whether an existing cache keeps its size. If true, [`NodeSettings::size`](super::NodeSettings::size) applies only to a new cache.
     pub keep_size: bool,
-    /// With [`Self::keep_size`]: the percent of the free space that a disk without a size takes.
+    /// The size of a cache file that has no explicit size, as a percentage of the free disk space. Used only with [`Self::keep_size`].
     pub(crate) size_share: Option<u8>,
     /// All disks. Empty: only [`NodeSettings::cache`](super::NodeSettings::cache).
     pub(crate) disks: Vec<DiskSettings>,
-    /// Most memory for the bodies of large objects, in bytes; `None`: the default, which follows the cache's size and the system's memory.
+    /// Memory limit for the bodies of large objects, in bytes. `None` derives the limit from the cache size and the system's memory.
     pub memory: Option<u64>,
-    /// Most memory that the cache's index may take, in bytes; `None`: the default of the cache, which follows its size.
+    /// Memory limit for the cache's index, in bytes. `None` derives the limit from the cache size.
     pub index_memory: Option<u64>,
-    /// Most memory that a cluster's catalogue may take, in bytes; `None`: the default, which follows the size of the cache.
+    /// Memory limit for the cluster's catalogue (its replicated object index), in bytes. `None` derives the limit from the cache size.
     pub catalogue_memory: Option<u64>,
     /// How the nodes of a cluster find each other without tickets.
     pub(crate) peers: PeerSettings,
     /// Whether a member that cannot reach a majority serves its kept files.
     pub(crate) serve_without_majority: bool,
-    /// Requests that go to origins, or to the node's own objects with answers of their own; the first route that fits counts.
+    /// The routing rules. A route forwards matching requests to an origin, or changes how uploaded objects are served. The first matching
+    /// route wins.
     pub routes: Vec<RouteSettings>,
-    /// Whether no origin is asked. Stale responses are then served without a limit, unless their origin forbade that.
+    /// Whether the node never contacts an origin. Stale responses are then served indefinitely, unless their origin forbade that.
     pub offline: bool,
     /// Whether the node's own objects are served as a web server does: with index pages, lists of folders, and types by file
     /// extension.
     pub web: bool,
-    /// A protocol that changes answers for the node's own objects.
+    /// A client protocol, such as Git LFS, to which the responses for uploaded objects are adapted.
     pub protocol: Option<Protocol>,
-    /// Origins of pages that may read answers of the data listener and use the admin listener, as with
-    /// [`NodeSettings::origins`](super::NodeSettings::origins). `*`: all pages may read.
+    /// The web origins that may read the data listener's responses (CORS) and use the admin listener, as with
+    /// [`NodeSettings::origins`](super::NodeSettings::origins). `*` gives every origin read access.
     pub allow_origins: Vec<String>,
     /// Whether `straightway serve` writes its log as JSON. A program that embeds a node sets up its own log.
     pub json_log: bool,
@@ -66,7 +67,8 @@ pub struct MoreSettings {
     pub tokens: Vec<TokenSettings>,
     /// Prefixes of the paths that need a token for reading.
     pub private: Vec<PathPrefix>,
-    /// The clients that the data listeners answer. Behind routes, they need no token for private paths. Empty: no such list.
+    /// The client networks allowed to use the data listeners. These clients need no token for private paths that a route serves. An empty
+    /// list disables the check.
     pub allow_clients: Vec<Network>,
     /// Peers whose connections begin with a header of the PROXY protocol.
     pub proxy_protocol: Vec<ProxyPeers>,
@@ -74,15 +76,15 @@ pub struct MoreSettings {
     pub trust_proxy: Vec<Network>,
     /// Limits for each client.
     pub client_limits: ClientLimits,
-    /// The outgoing proxy of routes that name none.
+    /// The default outgoing proxy, for routes that do not set `proxy`.
     #[doc(hidden)]
     pub proxy: Option<Arc<OutgoingProxy>>,
-    /// The servers that are reached without a proxy, for routes that name none.
+    /// The default list of servers that bypass the outgoing proxy, for routes that do not set `no_proxy`.
     #[doc(hidden)]
     pub no_proxy: Vec<NoProxy>,
-    /// Most requests at a time for the slices of one body, for routes that name no number. `None`: 16.
+    /// Maximum number of concurrent range requests to an origin for one response body, unless the route overrides it. `None` means 16.
     pub fill_connections: Option<usize>,
-    /// The certificates that routes trust if they name none.
+    /// The default certificates to trust for origins, for routes that do not set `ca_file`.
     #[doc(hidden)]
     pub origin_tls: Option<Arc<RouteTls>>,
 }
@@ -95,12 +97,12 @@ pub(crate) struct DiskSettings {
     pub(crate) size: Option<u64>,
 }
 
-/// Names of headers that may be kept with an object: none that carries a credential or belongs to one request.
+/// Names of request headers to store with an object. Never includes credential headers or headers that only describe one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeptHeaders(Vec<HeaderName>);
 
 impl KeptHeaders {
-    /// Adds a name, or says why it cannot be kept.
+    /// Adds a header name. Returns an error message if that header must not be stored.
     pub fn add(&mut self, name: &str) -> Result<(), String> {
         let header = HeaderName::try_from(name)
             .map_err(|_| format!("{name:?} is not the name of a header; write one name"))?;
@@ -158,7 +160,7 @@ fn is_of_request(name: &str) -> bool {
     OF_REQUEST.contains(&name) || OF_REQUEST_PREFIXES.iter().any(|start| name.starts_with(start))
 }
 
-/// Beginnings of the names of headers about one request.
+/// Name prefixes of headers that describe only one request, and so must not be stored with an object.
 const OF_REQUEST_PREFIXES: &[&str] = &[
     "accept-",
     "access-control-request-",

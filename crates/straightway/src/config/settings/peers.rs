@@ -3,7 +3,8 @@ use straightway_cluster::ClusterError;
 use straightway_cluster::net::ClusterSecret;
 use straightway_cluster::node::{PeerList, PeerName};
 
-/// The names of the peers and the cluster's secret. They need each other, but may come from different sources.
+/// The host names of the cluster's peers, and their shared secret. Both must be set together, but may come from different configuration
+/// sources.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PeerSettings {
     pub(crate) names: Vec<PeerName>,
@@ -11,7 +12,8 @@ pub(crate) struct PeerSettings {
 }
 
 impl PeerSettings {
-    /// Combines the names and the secret. `None`: neither is set. An error's message follows the key `cluster_peers`.
+    /// Builds the peer list from the names and the shared secret. Returns `None` if neither is set. Error messages are worded to follow the
+    /// setting name `cluster_peers`.
     pub(crate) fn list(&self) -> Result<Option<PeerList>, ClusterError> {
         let what = match (&self.secret, self.names.is_empty()) {
             (None, true) => return Ok(None),

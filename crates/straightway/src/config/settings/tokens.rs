@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 
 use super::Secret;
 
-/// A token besides [`NodeSettings::token`](super::NodeSettings::token), which may do everything.
+/// An additional access token. Unlike [`NodeSettings::token`](super::NodeSettings::token), it can have limited rights.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TokenSettings {
@@ -32,7 +32,7 @@ pub enum TokenAccess {
     Admin,
 }
 
-/// The beginning of a path, percent-decoded. It begins with a slash.
+/// A percent-decoded URL path prefix, starting with a slash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PathPrefix(String);
 
@@ -48,7 +48,7 @@ impl TokenSettings {
         self
     }
 
-    /// The token's name as one word, which cannot end a field of a log.
+    /// Returns the token's name, reduced to a single word so that it cannot break the fields of a log line.
     pub(crate) fn shown_name(&self) -> String {
         let name = self.name.as_deref().unwrap_or(match self.access {
             TokenAccess::Read => "read",
@@ -58,7 +58,7 @@ impl TokenSettings {
         name.replace(|char: char| !char.is_alphanumeric() && !".-_@".contains(char), "_")
     }
 
-    /// Whether the token only allows what needs no token.
+    /// Whether the token is useless, because it is read-only and covers none of the `private` paths.
     pub fn is_needless(&self, private: &[PathPrefix]) -> bool {
         let meets = |allowed: &PathPrefix, other: &PathPrefix| {
             allowed.0.starts_with(&other.0) || other.0.starts_with(&allowed.0)
@@ -71,7 +71,7 @@ impl TokenSettings {
 }
 
 impl PathPrefix {
-    /// The path.
+    /// Returns the prefix as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -12,7 +12,8 @@ use crate::config::values::{path, text_of};
 
 const MAX_REGION_BYTES: usize = 64;
 
-/// Reads `s3_region`, `s3_addressing` and the key in `credentials_file`, notes the keys that do not fit them, and completes the path.
+/// Parses a route's S3 settings: `s3_region`, `s3_addressing` and the access key in `credentials_file`. Reports settings that conflict with
+/// them, and normalizes the route's path.
 pub(super) fn check(
     route: &mut RouteSettings,
     table: &DeTable<'_>,

@@ -6,7 +6,7 @@ use crate::config::file::findings::ConfigFindings;
 use crate::config::settings::{HostHeader, RouteSettings};
 use crate::config::units::size;
 
-/// Keys whose work the preset does.
+/// Configuration keys that a mirror route cannot set, because the mirror's preset determines that behaviour.
 const DECIDED_BY_PRESET: &[&str] = &[
     "cache",
     "query",
@@ -18,7 +18,7 @@ const DECIDED_BY_PRESET: &[&str] = &[
     "unkeyed_query",
 ];
 
-/// Notes the keys that do not fit a mirror, and completes its path.
+/// Reports configuration keys that do not apply to a mirror route, and normalizes the route's path.
 pub(super) fn check(
     route: &mut RouteSettings,
     table: &DeTable<'_>,

@@ -16,7 +16,7 @@ use crate::config::values::{path, token};
 
 const TLS_KEYS: [&str; 4] = ["ca_file", "client_cert", "client_key", "tls_name"];
 
-/// Reads the file of `credentials_file` into the value of `Authorization`.
+/// Reads the file named by `credentials_file`, and converts its content to an `Authorization` header value.
 pub(super) fn credentials(file: &str) -> Result<Option<HeaderValue>, String> {
     let secret =
         token(&path(file)).or_else(|why| token_file::first_of_several(&path(file)).ok_or(why))?;
@@ -27,7 +27,7 @@ pub(super) fn credentials(file: &str) -> Result<Option<HeaderValue>, String> {
     Ok(Some(value))
 }
 
-/// Reads the keys of TLS, which only make sense together.
+/// Parses a route's TLS settings together, because they depend on each other.
 pub(super) fn tls(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut ConfigFindings<'_>) {
     let Some(first) = TLS_KEYS.iter().find_map(|key| table.get(*key)) else { return };
     let faults = found.errors();
@@ -64,7 +64,7 @@ pub(super) fn tls(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut Co
     }
 }
 
-/// The value of a key that takes a text. `None`: it is missing, or its fault is noted.
+/// Parses the string value of a configuration key. Returns `None` if the key is absent, or after recording an error for an invalid value.
 pub(super) fn read<T>(
     table: &DeTable<'_>,
     key: &str,
