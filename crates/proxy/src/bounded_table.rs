@@ -8,7 +8,7 @@ use quick_cache::unsync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, UnitWeighter};
 use tokio::time::Instant;
 
-/// At most `MAX` values with their ages, by a keyed hash of 64 bits. It allocates as it fills.
+/// A map of at most `MAX` values and their insertion times, indexed by a keyed 64-bit hash of the key. Memory is allocated on demand.
 #[derive(Debug)]
 pub(crate) struct BoundedTable<V, const MAX: usize> {
     hasher: RandomState,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Clone, Default)]
 pub struct ChangeCounter(Arc<AtomicU64>);
 
-/// A [`ChangeCounter`] as it was at one moment. It has to be taken before the watched state is read.
+/// A snapshot of a [`ChangeCounter`]. Take the snapshot before reading the watched state.
 #[derive(Debug, Clone)]
 pub struct ChangeWatch {
     counter: ChangeCounter,

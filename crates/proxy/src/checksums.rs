@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crc_fast::{CrcAlgorithm, Digest};
 use http::HeaderValue;
 
-/// Maximum number of checksums in a field, which then has 36 KiB. Members accept heads of 64 KiB.
+/// Maximum number of checksums in one header (36 KiB). Members accept 64 KiB of headers.
 const MAX_SUMS_IN_FIELD: usize = 4096;
 
 /// The running CRC-32C of a slice.
@@ -43,7 +43,7 @@ impl SliceSum {
         self.0.update(bytes);
     }
 
-    /// The checksum so far. The next bytes begin a new one.
+    /// Returns the checksum and resets the state.
     pub(crate) fn take(&mut self) -> u32 {
         u32::try_from(self.0.finalize_reset()).unwrap_or(u32::MAX)
     }
@@ -84,7 +84,7 @@ impl RightSums {
 }
 
 impl SumCheck {
-    /// Takes the next bytes. `false`: they complete a wrong checksum or exceed the range, and must not be passed on.
+    /// Feeds the next bytes. Returns `false` on a checksum mismatch or if they exceed the range. The caller must then not forward them.
     #[must_use]
     pub(crate) fn accepts(&mut self, mut bytes: &[u8]) -> bool {
         let RightSums { slice_len, group_len, .. } = self.right;
@@ -115,7 +115,7 @@ impl SumCheck {
         self.at.is_multiple_of(self.right.group_len) || self.left() == 0
     }
 
-    /// Goes on at another offset of the body. The check is of use only if it [is settled](Self::is_settled) there.
+    /// Moves to `offset` in the body. The check stays valid only if `offset` is a checksum boundary (see [`Self::is_settled`]).
     pub(crate) fn seek(&mut self, offset: u64) {
         self.at = offset.saturating_sub(self.right.bytes.start);
         self.group = 0;

@@ -6,7 +6,7 @@ use thiserror::Error;
 use crate::reason::Reason;
 use crate::upstream::OriginError;
 
-/// Why a request behind a route gets no response, or not all of it.
+/// Why a proxied request got no response, or an incomplete one.
 #[derive(Debug, Clone, Error)]
 pub enum ProxyError {
     /// No origin answered, or its response broke off.
@@ -15,10 +15,10 @@ pub enum ProxyError {
     /// The stored response may not be used unless an origin confirms it, and none answered.
     #[error("the stored response cannot be confirmed: {0}")]
     Unconfirmed(Arc<OriginError>),
-    /// The client wants a stored response, and there is none.
+    /// The request has `only-if-cached`, and no stored response is usable.
     #[error("nothing is stored, and the request has Cache-Control: only-if-cached")]
     NotStored,
-    /// No origin answered, and this member may have missed the purge of what it has stored.
+    /// No origin answered, and the stored response cannot be served because this member may have missed a purge.
     #[error(
         "this member may have missed a purge, because it cannot reach a majority of its cluster or is still catching up; ask another member, or start the others"
     )]

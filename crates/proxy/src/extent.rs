@@ -17,7 +17,7 @@ use crate::ranges::content_range;
 )]
 pub(crate) struct UnaskedPart;
 
-/// A `Content-Range` in bytes, however it is spelled.
+/// A leniently parsed `Content-Range` in bytes.
 struct StatedRange {
     /// The stated range, which is never empty.
     bytes: Range<u64>,
@@ -32,11 +32,11 @@ pub fn is_part(status: StatusCode, fields: &HeaderMap) -> bool {
     }
 }
 
-/// Makes the status and the `Content-Range` of the response to a `GET` or `HEAD` with the fields `asked` agree with its body. Returns
-/// the length that the body must have, if only its range states one.
+/// Corrects the status and `Content-Range` of a `GET` or `HEAD` response to match its body. `asked` holds the request headers. Returns the
+/// expected body length if only `Content-Range` states it.
 ///
-/// A range that contradicts the length stays as it is in a 206, which is passed on and never stored. `takes_any_part`: the client
-/// may have chosen a part by other means than `Range`, such as a query.
+/// A 206 whose range contradicts its length is left unchanged, and is forwarded but never stored. `takes_any_part` is true if the client
+/// may have selected a part without `Range`, for example with a query.
 pub(crate) fn settle(
     asked: &HeaderMap,
     head: &mut response::Parts,
@@ -91,7 +91,8 @@ pub(crate) fn part_of(status: StatusCode, fields: &HeaderMap) -> Option<ContentR
     length(fields).is_none_or(|len| len == part.bytes().end - part.bytes().start).then_some(part)
 }
 
-/// Whether a 200 is as long as the first range in `asked` could be. Only a request without a range then tells whether it is the file.
+/// Whether a 200 might be a mislabelled partial response, because its length fits the first range in `asked`. Only a request without
+/// `Range` can then tell.
 pub(crate) fn may_be_range(asked: &HeaderValue, status: StatusCode, fields: &HeaderMap) -> bool {
     let fits = || {
         let ranges = after(asked.as_bytes(), "bytes=")?;
@@ -123,13 +124,13 @@ impl StatedRange {
         Some(Self { bytes: number(first)?..end, total }).filter(|range| !range.bytes.is_empty())
     }
 
-    /// Whether the range or the length of the body is that of the file.
+    /// Whether the range, or the body length `len`, covers the whole file.
     fn is_whole(&self, len: Option<u64>) -> bool {
         self.total.is_some_and(|total| self.bytes == (0..total) || len == Some(total))
     }
 }
 
-/// The text behind a prefix, whose case does not matter.
+/// Strips `prefix` from `text`, ignoring ASCII case.
 fn after<'a>(text: &'a [u8], prefix: &str) -> Option<&'a str> {
     let (start, rest) = text.split_at_checked(prefix.len())?;
     std::str::from_utf8(rest).ok().filter(|_| start.eq_ignore_ascii_case(prefix.as_bytes()))

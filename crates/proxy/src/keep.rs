@@ -21,7 +21,7 @@ pub use crate::store::replica_transfer::{
 };
 pub use crate::store::strays::StraySlices;
 
-/// A path at the node whose responses are stored.
+/// A request path whose responses are cached, and so can be kept (protected from eviction).
 #[derive(Debug, Clone)]
 pub struct KeepablePath {
     route: Arc<Route>,
@@ -73,7 +73,7 @@ impl KeepablePath {
         Some(self.route.preset()?.subject(&self.located.as_ref()?.place)?.repository)
     }
 
-    /// The path's stem: the key of its response, which is also the prefix of the keys of its names, forms and slices.
+    /// Returns the path's cache key (its stem), which is also the prefix of all derived keys, such as those of variants and slices.
     pub fn stem(&self) -> String {
         let Some(located) = &self.located else { return self.route.key(&self.host, &self.uri) };
         match located.target.key.split_once('?') {
@@ -85,7 +85,8 @@ impl KeepablePath {
         }
     }
 
-    /// The key of the path's body, if that is stored under its digest. `digest` is needed unless the path has it.
+    /// Returns the content-addressed key of the path's body, or `None` if the body is not stored by digest. `digest` is required unless the
+    /// path contains one.
     pub fn blob(&self, digest: Option<&str>) -> Option<String> {
         let located =
             self.located.as_ref().filter(|located| located.resource.form == Form::Blob)?;
@@ -113,7 +114,8 @@ impl KeepablePath {
         })
     }
 
-    /// The paths that the node stores by itself beside this one, and that clients need once the service is gone.
+    /// Returns the related paths, such as indexes and file lists, that clients also need when the origin is gone. The node stores them
+    /// automatically.
     pub fn companions(&self, content: &StemContent) -> Vec<String> {
         let (Some(located), Some(mirror)) = (&self.located, &self.route.settings.mirror) else {
             return Vec::new();
@@ -139,11 +141,10 @@ impl KeepablePath {
         all.map(|path| format!("{}{path}", self.route.settings.path)).collect()
     }
 
-    /// Has the path stored again, without a client and without a login. With `blob`, only
-    /// the body with that key is fetched.
+    /// Fetches the path into the cache again, without client credentials. If `blob` is set, only the body with that key is accepted.
     ///
     /// # Errors
-    /// No member has it, and the origin fails or refuses.
+    /// Fails if no member has the response and the origin fails or rejects the request.
     pub async fn refetch(
         self,
         proxy: &Proxy,
@@ -171,7 +172,8 @@ impl KeepablePath {
     }
 }
 
-/// The next page of a hub's list. Only the first one reads as a request about its repository.
+/// Returns the path of the next page of a model hub's file list. Parses the path itself, because only the first page is recognized as a
+/// repository request.
 fn next_page(located: &LocatedResource, content: &StemContent) -> Option<String> {
     let (api, commit) = located.place.path.strip_prefix("api/")?.rsplit_once("/tree/")?;
     let repository = HubRepository::named(api.strip_prefix("models/").unwrap_or(api));

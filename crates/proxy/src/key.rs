@@ -10,9 +10,9 @@
 //! | `#NUMBER-HASH` | a variant |
 //! | `#NUMBER.INDEX` | a slice of the body |
 
-/// How the keys of responses begin.
+/// The prefixes of response keys.
 pub(crate) const SCHEMES: [&str; 3] = ["file://", "http://", "https://"];
-/// What follows the root of a service in the key of a blob.
+/// The separator in a content-addressed key, `ROOT#sha256:HEX`.
 pub(crate) const BLOB_START: &str = "#sha256:";
 /// The number of hexadecimal digits of a number in a key. The next two constants are for a keyed hash and a digest.
 const NUMBER_DIGITS: usize = 16;
@@ -23,9 +23,9 @@ const DIGEST_DIGITS: usize = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResponseKey<'a> {
-    /// The key up to the first `#`. For a blob, that is the root of its service.
+    /// The key up to the first `#`. For a [`KeyForm::Blob`], this is the root URL of the mirrored service.
     pub url: &'a str,
-    /// The key up to its form. A name and its body have the same stem.
+    /// The key without its form, variant and slice suffixes. For example, `URL#name` and `URL#body-HASH` both have the stem `URL`.
     pub stem: &'a str,
     /// The form in which a mirror stores the response.
     pub form: KeyForm,
@@ -44,9 +44,9 @@ pub struct ResponseKey<'a> {
 pub enum KeyForm {
     /// A head without a body, which maps a URL to a separately stored body.
     Name,
-    /// A body that names refer to, stored under their URL.
+    /// A body stored under its URL, and reached through a [`Self::Name`] entry.
     Body,
-    /// A body that names refer to, stored under its digest.
+    /// A body stored under its digest, and reached through [`Self::Name`] entries.
     Blob,
     /// A head with its body.
     Whole,
@@ -57,14 +57,14 @@ pub enum KeyForm {
 pub struct VariantKey<'a> {
     /// The key of the list of all variants.
     pub list: &'a str,
-    /// The number of the list of variants, which each member chooses itself.
+    /// The random ID of the variant list. Each member chooses its own.
     pub number: u64,
     /// The hash of the fields that select the variant.
     pub selector: &'a str,
 }
 
 impl<'a> ResponseKey<'a> {
-    /// Splits a key into its parts, and never fails. A part that fits no pattern belongs to its stem.
+    /// Splits a key into its parts. Never fails: an unrecognized suffix stays part of the `stem` field.
     pub fn parse(key: &'a str) -> Self {
         let slice = numbered_end(key, '.');
         let head = slice.map_or(key, |(head, ..)| head);
@@ -97,12 +97,12 @@ impl<'a> ResponseKey<'a> {
         }
     }
 
-    /// As [`Self::parse`]. `None`: it is the key of an object that a client has put, or of the node's own data.
+    /// Like [`Self::parse`], but returns `None` for keys of uploaded objects and of the node's internal data.
     pub fn of_response(key: &'a str) -> Option<Self> {
         SCHEMES.iter().any(|scheme| key.starts_with(scheme)).then(|| Self::parse(key))
     }
 
-    /// The stem and the form, without the keyed hash.
+    /// Returns the key up to its keyed hash, for example `URL#name-` for `URL#name-HASH`.
     pub fn without_hash(&self) -> &'a str {
         let with_form = self.variant.map_or(self.head, |variant| variant.list);
         let hash_start = with_form
@@ -112,7 +112,7 @@ impl<'a> ResponseKey<'a> {
         hash_start.and_then(|start| with_form.get(..start)).unwrap_or(with_form)
     }
 
-    /// The stem by which a keep covers this key. For a blob, it includes the digest.
+    /// Returns the key prefix under which this key is protected from eviction. For a [`KeyForm::Blob`], the prefix includes the digest.
     pub fn kept_stem(&self) -> &'a str {
         if self.form == KeyForm::Blob { self.head } else { self.stem }
     }
@@ -122,12 +122,12 @@ impl<'a> ResponseKey<'a> {
         self.sliced_body.is_some()
     }
 
-    /// Whether a request for the URL finds this key directly. A [`KeyForm::Body`] is found only through a name.
+    /// Whether a request for the URL finds this key directly. A [`KeyForm::Body`] is found only through a [`KeyForm::Name`] entry.
     pub fn opens_path(&self) -> bool {
         self.form != KeyForm::Body
     }
 
-    /// Whether a digest has taken the place of the end of the key's URL, which is then unknown.
+    /// Whether the URL was too long for a key, so that its tail was replaced by a digest and cannot be recovered.
     pub fn is_shortened(&self) -> bool {
         self.stem[self.url.len()..]
             .split('#')
@@ -135,7 +135,7 @@ impl<'a> ResponseKey<'a> {
     }
 }
 
-/// Splits a key that ends with `#NUMBER`, `separator` and digits into its start, the number and those digits.
+/// Splits `{start}#{number}{separator}{digits}` into `(start, number, digits)`. Both numbers are hexadecimal.
 fn numbered_end(key: &str, separator: char) -> Option<(&str, u64, &str)> {
     let (start, part) = key.rsplit_once('#')?;
     let (number, rest) = part.split_at_checked(NUMBER_DIGITS)?;

@@ -1,6 +1,6 @@
 //! Guesses the media type of a file from its extension.
 
-/// The media type for a name, if its ending is known: packages, web pages, media and other common formats.
+/// Returns the media type for a file name's extension. Knows packages, web pages, media and other common formats.
 pub fn of_name(name: &str) -> Option<&'static str> {
     let (_, ending) = name.rsplit('/').next()?.rsplit_once('.')?;
     Some(match ending.to_ascii_lowercase().as_str() {

@@ -100,7 +100,7 @@ impl Proxy {
         self.routes.store(Arc::new(routes));
     }
 
-    /// Has the mirrors make the keys that [`RecordSource::mirror_keys`] gives them now.
+    /// Reloads the mirrors' key prefixes from [`RecordSource::mirror_keys`], and rebuilds the routes if they changed.
     pub fn renew_mirror_keys(&self) {
         let _routing = self.routing.lock();
         let present = self.routes.load_full();
@@ -122,9 +122,8 @@ impl Proxy {
         self.cache.record_source().map(|source| source.mirror_keys(routes)).unwrap_or_default()
     }
 
-    /// Answers a `GET` or `HEAD` without a body, if this thread remembers a fresh response to it. `None`: the request
-    /// needs [`Self::get`], which finds the same response and remembers it. A mirror's hit has a second part, for
-    /// [`Self::count_pull`] and [`Self::stored_body`].
+    /// Answers a bodyless `GET` or `HEAD` from this thread's table of fresh, recently used responses. On `None`, call [`Self::get`], which
+    /// also fills that table. A hit on a mirror includes a [`MirrorHit`] for [`Self::count_pull`] and [`Self::stored_body`].
     pub fn find_hot(
         &self,
         request: &Parts,
@@ -137,13 +136,13 @@ impl Proxy {
         Some((hit, Some(of_mirror)))
     }
 
-    /// Counts a mirror's hit as a pull by this client, if it is one. Call it for each such hit that is sent.
+    /// Records a pull by the client at `address`, if `hit` counts as an artifact download. Call it for every mirror hit that is sent.
     pub fn count_pull(&self, hit: &MirrorHit, address: Option<IpAddr>) {
         self.mirrors.count_pull(hit, address);
     }
 
-    /// The body for a range of the object of a [`HotHit`]. `None`: a mirror's hit has no request that could resume it,
-    /// or a reload has changed its route.
+    /// Builds a resumable body for `range` of a [`HotHit`]'s object. Returns `None` for a mirror hit that cannot be resumed, or whose route
+    /// a reload has changed.
     pub fn stored_body(
         &self,
         request: Arc<ProxyRequest>,
@@ -159,7 +158,7 @@ impl Proxy {
     }
 
     /// Answers `GET` or `HEAD` without a body, from the cache or the origin. To be called on the client's network thread. `extensions`
-    /// makes those of the request to the origin, if there is one.
+    /// creates the HTTP extensions for any origin request.
     ///
     /// # Cancel safety
     /// Dropping the future ends its request to the origin, unless other clients wait for that.
@@ -186,8 +185,8 @@ impl Proxy {
         }
     }
 
-    /// Replaces an origin's failure by [`ProxyError::NoMajority`] if stored responses could have stood in, had this
-    /// member been current.
+    /// Converts an origin failure to [`ProxyError::NoMajority`] if this member cannot fall back to stored responses only because it may
+    /// have missed purges.
     fn explained(&self, request: &ProxyRequest, error: ProxyError) -> ProxyError {
         use OriginError::{Broken, Offline, OwnModel, TimedOut, Unreachable};
         if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error
@@ -202,7 +201,7 @@ impl Proxy {
         error
     }
 
-    /// The target and the fields whose rights count for a request that shows a token of Xet in place of one of the node.
+    /// For a request that carries a Xet token instead of a node token, returns the URI and headers to use for the access check.
     pub fn redeem(&self, route: &Route, request: &Parts) -> Option<(Uri, HeaderMap)> {
         self.xet.redeem(route, request)
     }
@@ -259,7 +258,7 @@ impl Proxy {
         self.cache.forward(self.routes.load_full(), request, body, extensions).await
     }
 
-    /// Has the mirrors answer from these records. Only the first call counts.
+    /// Sets the source of the artifact records from which mirrors answer. Later calls have no effect.
     pub fn use_records(&self, source: Weak<dyn RecordSource>) {
         self.cache.records.get_or_init(|| source);
     }
@@ -269,7 +268,8 @@ impl Proxy {
         ResponseHolders::new(&self.mirrors)
     }
 
-    /// The mirror that the operator names, or else one of a kind that the operator's requests would reach: that at `path`, or the first.
+    /// Finds the mirror for an import or export. Uses the mirror that `operator` names, if any. Otherwise picks among the mirrors of `kind`
+    /// that the operator's requests can reach: the mirror at `path`, or the first.
     pub fn site(
         &self,
         operator: &BundleOperator,
@@ -284,13 +284,13 @@ impl Proxy {
         RequestExplainer::new(&self.mirrors).explain(request).await
     }
 
-    /// Whether the whole response to this `GET` is stored durably. Waits for its store, and asks no origin.
+    /// Checks whether the whole response to this `GET` is stored durably. Waits for a pending write, but never contacts the origin.
     pub async fn check(&self, request: &Arc<ProxyRequest>) -> CheckReport {
         check::check(&self.mirrors, request).await
     }
 
-    /// One page of the objects that the route of this request serves below its path, which ends with a slash. `next` is from the page
-    /// before. The route must lead to a bucket, and the caller checks the client's right to list.
+    /// Lists one page of the bucket objects under the request's path, which must end with a slash. `next` is the previous page's
+    /// continuation token. The route's origin must be a bucket, and the caller must check the client's list permission.
     pub async fn list_bucket(
         &self,
         request: &ProxyRequest,
@@ -313,10 +313,11 @@ impl Proxy {
         Ok(page)
     }
 
-    /// As [`Self::get`], for a `HEAD` or a document of a hub that the node reads itself. Only a 200 has a body. To bound the
-    /// memory, the caller must drop that before it waits again.
+    /// Like [`Self::get`], but buffers a model hub's document (or `HEAD` response) for the node's own use. Only a 200 has a body. To bound
+    /// memory, the caller must drop the body before its next await.
     ///
-    /// A long list that is made from a record has the extension [`SortedFiles`](straightway_mirrors::SortedFiles) in place of a body.
+    /// A long file list generated from an artifact record has the extension [`SortedFiles`](straightway_mirrors::SortedFiles) instead of a
+    /// body.
     pub fn read_document<'a>(
         &'a self,
         request: &'a ProxyRequest,
@@ -329,17 +330,18 @@ impl Proxy {
         })
     }
 
-    /// Whether the mirror's rules allow this file of a model, and it was stored without a client's login. Asks no origin.
+    /// Whether the requested model file is allowed by the mirror's rules and was cached without client credentials. Never contacts the
+    /// origin.
     pub fn is_stored_for_all<'a>(&'a self, request: &'a ProxyRequest) -> BoxFuture<'a, bool> {
         Box::pin(self.mirrors.is_stored_for_all(request))
     }
 
-    /// The commits that branches stay at for the clients of the S3 listener.
+    /// The table that pins each branch to one commit for S3 clients.
     pub fn commit_pins(&self) -> &CommitPins {
         &self.commit_pins
     }
 
-    /// Continues the reads of S3 clients that are saved in the data folder, and saves further ones there. Blocks.
+    /// Restores the commit pins and range checksums of S3 downloads from `data_dir`, and saves later changes there. Blocks.
     pub fn open_journals(&self, data_dir: &Path) {
         self.commit_pins.open_journal(data_dir.join("commit-pins"));
         self.cache.range_ledgers.open_journal(data_dir.join("range-sums"));
@@ -360,20 +362,22 @@ impl Proxy {
         &self.mirrors.pulls
     }
 
-    /// The header for a response to another member of the cluster. Must be called before the response is looked up.
+    /// Returns the header that tells another member how far this node has applied the cluster log. Call it before looking up the response.
+    /// `None` outside a cluster.
     pub fn applied(&self) -> Option<(HeaderName, HeaderValue)> {
         self.cache.origins.members.as_ref().map(Peers::applied)
     }
 
-    /// The entry of the log with the last purge that this member has begun to apply.
+    /// The log index of the latest purge that this member has started to apply.
     pub fn last_purge(&self) -> u64 {
         self.cache.origins.members.as_ref().map_or(0, Peers::last_purge)
     }
 
-    /// Answers the proxy of another member. `None`: the call cannot be read, or asks for the certificate, which only the program knows.
+    /// Handles a call from another member's proxy. Returns `None` for a malformed call, and for a certificate request, which the caller
+    /// must handle.
     ///
     /// # Cancel safety
-    /// Only a revocation waits for anything. It is left half done if the future is dropped.
+    /// Only a revocation awaits anything. Dropping the future leaves the revocation half done.
     pub async fn answer_member(&self, call: ProxyCall) -> Option<Value> {
         match call {
             ProxyCall::Stripes => {
@@ -393,12 +397,12 @@ impl Proxy {
         }
     }
 
-    /// Returns once the responses whose bytes have arrived are stored. The caller limits the wait.
+    /// Waits until all fully received responses are stored. The caller must apply a timeout.
     pub async fn stores_finished(&self) {
         self.bodies().memory.stores_finished().await;
     }
 
-    /// The number of bodies that did not have the digest which their origin promised.
+    /// The number of bodies that did not match the digest promised by their origin.
     pub fn wrong_digests(&self) -> u64 {
         self.bodies().wrong_digests()
     }
@@ -419,8 +423,8 @@ impl Proxy {
         crate::origin::outages::judge(&self.routes.load(), totals);
     }
 
-    /// Keeps the responses in flight that a purge covers from being stored. Call it before the purge. Returns whether
-    /// the key has variants.
+    /// Prevents in-flight responses that match `what` from being stored. Call it before the purge. Returns whether the purged key has
+    /// `Vary` variants.
     pub async fn before_purge(&self, what: &Purge) -> bool {
         self.bodies().in_flight.outdate(what);
         match what {
@@ -452,7 +456,7 @@ impl Proxy {
         self.bodies().in_flight.outdate(what);
     }
 
-    /// Whether a response with this key may be stored soon.
+    /// Whether a fetch for `key` is in flight, so that its response may be stored soon.
     pub fn is_asking_for(&self, key: &str) -> bool {
         self.bodies().in_flight.contains(key)
     }

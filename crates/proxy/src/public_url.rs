@@ -6,7 +6,7 @@ use http::uri::Authority;
 
 use crate::route::has_host_characters;
 
-/// Longest prefix, and longest host with its port. Each link of a page repeats them.
+/// Maximum length of the path prefix, and of `host:port`. Limited because every link in a page repeats both.
 const MAX_PART_BYTES: usize = 260;
 
 /// The address by which clients reach a node: a scheme, a host and a prefix. It is shown without a slash at its end.
@@ -18,7 +18,7 @@ pub struct PublicUrl {
 }
 
 impl PublicUrl {
-    /// The root of a host, which may have a port. `None`: that is no host.
+    /// Creates the root URL for `authority` (`host` or `host:port`). Returns `None` if the authority is invalid.
     pub fn of_host(is_https: bool, authority: &str) -> Option<Self> {
         let is_host =
             (1..=MAX_PART_BYTES).contains(&authority.len()) && has_host_characters(authority);
@@ -26,7 +26,8 @@ impl PublicUrl {
         is_host.then_some(Self { is_https, authority, prefix: String::new() })
     }
 
-    /// The same host with this prefix. `None`: it is no plain path, so HTML, JSON, a header or a shell might read it as something else.
+    /// Returns this URL with the path prefix `prefix`. `None` unless `prefix` is a plain path that needs no escaping in HTML, JSON, headers
+    /// or a shell.
     pub fn with_prefix(&self, prefix: &str) -> Option<Self> {
         let prefix = prefix.trim_end_matches('/');
         let is_plain = |segment: &str| {
@@ -47,13 +48,13 @@ impl PublicUrl {
         Self { prefix: String::new(), ..self.clone() }
     }
 
-    /// The address to put before a path of the node. A path that begins with the prefix does not get it twice.
+    /// Returns the base URL to prepend to `path`. Omits the path prefix if `path` already starts with it.
     #[must_use]
     pub fn before(&self, path: &str) -> Self {
         if self.strip_prefix(path).is_some() { self.without_prefix() } else { self.clone() }
     }
 
-    /// The rest of a path below the prefix, from its slash on.
+    /// Strips the path prefix from `path`. With the prefix `/cache`, `/cache/a` becomes `/a`.
     pub fn strip_prefix<'a>(&self, path: &'a str) -> Option<&'a str> {
         path.strip_prefix(&self.prefix).filter(|rest| rest.starts_with('/'))
     }

@@ -20,7 +20,7 @@ pub fn content_range(range: &Range<u64>, len: u64) -> HeaderValue {
     value(text)
 }
 
-/// Removes the checksums of a message's own bytes, which clients would compare with another range of the body.
+/// Removes checksum headers such as `Content-MD5`, which clients would wrongly compare with a partial body.
 pub(crate) fn remove_checksums(fields: &mut HeaderMap) {
     let is_checksum = |name: &&HeaderName| {
         let name = name.as_str();
@@ -36,7 +36,7 @@ pub fn unsatisfied_range(len: u64) -> HeaderValue {
     value(format!("bytes */{len}"))
 }
 
-/// The `Range` that asks for these bytes, of which there is at least one. An end of [`u64::MAX`] is left open.
+/// Formats a `Range` header for the non-empty `range`. An end of [`u64::MAX`] gives the open form `bytes=N-`.
 pub fn range_field(range: &Range<u64>) -> HeaderValue {
     value(match range.end {
         u64::MAX => format!("bytes={}-", range.start),
@@ -63,7 +63,7 @@ impl<'a> MultipartFraming<'a> {
         value(format!("multipart/byteranges; boundary={boundary}"))
     }
 
-    /// The bytes before a range.
+    /// Returns the boundary and part headers that precede `range`.
     pub fn before(&self, range: &Range<u64>) -> Bytes {
         let mut framing = format!("\r\n--{}\r\ncontent-type: ", self.boundary).into_bytes();
         framing.extend(self.content_type.as_bytes());
@@ -79,7 +79,7 @@ impl<'a> MultipartFraming<'a> {
     }
 }
 
-/// A value that is made of digits and plain text.
+/// Converts `text` to a header value. Invalid text gives an empty value.
 pub(crate) fn value(text: impl Into<Bytes>) -> HeaderValue {
     HeaderValue::from_maybe_shared(text.into()).unwrap_or(HeaderValue::from_static(""))
 }

@@ -26,7 +26,8 @@ pub enum ReadPlan {
 }
 
 impl ReadPlan {
-    /// Judges conditions and ranges for a body of `len` bytes. `has_strong_date`: no earlier version has the same date (§8.8.2.2).
+    /// Evaluates the request's conditions and ranges for a body of `len` bytes. `has_strong_date` is true if no earlier version has the
+    /// same modification date (RFC 9110 §8.8.2.2).
     pub fn of(
         method: &Method,
         headers: &HeaderMap,
@@ -63,7 +64,7 @@ impl ReadPlan {
     }
 }
 
-/// The header's value where it stands once; twice is malformed and counts as absent.
+/// Returns the header's value if it occurs exactly once. A repeated header is malformed and counts as absent.
 fn only<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
     let mut values = headers.get_all(name).iter();
     values.next().filter(|_| values.next().is_none())

@@ -10,21 +10,22 @@ use straightway_mirrors::record::StoredRecord;
 use crate::changes::ChangeWatch;
 use crate::route::{MirrorKeys, Route};
 
-/// The artifacts of a node or its cluster, for all logins together. The proxy decides what a client may see of them.
+/// Provides the artifact records of a node or cluster, for all users. The proxy decides which records a client may see.
 pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// The key prefixes that each route must use, in the order of `routes`. `None` for a route that is no mirror.
     fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>>;
 
-    /// Watches for the next change of a record or an own name. `None`: this member lacks changes. Does not wait.
+    /// Returns a watch for changes to the records or to the names of locally published models. `None` if this member is not up to date.
+    /// Does not wait.
     fn watch_changes(&self) -> Option<ChangeWatch>;
 
     /// Whether any repository may have records. Does not wait.
     fn has_records(&self) -> bool;
 
-    /// Whether any repository may be an own model. Takes no lock, because each request to a hub asks.
+    /// Whether any locally published ("own") model may exist. Lock-free, because every model hub request calls it.
     fn may_have_own_models(&self) -> bool;
 
-    /// Whether a repository is an own model, for which the origin of a route must not be asked.
+    /// Whether `name` is a locally published ("own") model, which must never be requested from the route's origin.
     fn is_own_model<'a>(&'a self, name: &'a ArtifactName, route: &'a Route) -> BoxFuture<'a, bool>;
 
     /// The records of a repository at all mirrors of its kind.
@@ -33,11 +34,12 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
         name: &'a ArtifactName,
     ) -> BoxFuture<'a, Option<Arc<RepositoryRecords>>>;
 
-    /// The repositories and versions with this alias, the oldest record first, at the mirror that `root` stands for. Does not wait.
+    /// Returns the `(repository, version)` pairs that have `alias`, oldest record first, at the mirror with the key prefix `root`. Does not
+    /// wait.
     fn versions_with_alias(&self, alias: &ArtifactName, root: &str) -> Vec<(String, String)>;
 
-    /// For each branch and tag of a repository, the newest complete version that it has named, or else the newest. `root` stands for the
-    /// mirror, and the keys of the repository begin with one of `prefixes`. `None`: a cache cannot be read now.
+    /// Maps each branch and tag of a repository to the newest complete version it has pointed to, or to the newest version if none is
+    /// complete. `root` is the mirror's key prefix, and `prefixes` are the repository's. Returns `None` if a cache is unreadable now.
     fn tags(
         self: Arc<Self>,
         name: ArtifactName,
@@ -48,12 +50,12 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// For each URL, whether a member may have a whole body for it.
     fn are_stored<'a>(&'a self, urls: &'a [String]) -> BoxFuture<'a, Vec<bool>>;
 
-    /// Has all other members and disks remove these responses, also those that are away or are restored later. It waits only a moment,
-    /// and goes on by itself. `false`: it has not happened yet.
+    /// Records a revocation so that all other members and disks remove the responses, even if they are offline or restored later. Waits
+    /// only briefly. Returns `false` if the work is still continuing in the background.
     fn revoke(&self, revocation: &Revocation) -> BoxFuture<'_, bool>;
 }
 
-/// The responses that a login may no longer read.
+/// Selects the cached responses that a user may no longer read.
 #[derive(Debug, Hash, Serialize, Deserialize)]
 pub struct Revocation {
     /// The key of a revoked response begins with one of these prefixes.

@@ -21,7 +21,7 @@ const WORDS: [&str; 10] = [
 /// A parameter is also secret if its name equals one of these.
 const NAMES: [&str; 10] =
     ["sig", "sign", "key", "auth", "authkey", "code", "pwd", "md5", "hdnts", "verify"];
-/// Folders and files of a conda channel.
+/// Path fragments that identify a conda channel URL.
 const OF_CONDA: [&str; 9] = [
     "/noarch/",
     "/linux-64/",
@@ -34,8 +34,7 @@ const OF_CONDA: [&str; 9] = [
     ".conda",
 ];
 
-/// A URL or a request's target in which a user with a password, conda's token and the values of secret parameters are replaced.
-/// Borrows if there are none.
+/// Redacts the user and password, the conda token and secret query values in a URL or request target. Borrows `url` if it has no secrets.
 pub fn redacted(url: &str) -> Cow<'_, str> {
     match around_conda_token(url) {
         Some((before, after)) => {
@@ -65,7 +64,7 @@ fn without_login(url: &str) -> Cow<'_, str> {
     }
 }
 
-/// The scheme of a URL that names a user, and all from its host on.
+/// Splits `scheme://user@rest` into `(scheme, rest)`. Returns `None` if the URL has no user part.
 fn around_user(url: &str) -> Option<(&str, &str)> {
     let is_of_scheme = |letter: char| letter.is_ascii_alphanumeric() || "+-.".contains(letter);
     let (scheme, rest) = url.split_at(url.find(|letter| !is_of_scheme(letter))?);

@@ -3,7 +3,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-/// Opens a file below a folder, and follows no symbolic link. `None`: the system cannot check that.
+/// Opens `inside` relative to `folder`, without following symbolic links or leaving `folder`. Returns `None` if the OS cannot enforce that.
 #[cfg(target_os = "linux")]
 pub(crate) fn open_beneath(folder: &Path, inside: &Path) -> io::Result<Option<File>> {
     use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};

@@ -25,12 +25,13 @@ use crate::upstream::{OriginBody, OriginError, no_body};
 
 /// Maximum number of times that a body is resumed at the same offset.
 const MAX_ATTEMPTS: u32 = 3;
-/// Maximum number of rounds through all kinds of request while the responses differ only in their `ETag`.
+/// Maximum number of times to try every [`Way`] of resuming. Another round runs only after a response that differed just in its `ETag`,
+/// because a retry may reach the original server.
 const MAX_ROUNDS: usize = 3;
-/// The pauses between requests while the origin is unavailable: enough for a restart, and less than clients wait for a byte.
+/// The retry delays while the origin is unavailable. The total covers an origin restart but stays below clients' read timeouts.
 const PAUSES_MS: [u64; 6] = [100, 400, 700, 1300, 2500, 3000];
 
-/// Fields that differ between two responses with the same content.
+/// Headers that may differ between two responses with the same content, and are ignored when comparing them.
 const VOLATILE: [&str; 9] = [
     "age",
     "cache-control",
@@ -76,7 +77,7 @@ pub(crate) enum OnOutage {
     GiveUp,
 }
 
-/// How the origin is asked, from the cheapest way to the surest.
+/// The kinds of request that can resume a body, ordered from cheapest to most reliable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
     /// Request only the missing bytes.
@@ -106,9 +107,9 @@ impl OriginFallback {
         self.request.hasher(self.head.headers(), self.len)
     }
 
-    /// Asks for a body that holds `wanted` from its start up to and including `at`, where the reader is.
+    /// Requests the body again. The result covers at least `wanted.start..=at`, where `at` is the reader's current offset.
     ///
-    /// Without a [safe validator](Stored::has_safe_validator) the result may have other bytes, and the caller has to compare them.
+    /// Without a [safe validator](Stored::has_safe_validator) the content may have changed, so the caller must compare the bytes.
     pub(crate) async fn resume(
         &mut self,
         wanted: Range<u64>,
@@ -172,7 +173,7 @@ impl OriginFallback {
         Err(OriginError::Replaced)
     }
 
-    /// Asks once for exactly these bytes.
+    /// Sends one range request for `wanted`, without retries.
     pub(crate) async fn ask_for(
         &self,
         wanted: &Range<u64>,
@@ -246,7 +247,7 @@ impl OriginFallback {
         fields
     }
 
-    /// The bytes of this version that a response carries. `None`: it is of another version, or an error.
+    /// Returns the byte range that `response` contains. `None` if the response is an error or has a different version of the body.
     pub(crate) fn bytes_in(&self, response: &OriginResponse) -> Option<Range<u64>> {
         let OriginResponse { head, body, .. } = response;
         self.bytes_in_message(head.status, &head.headers, body.size_hint().exact())
@@ -292,14 +293,13 @@ impl OriginFallback {
         is_same.then_some(bytes)
     }
 
-    /// Whether bytes that another member has stored with these fields may continue this body. The two heads must have
-    /// the same witness (the origin's `ETag` or length), or a name with an unproven digest could read another file's
-    /// slices.
+    /// Whether `fields`, the headers stored by another member, record the same origin `ETag` or length (the "witness") as this body.
+    /// Without this check, a URL that falsely claims a digest could read another file's slices. Always true if either body was imported.
     pub(crate) fn has_witness_in(&self, fields: &HeaderMap) -> bool {
         witnesses_agree(self.head.headers(), fields)
     }
 
-    /// Whether stored slices are of this version.
+    /// Whether `body` is the same version of the file as this response.
     pub(crate) fn is_version_of(&self, body: &SlicedBody) -> bool {
         self.bytes_in_message(body.head.status(), body.head.headers(), Some(body.len)).is_some()
             && self.has_witness_in(body.head.headers())

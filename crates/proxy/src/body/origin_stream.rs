@@ -29,23 +29,23 @@ use crate::origin::service::FirstHop;
 use crate::request::ProxyRequest;
 use crate::upstream::{BodyReader, OriginBody, OriginError};
 
-/// How long a slow response is left unread while another one is asked for.
+/// Timeout for the request that is meant to replace a slow response. The slow response is not read in the meantime.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of bytes that must match before two responses without a validator, and with different fields, count as
 /// the same.
 const MIN_COMPARED_BYTES: u64 = 1024;
 
-/// A body, or a range of it, as the origin sends it.
+/// Streams a body, or a range of a body, from the origin.
 ///
-/// It resumes if the response breaks off and a validator or a checksum can tell that another one continues it. If it is a whole body
-/// with a promised digest, its last bytes come only if that is right. The checksums of a member that has verified the body take the
-/// place of the digest. Reading is not cancel-safe.
+/// An interrupted response is resumed if a validator or checksum proves that the new response has the same content. If the origin promised
+/// a digest for a whole body, the last bytes are withheld until the digest matches. When the sender is a member that has verified the body,
+/// its checksums replace the digest. Reading is not cancel-safe.
 pub(crate) struct OriginStream {
     pub(crate) bodies: Arc<BodyService>,
     request: Arc<ProxyRequest>,
     /// Requests the rest after a break. `None` if the request cannot be repeated.
     fallback: Option<OriginFallback>,
-    /// Whether the bytes are for the store, and so for all clients.
+    /// Whether the bytes will be cached, and so must be shareable with all clients.
     is_shared: bool,
     body: BodyReader,
     /// The ID of the member that sends `body`. `None` for the origin.
@@ -103,8 +103,8 @@ impl OriginStream {
         }
     }
 
-    /// Creates a stream of a range that will be stored in slices. The response must begin with that range. The fill
-    /// checks the digest.
+    /// Creates a stream of a range that will be stored in slices. The response must begin with that range. The stream does not check the
+    /// digest.
     pub(crate) fn slices(
         fallback: OriginFallback,
         response: OriginResponse,
@@ -188,7 +188,7 @@ impl OriginStream {
         Ok(stream)
     }
 
-    /// Leaves out the bytes before this offset.
+    /// Skips the bytes before `offset`.
     pub(crate) fn skip_to(&mut self, offset: u64) {
         let skipped = offset.saturating_sub(self.progress.rest.start);
         self.skip += skipped;
@@ -217,7 +217,7 @@ impl OriginStream {
         }
     }
 
-    /// Appends at most `room` bytes to a buffer, and returns their number. Zero means that the body is complete, so `room` must be more.
+    /// Appends at most `room` bytes to `buffer` and returns the count, which is 0 at the end of the body. `room` must not be 0.
     pub(crate) async fn read(
         &mut self,
         buffer: &mut BodyBuffer,
@@ -239,7 +239,7 @@ impl OriginStream {
         Ok(read)
     }
 
-    /// The next bytes in the buffer that they have arrived in, or `None` at the end.
+    /// Returns the next chunk without copying it, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, OriginError> {
         let bytes = self.pull(BodyReader::poll_chunk).await?;
         self.count(bytes.as_deref().unwrap_or_default())?;
@@ -249,7 +249,7 @@ impl OriginStream {
         Ok(bytes)
     }
 
-    /// Counts bytes before they are passed on. Fails if they end a slice that was damaged on its way from a member.
+    /// Advances the position past `bytes`. Fails if they complete a slice that does not match the sending member's checksum.
     fn count(&mut self, bytes: &[u8]) -> Result<(), OriginError> {
         self.progress.advance(bytes);
         if self.sums.as_mut().is_some_and(|sums| !sums.accepts(bytes)) {
@@ -258,7 +258,7 @@ impl OriginStream {
         Ok(())
     }
 
-    /// Hashes bytes before they are passed on. Fails if they end a body that does not have its digest.
+    /// Adds `bytes` to the hash. Fails if they complete the body and the digest does not match.
     async fn hash(&mut self, bytes: Bytes) -> Result<(), OriginError> {
         let Some(hasher) = &mut self.hasher else { return Ok(()) };
         hasher.update(bytes).await.map_err(OriginError::broken)?;
@@ -382,7 +382,7 @@ impl OriginStream {
         }
     }
 
-    /// Asks once for the rest. The slow response stays unless the new one continues it.
+    /// Tries once to replace a slow response by requesting the remaining range. Keeps the slow response if that fails.
     async fn replace_response(&mut self) {
         let rest = &self.progress.rest;
         if let Some(fallback) = &self.fallback

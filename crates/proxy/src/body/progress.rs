@@ -3,7 +3,7 @@ use std::ops::Range;
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// The checksum by which two readers of a body know that they got the same bytes.
+/// Creates a CRC-64 for checking that two reads of a body returned the same bytes.
 pub(crate) fn new_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc64Nvme)
 }
@@ -14,15 +14,15 @@ pub(crate) fn new_damage_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc32Iscsi)
 }
 
-/// A reader's place in a range of a body. All offsets count from the start of the whole body.
+/// A reader's position in a range of a body. All offsets count from the start of the whole body.
 #[derive(Clone)]
 pub(crate) struct BodyProgress {
     /// The offset of the reader's first byte.
     pub(crate) start: u64,
     /// The bytes that are still to be read. Ends with [`u64::MAX`] if the length is unknown.
     pub(crate) rest: Range<u64>,
-    /// The checksum of all bytes so far, if they are not verified yet, or no validator can tell whether another
-    /// response continues them.
+    /// The running checksum of the bytes read. Set if the bytes are not verified yet, or if resuming must compare content because there is
+    /// no safe validator.
     pub(crate) checksum: Option<Box<Digest>>,
 }
 
@@ -36,7 +36,7 @@ impl BodyProgress {
         self.checksum = Some(Box::new(new()));
     }
 
-    /// Notes that the reader has got these bytes.
+    /// Advances the position past `bytes` and adds them to the checksum.
     pub(crate) fn advance(&mut self, bytes: &[u8]) {
         self.rest.start += bytes.len() as u64;
         if let Some(checksum) = &mut self.checksum {
@@ -44,7 +44,7 @@ impl BodyProgress {
         }
     }
 
-    /// The most bytes that may still come.
+    /// The maximum number of bytes remaining.
     pub(crate) fn left(&self) -> u64 {
         self.rest.end.saturating_sub(self.rest.start)
     }

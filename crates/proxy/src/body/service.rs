@@ -26,7 +26,7 @@ use crate::store::responses::ResponseStore;
 use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
 
-/// Maximum number of bodies with a wrong uploaded checksum that are remembered.
+/// Maximum number of remembered bodies that did not match their publisher's checksum.
 const MAX_TOLERATED: usize = 4096;
 
 /// The layer between the cache and the origins. It moves bytes, and does not decide which response answers a request.
@@ -79,8 +79,8 @@ impl BodyService {
         }
     }
 
-    /// The length of the largest body that is stored for a request, whole or in slices. `len` is that of the body, if it is known. One of
-    /// unknown length may never end, so by default it gets less of the cache.
+    /// Returns the maximum cacheable body size for `request`. `len` is the body's length, if known. The default limit is lower for a body
+    /// of unknown length, which may never end.
     pub(crate) fn max_object(&self, request: &ProxyRequest, len: Option<u64>) -> u64 {
         self.max_object_of(&request.route, len)
     }
@@ -103,7 +103,8 @@ impl BodyService {
         route.settings.max_object.or_else(of_node)
     }
 
-    /// Warns of a response of at least `len` bytes, if it is the size of the cache that keeps it from being stored.
+    /// Logs a warning that a body of at least `len` bytes exceeds the cache's `limit`. Stays silent if the body also exceeds the route's
+    /// own limit.
     pub(crate) fn note_too_large(&self, request: &ProxyRequest, len: u64, limit: u64) {
         if len > limit
             && request.route.settings.max_object.is_none_or(|route_limit| len <= route_limit)
@@ -130,7 +131,7 @@ impl BodyService {
         Err(OriginError::WrongDigest)
     }
 
-    /// Logs and counts a body that does not have its digest.
+    /// Logs and counts a digest mismatch.
     pub(crate) fn note_wrong_digest(&self, request: &ProxyRequest) {
         tracing::error!(
             url = &*request.logged_url(),
@@ -140,7 +141,7 @@ impl BodyService {
         self.note_wrong_bytes(request);
     }
 
-    /// Logs bytes that lack the checksum of a verified body, and returns the error for their readers.
+    /// Logs that transferred bytes do not match the checksum of the verified body, and returns the error for their readers.
     pub(crate) fn note_damage(&self, request: &ProxyRequest) -> OriginError {
         tracing::error!(
             url = &*request.logged_url(),
@@ -150,7 +151,7 @@ impl BodyService {
         OriginError::WrongDigest
     }
 
-    /// Keeps clients that may have got wrong bytes of a body from completing them with a range.
+    /// Records that clients may have received corrupt bytes of this body, so that they cannot complete the file with a range request.
     pub(crate) fn note_wrong_bytes(&self, request: &ProxyRequest) {
         for name in request.names_of_body() {
             self.hints.note(&name, UrlHint::WrongDigest);
@@ -162,8 +163,8 @@ impl BodyService {
         request.names_of_body().any(|name| self.hints.has(&name, UrlHint::WrongDigest))
     }
 
-    /// Lets a body pass that lacks the checksum which its publisher has uploaded. Either may be wrong, so the body is only stored once
-    /// the same bytes arrive again.
+    /// Accepts a body that does not match its publisher's checksum file. The body or the checksum could be wrong, so the body is delivered,
+    /// but cached only if the same bytes arrive a second time.
     fn tolerate(&self, request: &ProxyRequest, hasher: &Hasher) {
         let key = request.key().to_owned();
         let actual = hasher.actual().hex();
@@ -184,9 +185,9 @@ impl BodyService {
         }
     }
 
-    /// Locks a kept key, so that a fetch may store an error or a head without slices there. `seen` is when the response
-    /// that the fetch found was received. `None` if another successful response has been stored since, or the disk
-    /// fails.
+    /// Locks the key of a kept (eviction-protected) response before a fetch overwrites it with an error or with headers only. `seen` is the
+    /// receive time of the response that the fetch's lookup found. Returns `None` if another successful response has been stored since, or
+    /// the disk fails.
     pub(crate) async fn turn_unless_overtaken(
         &self,
         request: &ProxyRequest,
@@ -207,7 +208,7 @@ impl BodyService {
         self.hashed_bytes.load(Ordering::Relaxed)
     }
 
-    /// The number of bodies that did not have the digest which their origin promised.
+    /// The number of bodies that did not match the digest promised by their origin.
     pub(crate) fn wrong_digests(&self) -> u64 {
         self.wrong_digests.load(Ordering::Relaxed)
     }

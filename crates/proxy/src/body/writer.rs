@@ -33,12 +33,12 @@ use crate::upstream::OriginError;
 
 /// How often a body of unknown length checks that it still has a reader. It may be a stream that never ends.
 const READER_CHECK: Duration = Duration::from_secs(1);
-/// A body that ends with its connection counts as whole (RFC 9112 §8), although nothing tells its end from a server that died. So
-/// only a short one is stored.
+/// Maximum cached size of a body that is delimited only by the connection closing. Such a body counts as complete (RFC 9112 §8), but cannot
+/// be distinguished from one truncated by a server crash.
 const MAX_UNCERTAIN_BYTES: u64 = 1 << 20;
 
-/// Bytes after which other tasks get a turn. Without that, a fast origin would outrun the clients on the same thread, and they would
-/// have to read from the disk.
+/// The writer yields to other tasks after this many bytes. Without that, a fast origin would outrun the clients on the same thread, and
+/// they would have to read from the disk.
 const BURST_BYTES: u64 = 256 * 1024;
 
 /// A whole body up to this length gets no checksum, because another member can hash it in less time than its request
@@ -80,7 +80,8 @@ pub(crate) struct BodyWriter {
 }
 
 impl BodyWriter {
-    /// Prepares for `len` bytes of the response of `fallback`, which `writer` stores under `own_key`.
+    /// Creates a writer for a body of `len` bytes, which `writer` stores under `own_key`. `fallback` supplies the response head and resumes
+    /// an interrupted transfer.
     pub(crate) fn new(
         guard: LeaderGuard,
         fallback: OriginFallback,
@@ -107,8 +108,8 @@ impl BodyWriter {
         Self { shared, publisher, following, writer, guard, fallback, memory, seen: None }
     }
 
-    /// Sets the receive time of the stored response that the fetch found. Under a kept key, an error may replace only
-    /// that response.
+    /// Sets `seen`, the receive time of the stored response that this body replaces. If the key is kept (protected from eviction), an error
+    /// response may overwrite only that response.
     pub(crate) fn replacing(self, seen: Option<Timestamp>) -> Self {
         Self { seen, ..self }
     }
@@ -117,8 +118,8 @@ impl BodyWriter {
         &self.shared
     }
 
-    /// Receives a whole body in a task of its own, and lets the followers read it. Beyond `limit`, it is only passed on.
-    /// `is_for_client`: a client's request caused it.
+    /// Starts receiving a whole body in the background, and shares it with waiting clients. A body longer than `limit` is delivered but not
+    /// stored. `is_for_client` is true if a client's request caused the fetch.
     pub(crate) fn start(self, response: OriginResponse, mut limit: u64, is_for_client: bool) {
         self.guard.publish(FetchState::Arriving(self.shared.clone()));
         let is_short = self.shared.len.is_some_and(|len| len <= UNIT_BYTES);
@@ -134,8 +135,8 @@ impl BodyWriter {
         }
     }
 
-    /// Receives the next slice of a stream in a task of its own. The stream comes back behind the slice's last byte, and the task ends
-    /// once the slice is stored or refused.
+    /// Spawns a task that receives the next slice from `stream`. The returned channel hands the stream back after the slice's last byte.
+    /// The task ends once the cache has stored or rejected the slice.
     pub(crate) fn start_slice(
         self,
         stream: OriginStream,
@@ -218,8 +219,8 @@ impl BodyWriter {
     }
 }
 
-/// Pins an ended body for the readers that are behind. After a purge its space is the first to be reused, and the origin then usually has
-/// other bytes. The pins are taken at the call.
+/// Pins a fully received body immediately, and returns a future that holds the pins for lagging readers. Otherwise a purge would free the
+/// space for reuse, when the origin usually no longer has the same bytes.
 fn keep_readable(following: &Following, arrival: Arc<Arrival>) -> impl Future<Output = ()> + use<> {
     let pinned = following.pin_parts();
     async move {
@@ -228,8 +229,7 @@ fn keep_readable(following: &Following, arrival: Arc<Arrival>) -> impl Future<Ou
     }
 }
 
-/// Pins, for the readers that are behind, the written part of a body that outgrows the cache, while its transfer goes
-/// on. Never returns.
+/// If the body turns out too large to store, pins the part already written so that lagging readers can finish reading it. Never returns.
 async fn keep_refused_readable(following: &Following, arrival: &Arrival) {
     if !arrival.is_stored().await {
         let pinned = following.pin_parts();
@@ -350,7 +350,7 @@ struct Storing<'a> {
     /// The running checksum. Set only for a body with a digest.
     sum: Option<SliceSum>,
     kind: SummedObject,
-    /// The memory permit of a body of unknown length, while that permit covers only the first bytes.
+    /// The small initial memory permit of a body of unknown length. `None` once the full permit is held.
     first_memory: Option<&'a mut OwnedSemaphorePermit>,
     /// The bytes of the buffer that is not full yet.
     last: Bytes,
@@ -438,8 +438,8 @@ impl Sink<Received> for Storing<'_> {
     }
 }
 
-/// Commits a response under a kept key. An error does not replace a success that was stored since the lookup. The
-/// former response's slices are removed, because no eviction would free them.
+/// Commits a response whose key is kept (protected from eviction). An error response never replaces a success stored since the lookup. Also
+/// removes the previous response's slices, which eviction would never free.
 async fn finish_kept(
     writer: TimedWriter,
     own_key: &str,

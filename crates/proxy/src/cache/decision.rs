@@ -12,9 +12,9 @@ use crate::shared::sharing::{CachedResponse, Grant};
 /// What a lookup means for a request.
 pub(crate) enum LookupDecision {
     Serve(Grant, CacheResult),
-    /// Ask the origin, about this stale response if there is one.
+    /// Send a request to the origin, revalidating the stale response if there is one.
     Fetch(Option<CachedResponse>, Forward),
-    /// The client wants a stored response or none.
+    /// The request has `only-if-cached`, and no stored response is usable.
     Unavailable,
 }
 

@@ -48,28 +48,28 @@ pub(crate) struct OriginFetch {
     cache: Arc<HttpCache>,
     request: Arc<ProxyRequest>,
     plan: FetchPlan,
-    /// The response that the node has for the request, and may not use without the origin.
+    /// The cached response for this request, if it cannot be served without contacting the origin.
     stale: Option<CachedResponse>,
     /// The receive time of the response that the lookup found. It identifies that response, even after a revalidation.
     seen: Option<Timestamp>,
     why: Forward,
-    /// The place in the in-flight table. A fetch that no client may join takes one only if it has something to store.
+    /// This fetch's entry in the in-flight table. A fetch that other clients cannot join registers only when it has a response to store.
     guard: Option<LeaderGuard>,
     /// The number of purges before the lookup.
     purges: u64,
     is_for_client: bool,
-    /// The change to the request that was undone after an error. It is remembered as a hint if the request then
-    /// succeeds.
+    /// The request modification that is suspected of causing an origin error. If the unmodified retry succeeds, this hint is saved for the
+    /// URL.
     blamed: Option<UrlHint>,
     /// Why the previous response was not stored, if the request is being repeated.
     refused: Option<Reason>,
-    /// What the last answer means for the stale response.
+    /// How the origin's latest response affects the stale response, for example whether it replaces it or counts as an outage.
     verdict: AnswerVerdict,
     pub(crate) extensions: Extensions,
     /// Whether the client has already waited for another client's fetch without getting a response.
     pub(crate) has_waited: bool,
     pub(crate) owner: OwnerRole,
-    /// Whether the last response is that of a former owner.
+    /// Whether the latest response came from a member that previously owned the key, instead of from the origin.
     has_taken_over: bool,
 }
 
@@ -130,7 +130,8 @@ impl OriginFetch {
         self.finish(obtained).await
     }
 
-    /// Asks the origin until its response is of use. Each repeat has fewer changes, so there are only a few.
+    /// Sends the request, and retries until the response is usable. Each retry undoes a modification of the request, which bounds the
+    /// retries.
     async fn obtain(&mut self) -> Result<ObtainedResponse, ProxyError> {
         let mut first = None;
         if self.expects_stripes() {
@@ -172,8 +173,8 @@ impl OriginFetch {
         }
     }
 
-    /// Whether the origin's refusal removes the stored response. A stored 403 stays, because it grants no access. So
-    /// does a public file if the node changed the range, which may have caused the refusal.
+    /// Whether to remove the stored response after the origin denies access. False for a stored 403, which grants no access. Also false for
+    /// a public file if the node changed the range, which may have caused the denial.
     fn ends_access(&self) -> bool {
         self.stale.as_ref().is_none_or(|stale| stale.head.status() != StatusCode::FORBIDDEN)
             && (self.request.is_personal() || !self.plan.changes_range(&self.request))
@@ -215,7 +216,7 @@ impl OriginFetch {
         }
     }
 
-    /// Decides what a response means for the stale one.
+    /// Handles an origin response: serves or refreshes the stale response, stores or forwards the new response, or retries.
     async fn examine(&mut self, response: OriginResponse) -> FetchStep {
         let request = self.request.clone();
         let status = response.head.status;
@@ -265,8 +266,8 @@ impl OriginFetch {
         }
     }
 
-    /// Handles the origin's confirmation of the stale response. Other clients learn of it only if the message could
-    /// have been stored itself.
+    /// Handles a successful revalidation of `stale`. The updated headers are stored and shared only if the origin's response is itself
+    /// cacheable.
     async fn revalidated(&mut self, stale: CachedResponse, response: OriginResponse) -> FetchStep {
         let status = self.status(response.head.status);
         let may_extend = response.may_extend(&self.request, &stale.head);
@@ -376,8 +377,8 @@ impl OriginFetch {
         self.pass(response, obstacle)
     }
 
-    /// Begins to store a whole body while the clients read it. Gives the response back if the cache cannot take it now. With an `excess`,
-    /// the clients only share it.
+    /// Starts storing a whole body while clients read it. Returns the response as `Err` if the cache cannot accept it now. If `excess` is
+    /// set, the body is too large to cache and is only shared among current clients.
     async fn store_whole(
         &mut self,
         head: Stored,
@@ -436,8 +437,8 @@ impl OriginFetch {
         Some(writer.replacing(self.seen))
     }
 
-    /// Takes the right to store a response, in the in-flight table. `None`: a purge may cover it, or another client
-    /// stores the same one.
+    /// Registers this fetch in the in-flight table as the one that stores the response. Returns `None` if a purge may apply, or another
+    /// fetch is already storing it.
     fn claim(&mut self, head: &Stored) -> Option<&LeaderGuard> {
         if self.guard.is_none() {
             let request = &self.request;
@@ -461,7 +462,8 @@ impl OriginFetch {
             .filter(|guard| !guard.is_outdated())
     }
 
-    /// Gives a response to this client alone, or repeats the request if the client would have got another one.
+    /// Forwards an uncached response to this client only. Retries with the original request if the node's modifications made the response
+    /// unsuitable.
     fn pass(&mut self, response: OriginResponse, obstacle: StoreObstacle) -> FetchStep {
         let status = response.head.status;
         let reason = self.refuse(&response, obstacle);
@@ -522,7 +524,7 @@ impl OriginFetch {
         }
     }
 
-    /// Keeps later requests from waiting for each other, unless the status is about this request's own range or conditions.
+    /// Disables request collapsing for this key, unless `status` results from this request's own range, conditions or signature.
     fn note_unshared(&self, status: StatusCode) {
         if !matches!(status.as_u16(), 304 | 412 | 416)
             && self.request.method == Method::GET

@@ -19,8 +19,8 @@ use crate::shared::background::DetachableFuture;
 use crate::upstream::RequestBody;
 
 impl HttpCache {
-    /// Sends a request to the origin, and removes the stored responses that its response invalidates.
-    /// It goes on without its client if it may change something.
+    /// Sends a request to the origin, and removes the stored responses that its response invalidates. A request with an unsafe method
+    /// continues even if the client disconnects.
     pub(crate) async fn forward(
         self: &Arc<Self>,
         routes: Arc<Routes>,

@@ -28,7 +28,8 @@ use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::responses::now;
 use crate::upstream::OriginError;
 
-/// How long a client waits for the heads of other clients' responses. A long poll looks like a slow origin until then.
+/// Maximum time that a collapsed request waits for another client's response headers. The limit is needed because a long poll cannot be
+/// told from a slow origin.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of other clients' fetches that a client waits for without getting a response.
 const MAX_WAITS: u32 = 3;
@@ -50,7 +51,8 @@ struct Miss {
 }
 
 impl HttpCache {
-    /// Answers `GET` or `HEAD` without a body, from the cache or the origin. `extensions` makes those of the request to the origin.
+    /// Answers `GET` or `HEAD` without a body, from the cache or the origin. `extensions` creates the HTTP extensions for the origin
+    /// request.
     pub(crate) async fn get(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
@@ -161,7 +163,8 @@ impl HttpCache {
     }
 }
 
-/// Whether a fetch has no head yet, and is for the variant that the request selects, as far as that is known.
+/// Whether `flight` is still waiting for response headers and, judging by the known `Vary` headers, fetches the variant that `request`
+/// needs.
 fn is_same_variant(found: &LookupCandidate, flight: &InFlight, request: &ProxyRequest) -> bool {
     let variants = found.variants.as_ref();
     flight.is_waiting()
@@ -201,7 +204,8 @@ impl Miss {
         Box::pin(self.cache.relay(&self.request, why, found.purges, &self.extensions)).await
     }
 
-    /// Relays the request, leads a fetch, follows one, or asks alone. `None`: the request begins anew with a lookup.
+    /// Handles a miss: relays it to the owning member, starts a shared fetch, joins one, or fetches alone. Returns `None` if the caller
+    /// must repeat the lookup.
     async fn collapse(
         &mut self,
         found: &LookupCandidate,
@@ -262,7 +266,8 @@ impl Miss {
         Some(leading.await)
     }
 
-    /// Gives up the lead if another client's fetch has brought a response since the lookup.
+    /// Repeats the lookup after this request became the fetch leader. Returns `guard`, or `None` if another fetch has produced a response
+    /// in the meantime.
     async fn confirm_lead(
         &self,
         guard: LeaderGuard,
@@ -281,7 +286,7 @@ impl Miss {
         (!is_newer).then_some(guard)
     }
 
-    /// Waits for the head of another client's response. `None`: it is of no use to this client.
+    /// Waits for another client's fetch and answers from its response. Returns `None` if this client cannot use that response.
     async fn follow(
         &mut self,
         flight: &InFlight,

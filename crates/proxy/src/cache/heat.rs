@@ -10,14 +10,16 @@ use parking_lot::Mutex;
 /// The maximum length of a relayed body that is copied on the first request. Up to this length, the request to the
 /// owner costs more than the bytes do.
 pub(crate) const SMALL_BYTES: u64 = 16 * 1024;
-/// The heat from which the next request makes a copy. Many responses are asked for twice and never again.
+/// The number of recent relays (the heat) at which the next request stores a local copy. Many responses are requested twice and never
+/// again.
 const HOT: f64 = 2.0;
-/// A period ends when the relayed bytes reach the cache's capacity divided by this.
+/// A counting period ends after `cache capacity / PERIODS_PER_CAPACITY` bytes have been relayed.
 const PERIODS_PER_CAPACITY: u64 = 8;
-/// A period also ends with this many keys. The tables of both periods then take 1.1 MiB together.
+/// Maximum number of keys per counting period. Reaching it starts a new period. The two periods' tables then take 1.1 MiB.
 const MAX_KEYS: usize = 28 * 1024;
 
-/// The heat of keys, by a keyed hash. A collision makes a copy too early, and changes no response.
+/// Counts how often each key was recently relayed from another member (its heat). Keys are hashed, and a collision only causes an early
+/// local copy.
 #[derive(Debug)]
 pub(crate) struct RelayHeat {
     hasher: RandomState,
@@ -25,8 +27,7 @@ pub(crate) struct RelayHeat {
     periods: Mutex<Periods>,
 }
 
-/// The heat of each key in the current and the previous period. A key is forgotten after a whole period without a
-/// request.
+/// The relay count of each key in the current and the previous period. A key is forgotten after a whole period without a request.
 #[derive(Debug, Default)]
 struct Periods {
     current: HashMap<u64, f64>,
@@ -42,8 +43,8 @@ impl RelayHeat {
         Self { hasher: RandomState::new(), period_bytes, periods: Mutex::default() }
     }
 
-    /// Notes a request, and returns whether the response is hot. A request for the whole body counts before its response arrives, so
-    /// that a herd shares one transfer.
+    /// Counts a request, and returns whether the response is popular enough for a local copy. A whole-body request counts immediately, so
+    /// that a burst of clients shares one transfer.
     pub(crate) fn note_request(&self, key: &str, is_whole: bool) -> bool {
         self.warm(key, if is_whole { 1.0 } else { 0.0 }, 0) >= HOT
     }
@@ -54,18 +55,18 @@ impl RelayHeat {
         self.warm(key, complete_len.map_or(0.0, share), len);
     }
 
-    /// Whether a copy of a body would push out so many responses of this member that only many simultaneous requests
-    /// justify it.
+    /// Whether a body of `len` bytes counts as large. Copying a large body evicts many local responses, so only concurrent requests justify
+    /// a copy.
     pub(crate) fn is_large(&self, len: u64) -> bool {
         len > self.period_bytes
     }
 
-    /// Subtracts the heat of one request for a [large](Self::is_large) body, once its transfer has ended.
+    /// Decrements the relay count of a [large](Self::is_large) body when a transfer ends, so that only concurrent requests count.
     pub(crate) fn note_end(&self, key: &str) {
         self.warm(key, -1.0, 0);
     }
 
-    /// Adds to the heat of a key and to the relayed bytes. Returns the former heat.
+    /// Adds `more` to the key's relay count and `bytes` to the period's total. Returns the previous count.
     fn warm(&self, key: &str, more: f64, bytes: u64) -> f64 {
         let hash = self.hasher.hash_one(key);
         let Periods { current, previous, relayed_bytes } = &mut *self.periods.lock();

@@ -1,4 +1,4 @@
-//! A kept response stands in for an origin that has withdrawn it or fails, however stale it is.
+//! Serves kept (eviction-protected) responses of any age when the origin fails or has removed the content.
 use std::sync::Arc;
 
 use http::StatusCode;
@@ -17,7 +17,8 @@ use crate::shared::sharing::{CachedResponse, Grant};
 use crate::upstream::StatusClass;
 
 impl HttpCache {
-    /// Whether an answer with this head withdraws a stale response that is kept, so that it counts as an outage.
+    /// Whether the origin's response says that kept (eviction-protected) content was removed. That is treated as an outage, so `stale` is
+    /// still served.
     pub(super) fn withdraws_kept(
         &self,
         request: &ProxyRequest,
@@ -34,8 +35,9 @@ impl HttpCache {
         is_withdrawn
     }
 
-    /// Whether a stale response stays although the origin sends something that cannot be stored, such as a page of a portal. For a
-    /// client's own login, a page that the origin forbids to store may say that its access has ended.
+    /// Whether `stale` stays cached when the origin sends an uncacheable response, such as a captive portal page. True for kept
+    /// (eviction-protected) content, unless the request uses the client's credentials and the origin forbids caching (`is_forbidden`),
+    /// which may mean revoked access.
     pub(super) fn outlasts_unstored(
         &self,
         request: &ProxyRequest,
@@ -45,7 +47,8 @@ impl HttpCache {
         !(is_forbidden && request.is_personal()) && self.is_kept(request, stale)
     }
 
-    /// The stale response for an outage. The limits on its age do not hold for a kept one.
+    /// Returns permission to serve `stale` during an origin outage, if allowed. Staleness limits do not apply to kept (eviction-protected)
+    /// responses.
     pub(crate) fn grant_in_outage(
         &self,
         request: &ProxyRequest,
@@ -56,7 +59,8 @@ impl HttpCache {
             .or_else(|| self.is_kept(request, stale).then(|| Grant::kept(stale, request))?)
     }
 
-    /// Replaces an outage or a withdrawal by the response that another member holds.
+    /// If `answer` shows that the origin failed or removed the content, tries to serve another member's stored copy. Otherwise returns
+    /// `answer`.
     pub(super) async fn or_from_holders(
         &self,
         request: &Arc<ProxyRequest>,
@@ -90,7 +94,7 @@ impl HttpCache {
         Ok(ProxyResponse::passed(&self.bodies, request, held, result))
     }
 
-    /// Logs a withdrawal once for each model or image, and else once for each URL.
+    /// Warns that the origin has removed kept content. Logs once per model or image, or once per URL for other content.
     pub(crate) fn note_withdrawn(&self, request: &ProxyRequest, status: StatusCode) {
         let url = request.logged_url();
         let subject =
@@ -117,8 +121,8 @@ impl HttpCache {
         stale.head.status().as_u16() < 400 && self.store.is_kept_anywhere(request.key())
     }
 
-    /// Whether the file of a branch is also kept under its commit. If the branch has moved to a commit without it, its clients must learn
-    /// that, or they would mix the files of two commits.
+    /// Whether a file requested by branch name is also kept under its commit's URL. If so, clients must be told when the branch no longer
+    /// has the file, or they would mix files from two commits.
     fn is_kept_by_commit(&self, request: &ProxyRequest, head: &Stored) -> bool {
         let by_commit = || {
             let located = &request.mirrored.as_ref()?.located;

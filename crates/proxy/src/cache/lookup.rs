@@ -20,25 +20,26 @@ use crate::store::variants::VariantList;
 pub(crate) struct LookupCandidate {
     /// The response that fits the request, fresh or not.
     pub(crate) response: Option<CachedResponse>,
-    /// The list of variants, if responses with this key vary, and the object that holds it.
+    /// The list of `Vary` variants for this key, with a handle to the cache object that stores the list. `None` if responses do not vary.
     pub(crate) variants: Option<(Arc<VariantList>, Known)>,
     /// How many purges there were before the lookup.
     pub(crate) purges: u64,
     /// The time after the lookup.
     pub(crate) now: Timestamp,
-    /// Set if this member may have missed a purge that was answered before this moment.
+    /// Set if this member may have missed a purge that was acknowledged before this moment.
     unsure_until: Option<Instant>,
 }
 
 impl LookupCandidate {
-    /// Whether the request may get the response of a fetch. A purge that this member has missed cannot have marked it as outdated.
+    /// Whether the request may join `flight`. If this member may have missed a purge, only fetches started after the lookup began are safe.
     pub(crate) fn may_join(&self, flight: &InFlight) -> bool {
         self.unsure_until.is_none_or(|until| flight.began >= Some(until))
     }
 }
 
 impl HttpCache {
-    /// Looks for the response to a request. `may_wait`: a member without a serve lease waits for the other members.
+    /// Looks up the response for `request`. If `may_wait` is true, a member that may have missed purges first waits to confirm that it is
+    /// up to date.
     pub(crate) fn look_up<'a>(
         &'a self,
         request: &'a ProxyRequest,
@@ -109,8 +110,8 @@ impl HttpCache {
             && self.store.is_kept_anywhere(request.key())
     }
 
-    /// Makes a stored response stale if a soft purge covers it or its index has changed, and hides one that its index has replaced. A
-    /// mirror's shared body stays fresh: its name is revalidated in its place.
+    /// Marks `found` stale if a soft purge covers it or the package index that lists it has changed. Clears `found` if the index has
+    /// replaced the file. A mirror's shared body stays fresh, because the URL entry that points to it is revalidated instead.
     fn outdate(&self, request: &ProxyRequest, found: &mut Option<CachedResponse>) {
         let Some(response) = found else { return };
         let purges = &self.store.soft_purges;

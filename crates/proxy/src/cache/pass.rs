@@ -14,7 +14,7 @@ use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::no_body;
 
 impl HttpCache {
-    /// Whether the last response to such a request was not stored, so that this one waits for no other and goes to the origin itself.
+    /// Whether `request` skips request collapsing because a recent response for its key was uncacheable (hit-for-pass).
     pub(crate) fn is_passed(&self, request: &ProxyRequest) -> bool {
         let has = |hint| self.bodies.hints.has(request.key(), hint);
         let [after_success, after_error] = UrlHint::for_pass(request.head().has_credentials());

@@ -46,8 +46,8 @@ impl FetchPlan {
     pub(crate) const AS_SENT: Self =
         Self { range: RangePlan::AsSent, conditions: Conditions::AsSent, is_shareable: false };
 
-    /// Plans the changes to a request. `for_others`: the client's own conditions are left out even if nothing is
-    /// stored.
+    /// Plans how to modify a request for the origin. If `for_others` is true, the client's conditional headers are removed even without a
+    /// stored response, so that the body can be shared.
     pub(crate) fn new(
         cache: &HttpCache,
         request: &ProxyRequest,
@@ -103,7 +103,7 @@ impl FetchPlan {
         Self { range: RangePlan::Slice(range_field(&(0..1))), ..self.clone() }
     }
 
-    /// The plan that asks for the first slice of a large body, whose storage has refused to send all of it at once.
+    /// Returns a plan that requests only the first slice, if the origin rejected a request for a whole large body with 400 or 413.
     pub(crate) fn in_slices(
         &self,
         request: &ProxyRequest,
@@ -160,7 +160,7 @@ impl FetchPlan {
         }
     }
 
-    /// Whether a response that calls itself whole may be the range that the origin was sent.
+    /// Whether a 200 response might contain only the requested range instead of the whole file.
     pub(crate) fn may_be_range(&self, request: &ProxyRequest, head: &response::Parts) -> bool {
         let sent = match &self.range {
             RangePlan::AsSent => request.range(),
@@ -170,7 +170,7 @@ impl FetchPlan {
         sent.is_some_and(|sent| may_be_range(sent, head.status, &head.headers))
     }
 
-    /// The change that may have caused an error with this status, as the hint that avoids it.
+    /// Finds the request modification that may have caused the error `status`, and returns the hint that disables that modification.
     pub(crate) fn blame(&self, request: &ProxyRequest, status: StatusCode) -> Option<UrlHint> {
         match status.as_u16() {
             ..400 | 404 | 410 | 429 => None,
@@ -180,7 +180,7 @@ impl FetchPlan {
         }
     }
 
-    /// Whether the client could have got a response with this status to its own request, so that it can be passed on.
+    /// Whether a response with `status` is also valid for the client's unmodified request, and so can be forwarded.
     pub(crate) fn suits(&self, request: &ProxyRequest, status: StatusCode) -> bool {
         let has_guard =
             [IF_MATCH, IF_UNMODIFIED_SINCE].iter().any(|name| request.headers.contains_key(name));
@@ -193,7 +193,8 @@ impl FetchPlan {
     }
 }
 
-/// Whether a file of a folder was stored before its route got a `ttl`. A 304 would leave it the `no-cache` that it had instead.
+/// Whether a file from a local folder origin was stored with `no-cache`, before its route had a `ttl`. Such a file must be refetched,
+/// because a 304 would preserve the `no-cache`.
 fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
     let settings = &request.route.settings;
     matches!(settings.origins[..], [OriginAddress::Folder(_)])
@@ -202,7 +203,8 @@ fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
         && head.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-cache")
 }
 
-/// The range that fetches the slice of `len` bytes in which a client's first range begins. `None`: the field names no bytes.
+/// Maps the client's `Range` header to a `Range` for the slice in which its first range starts. `len` is the slice size. Returns `None` if
+/// the header is not a valid byte range.
 fn first_slice(field: &HeaderValue, len: u64) -> Option<HeaderValue> {
     let ranges = field.to_str().ok()?.strip_prefix("bytes=")?;
     let first = ranges.split(',').next()?.trim();

@@ -18,7 +18,7 @@ use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::request::ProxyRequest;
 
-/// Counts towards the heat of a large body while that is relayed.
+/// A guard held while a large body is relayed. Dropping it decrements the body's relay count.
 struct LargeRelay(Arc<HttpCache>, Arc<ProxyRequest>);
 
 impl Drop for LargeRelay {
@@ -55,8 +55,8 @@ impl HttpCache {
         });
     }
 
-    /// Answers from the owner. `None`: there is no other owner, or it has failed. `purges` is the purge count before
-    /// the lookup.
+    /// Relays the request to the member that owns its key. Returns `None` if no other member owns the key, or the owner fails. `purges` is
+    /// the purge count before the lookup.
     pub(crate) async fn relay(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,

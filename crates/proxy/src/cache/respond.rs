@@ -37,7 +37,7 @@ struct Responder<'a> {
     stripes: Option<StripeLayout>,
 }
 
-/// Answers a request from a cached response that the rules of sharing have granted to it.
+/// Builds the client's response from the cached response in `grant`, applying the request's conditions and ranges.
 pub(crate) async fn respond(
     cache: &Arc<HttpCache>,
     request: &Arc<ProxyRequest>,
@@ -118,7 +118,7 @@ pub(crate) async fn respond(
     Ok(ProxyResponse::new(request, response, body, to.result))
 }
 
-/// How the body is striped, unless this member sends it from its own slices.
+/// Returns the stripe layout if the body must be read from several members, or `None` if it is served locally.
 fn stripes_of(
     cache: &HttpCache,
     request: &ProxyRequest,
@@ -229,7 +229,8 @@ impl Responder<'_> {
         )
     }
 
-    /// As [`Self::open`], for a striped body. Like a relayed one it is no hit here, because only the owners of its slices know that.
+    /// Like [`Self::open`], for a body striped across members. The result is reported as a miss, because only each slice's owner knows
+    /// whether it was a hit.
     async fn open_stripes(
         &mut self,
         stripes: StripeLayout,
@@ -243,8 +244,8 @@ impl Responder<'_> {
         opened.await.ok_or(UnusableResponse)
     }
 
-    /// Opens a reader for a range, and checks that its first bytes are available. Until the head is sent, the client
-    /// can get another response in place of a cut one.
+    /// Opens a reader for `range` and checks that the first bytes are available. Failing before the headers are sent lets the caller fall
+    /// back to the origin instead of truncating the response.
     async fn open(&mut self, range: Range<u64>) -> Result<DeliveryReader, UnusableResponse> {
         let body = self.grant.body().clone();
         if let CachedBody::Arriving(arriving) = &body {

@@ -37,7 +37,7 @@ pub struct ProxyResponse {
 pub enum ProxyBody {
     /// No body.
     Empty,
-    /// No body, because no range lies inside a body of this length. The server explains the 416.
+    /// A 416: no requested range overlaps the body, whose length is given. The server generates the error message.
     Unsatisfiable(u64),
     /// A range of an object in the cache, which the server can send without a copy.
     Stored(StoredBody),
@@ -123,7 +123,7 @@ impl ProxyResponse {
         Self { head, body, result }
     }
 
-    /// The answer to another member that this one has nothing to send.
+    /// Creates a 204 response, which tells another member that this node has nothing to send.
     pub(crate) fn without_content(request: &ProxyRequest) -> Self {
         let mut head = Response::new(());
         *head.status_mut() = StatusCode::NO_CONTENT;
@@ -134,7 +134,8 @@ impl ProxyResponse {
         Self::new(request, head, ProxyBody::Empty, result)
     }
 
-    /// Replaces the result and the `Cache-Status` of a hit that was only one step of an answer with another outcome.
+    /// Overwrites the cache result and this node's `Cache-Status` entry. Used when a hit was only one step of a request with a different
+    /// overall outcome.
     pub(crate) fn restate(&mut self, served: Served, reason: Reason) {
         self.result = CacheResult::new(self.result.status, served, reason);
         if let Entry::Occupied(mut lines) = self.head.headers_mut().entry(CACHE_STATUS)
@@ -144,7 +145,7 @@ impl ProxyResponse {
         }
     }
 
-    /// A response of the origin for this client alone, which goes at the client's pace.
+    /// Wraps an origin response that is streamed to a single client without being cached.
     pub(crate) fn passed(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
@@ -180,8 +181,8 @@ impl ProxyBody {
 }
 
 impl StoredBody {
-    /// The bytes after the first `sent` ones, for a server that cannot go on with the object: from the origin, if the object is damaged
-    /// or the cache needs its space. `None`: the object is no response of an origin.
+    /// Returns a stream of the range after its first `sent` bytes. The stream falls back to the origin if the object is corrupt or the
+    /// cache reclaims its space. `None` if the object is not an origin response.
     pub fn rest(self, sent: u64) -> Option<Delivery> {
         let Self { object, range, bodies, request } = self;
         let len = range.end - range.start - sent;

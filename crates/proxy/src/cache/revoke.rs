@@ -1,5 +1,5 @@
-//! Ends the access of a login. Its responses are removed from all members and disks, because an outage would otherwise
-//! restore the access.
+//! Revokes a user's access by removing their responses from all members and disks. Otherwise those responses would be served again in an
+//! origin outage.
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -9,15 +9,17 @@ use crate::origin::membership::{ProxyCall, PurgeScope};
 use crate::origin::peers::Peers;
 use crate::records::Revocation;
 
-/// Maximum number of keys that are looked at below one prefix.
+/// Maximum number of keys scanned per prefix.
 const MAX_KEYS: usize = 16 * 1024;
-/// Keys that are purged at a time.
+/// Maximum number of keys purged concurrently.
 const AT_ONCE: usize = 32;
-/// The minimum time between two records of the same revocation that are made only for absent members or disks.
+/// Minimum interval between recording the same revocation again when it matched no local key. Such records exist only for offline members
+/// or disks.
 const BLIND_INTERVAL: Duration = Duration::from_mins(1);
 
 impl HttpCache {
-    /// Removes the stored responses with a key, which the origin no longer sends. `ends_login`: a login has lost its access.
+    /// Removes the responses under `key` because the origin no longer serves them. `ends_login` is true if the cause is that a user lost
+    /// access.
     pub(crate) async fn invalidate_stale(&self, key: &str, ends_login: bool) {
         if ends_login && self.store.is_kept_anywhere(key) {
             let keys = Revocation { prefixes: vec![key.to_owned()], ends: vec![key.to_owned()] };
@@ -26,8 +28,8 @@ impl HttpCache {
         Box::pin(self.store.remove(key)).await;
     }
 
-    /// Removes a login's responses on all members. An unknown login adds nothing to the ledger, unless a member or a
-    /// disk is away that may have its keys.
+    /// Removes a user's responses on all members. A revocation that matches no key is recorded durably only if an offline member or disk
+    /// might have matching keys.
     pub(crate) async fn revoke(&self, keys: Revocation) {
         let has_found = self.revoke_here(&keys).await;
         let members = self.origins.members.as_ref();

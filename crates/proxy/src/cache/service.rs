@@ -25,11 +25,12 @@ pub(crate) struct HttpCache {
     pub(super) heat: RelayHeat,
     pub(super) checks: StripeChecks,
     pub(crate) range_ledgers: RangeLedgers,
-    /// Permits for the blocks that checked ranges may buffer beyond one each, 32 MiB in total.
+    /// Permits for extra buffered blocks of integrity-checked range responses, 32 MiB in total. Each response may buffer one block without
+    /// a permit.
     pub(super) spare_blocks: Arc<Semaphore>,
-    /// The last 1,024 kept models, images and URLs whose withdrawal is in the log.
+    /// The last 1,024 kept models, images and URLs logged as removed by their origin. Prevents repeated warnings.
     pub(super) withdrawn: Mutex<BoundedTable<(), 1024>>,
-    /// The last revocations that have found no response here.
+    /// Recently recorded revocations that matched no local response. Prevents recording them repeatedly.
     pub(super) blind_revocations: BoundedTable<(), 4096>,
     /// The source of the records of artifacts. The reference is weak, because that source holds the proxy too.
     pub(crate) records: OnceLock<Weak<dyn RecordSource>>,
@@ -66,7 +67,7 @@ impl HttpCache {
         2
     }
 
-    /// Removes the names and other forms that a mirror keeps of a URL, on all members.
+    /// Removes a mirror's derived entries for a URL (all keys with the prefix `{key}#`) on all members.
     pub(crate) async fn invalidate_forms(&self, key: &str) {
         let prefix = format!("{key}#");
         self.bodies.in_flight.outdate(&Purge::Prefix(prefix.clone()));
@@ -76,7 +77,8 @@ impl HttpCache {
         }
     }
 
-    /// Makes a mirror's pointers and 404s below a prefix stale, on all members. They stay stored for an outage.
+    /// Marks a mirror's mutable responses (such as tags and indexes) and 404s under `prefix` as stale on all members. They stay stored for
+    /// use in an outage.
     pub(crate) async fn outdate_pointers(&self, prefix: &str) {
         let rule = pointer_rule(prefix);
         let is_done = match &self.origins.members {

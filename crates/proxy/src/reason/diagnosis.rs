@@ -10,7 +10,7 @@ use crate::route::OriginAddress;
 use crate::upstream::StatusClass;
 
 impl Reason {
-    /// The reason for a request that went to the origin because of `why`, and whose response with this head is stored.
+    /// Returns the miss reason for a response that was fetched because of `why` and then stored with `head`.
     pub(crate) fn of_fetched(request: &ProxyRequest, why: Forward, head: &Stored) -> Self {
         if !head.is_never_fresh() || why == Forward::Method {
             return Self::of_forward(why);
@@ -35,7 +35,7 @@ impl Reason {
         }
     }
 
-    /// The reason for a request whose response the cache does not see.
+    /// Returns the reason for a request that bypasses the cache.
     pub(crate) fn of_pass(request: &ProxyRequest, why: Forward) -> Self {
         match why {
             Forward::Bypass if request.preset().is_some() => Self::PassedOn,
@@ -44,7 +44,7 @@ impl Reason {
         }
     }
 
-    /// The reason for a response that the rules of caching do not allow to store.
+    /// Returns the reason for a response that the caching rule `rule` forbids storing.
     pub(crate) fn of_refusal(
         request: &ProxyRequest,
         rule: NotStored,
@@ -79,7 +79,7 @@ impl Reason {
         }
     }
 
-    /// The reason for a response that is of no use to the cache by its status, or by the method of its request.
+    /// Returns the reason for a response that is uncacheable because of its status or the request method.
     pub(crate) fn of_message(request: &ProxyRequest, status: StatusCode) -> Self {
         match status.as_u16() {
             // The answer of another member.

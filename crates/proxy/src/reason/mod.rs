@@ -50,9 +50,9 @@ reasons! {
     Private = "private",
     /// The request has credentials, and nothing says that the response is the same for other users.
     Credentials = "credentials",
-    /// The body is longer than the largest object.
+    /// The body exceeds the maximum object size.
     TooLarge = "too-large",
-    /// The body does not fit beside the objects that were hit lately.
+    /// Storing the body would evict recently used objects.
     NoRoom = "no-room",
     /// Responses with this status are not stored, or only with a lifetime.
     Status = "status",
@@ -95,8 +95,8 @@ reasons! {
 }
 
 impl Reason {
-    /// Whether `Cache-Status` names this reason in `detail`. The others are the usual course of caching, which `fwd`
-    /// describes.
+    /// Whether this reason appears in the `detail` parameter of `Cache-Status`. False for ordinary misses, which the `fwd` parameter
+    /// already describes.
     pub fn is_detail(self) -> bool {
         !matches!(
             self,

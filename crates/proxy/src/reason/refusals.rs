@@ -7,11 +7,11 @@ use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::upstream::OriginError;
 
-/// Maximum number of refusals. They take less than 3 MiB.
+/// Maximum number of uncached responses remembered. The entries take less than 3 MiB.
 const MAX_KEYS: usize = 3584;
-/// Longest [`UnstoredResponse::evidence`], and most bytes of all [`UnstoredResponse::credentials`].
+/// Maximum size in bytes of [`UnstoredResponse::evidence`], and of all [`UnstoredResponse::credentials`] together.
 const MAX_TEXT_BYTES: usize = 160;
-/// Maximum number of names of credentials.
+/// Maximum number of credential header names recorded per response.
 const MAX_CREDENTIALS: usize = 4;
 
 /// The facts about a response that was not stored, for `explain`.
@@ -25,7 +25,7 @@ pub struct UnstoredResponse {
     pub status: Option<u16>,
     /// The length of the body. For one without a stated length that outgrew the limit, a lower bound.
     pub len: Option<u64>,
-    /// The fields that decided, or the error.
+    /// The response headers that prevented caching, or the error message.
     pub evidence: String,
     /// The names of the request's fields with credentials.
     pub credentials: Vec<String>,
@@ -38,7 +38,7 @@ pub struct UnstoredResponse {
 pub(crate) struct RefusalTable(BoundedTable<(UnstoredResponse, u64), MAX_KEYS>);
 
 impl RefusalTable {
-    /// Notes a response, unless its reason says nothing about the next `GET`.
+    /// Records why a response was not stored. Skips reasons that do not predict the next `GET`, such as a `HEAD` request.
     pub(crate) fn note(
         &self,
         request: &ProxyRequest,

@@ -39,7 +39,7 @@ impl Served {
         matches!(self, Self::Hit | Self::Stale | Self::Revalidated)
     }
 
-    /// Whether the answer begins only after the origin's.
+    /// Whether the client had to wait for the origin before the response began.
     pub fn waits_for_origin(self) -> bool {
         !matches!(self, Self::Hit | Self::Stale)
     }

@@ -4,7 +4,7 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use parking_lot::Mutex;
 
-/// Maximum number of responses that the log names.
+/// Maximum number of distinct URLs to warn about.
 const MAX_WARNINGS: usize = 1024;
 
 /// The `--size` to recommend for storing this many bytes. It is twice as large, to leave room for other objects.
@@ -20,7 +20,7 @@ pub(crate) struct TooLarge {
 }
 
 impl TooLarge {
-    /// Says once that a response of `len` bytes is not stored, because objects may have `limit` of the cache's `capacity`.
+    /// Warns, once per URL, that a response of `len` bytes exceeds the object size `limit`. `capacity` is used to suggest a cache size.
     pub(crate) fn note(&self, url: &str, len: u64, limit: u64, capacity: u64) {
         let mut named = self.named.lock();
         if named.len() < MAX_WARNINGS && named.insert(self.hasher.hash_one(url)) {

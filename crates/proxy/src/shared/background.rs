@@ -6,8 +6,8 @@ use std::task::{Context, Poll, ready};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// Maximum number of tasks at a time. The limits on connections and streams do not count them, so cancelled requests
-/// could pile them up.
+/// Maximum number of concurrent background tasks. Connection and stream limits do not apply to these tasks, so cancelled requests could
+/// otherwise pile them up.
 const MAX_TASKS: usize = 1024;
 
 /// Starts tasks that no client waits for.

@@ -22,7 +22,7 @@ pub(crate) struct CachedResponse {
 pub(crate) enum CachedBody {
     Stored(StoredResponse),
     Arriving(Arc<SharedBody>),
-    /// On the members of the cluster, and this one has not even stored the head.
+    /// The body is spread across cluster members. This member has not stored the response head.
     Striped(StripeLayout),
 }
 
@@ -66,7 +66,7 @@ impl CachedResponse {
         Self { head: Arc::new(head), ..self }
     }
 
-    /// The place in the cache, to renew or replace the response.
+    /// Returns the cache entry, for updating or replacing the response. `None` if the response is not stored here.
     pub(crate) fn entry(&self) -> Option<&StoredResponse> {
         match &self.body {
             CachedBody::Stored(entry) => Some(entry),
@@ -74,22 +74,22 @@ impl CachedResponse {
         }
     }
 
-    /// Whether the body is on its way.
+    /// Whether the body is still being received.
     pub(crate) fn is_arriving(&self) -> bool {
         matches!(self.body, CachedBody::Arriving(_))
     }
 }
 
-/// The proof that the rules of sharing allow a response to answer one request.
+/// Proof that the HTTP caching rules allow a response to be served to one request.
 #[derive(Debug)]
 pub(crate) struct Grant {
     response: CachedResponse,
-    /// For the request that caused the response: the fields of the origin's message, of which some are for no other client.
+    /// The origin's full response headers, including private ones such as `Set-Cookie`. Set only for the request that caused the fetch.
     client_fields: Option<HeaderMap>,
 }
 
 impl Grant {
-    /// A response for a request that did not cause it, if the rules of sharing allow that.
+    /// Grants `request` a response that was fetched for another request, if the caching rules allow sharing it.
     pub(crate) fn shared(
         response: &CachedResponse,
         request: &ProxyRequest,
@@ -105,7 +105,7 @@ impl Grant {
         may_share.then(|| Self { response: response.clone(), client_fields: None })
     }
 
-    /// A stale response in place of an origin that has failed, if its age and the rules of sharing allow that.
+    /// Grants `stale` after an origin failure, if its age and the caching rules allow that.
     pub(crate) fn on_error(
         stale: &CachedResponse,
         request: &ProxyRequest,
@@ -117,7 +117,7 @@ impl Grant {
         Self::shared(stale, request, Occasion::Later, now).filter(|_| is_usable)
     }
 
-    /// A kept response of any age in place of an origin that has failed, if the rules of sharing allow that.
+    /// Grants a kept (eviction-protected) response of any age after an origin failure, if the caching rules allow sharing it.
     pub(crate) fn kept(stale: &CachedResponse, request: &ProxyRequest) -> Option<Self> {
         // A bucket sees only the node's own key, so all clients count as the one that has fetched it.
         let is_of_bucket = request.route.settings.bucket.is_some();
@@ -129,7 +129,7 @@ impl Grant {
         Self::shared(stale, request, occasion, now())
     }
 
-    /// A response for the request to which the origin has sent or confirmed it, in a message with these fields.
+    /// Grants `response` to the request that fetched or revalidated it. `message` holds the origin's response headers.
     pub(crate) fn caused(response: CachedResponse, message: HeaderMap) -> Self {
         Self { response, client_fields: Some(message) }
     }
@@ -142,7 +142,7 @@ impl Grant {
         &self.response.body
     }
 
-    /// Turns stored fields into those for this client.
+    /// Adapts the stored headers in `fields` to this client. Private headers, such as cookies, go only to the client that caused the fetch.
     pub(crate) fn personalize(&self, fields: &mut HeaderMap, request: &ProxyRequest, is_new: bool) {
         // Earlier versions stored the cookies of `public` responses.
         if !request.policy().keep_set_cookie && fields.keys().any(|name| name == SET_COOKIE) {

@@ -8,17 +8,18 @@ use std::time::{Duration, Instant};
 use crate::request::ProxyRequest;
 use crate::store::responses::ResponseStore;
 
-/// The period in which hits count when a large body asks for admission.
+/// Objects hit within this period count as the working set, which a large body must not displace.
 const LATELY: Duration = Duration::from_hours(1);
 /// A large body must leave room for this many times the recently hit bytes. A working set is larger than its hits so
 /// far, because new objects need time in the cache to be hit, and a body that is hit itself does not give its space
 /// back.
 const HEADROOM: u64 = 4;
-/// A whole body that is not kept may briefly take the cache's capacity divided by this.
+/// An unsliced body that is too large to cache may temporarily use `capacity / JOINABLE_PART` bytes, so that more clients can join its
+/// download.
 const JOINABLE_PART: u64 = 64;
 
 impl ResponseStore {
-    /// Whether a body of `len` bytes needs [`Self::admits`]. A limit that the operator has set holds without conditions.
+    /// Whether a body of `len` bytes is large enough to need the [`Self::admits`] check. Never true if the operator has set a size limit.
     pub(crate) fn needs_admission(&self, request: &ProxyRequest, len: u64) -> bool {
         let Some(kept) = self.cache.kept_beside(request.key()) else { return false };
         len > self.max_object().max(self.capacity() / 4).saturating_sub(kept / 4)
@@ -27,7 +28,8 @@ impl ResponseStore {
             && !request.is_warming()
     }
 
-    /// Whether `len` more bytes may be stored for a body of which `stored` are there. A refusal counts towards a later admission.
+    /// Decides whether `len` more bytes of a body may be cached, in addition to the `stored` bytes. Repeated rejections make a later
+    /// admission more likely.
     pub(crate) fn admits(&self, request: &ProxyRequest, len: u64, stored: u64) -> bool {
         if !self.needs_admission(request, len)
             || self.cache.used_bytes() + len <= self.largest_possible()
@@ -56,7 +58,7 @@ impl ResponseStore {
         false
     }
 
-    /// The first bytes of a whole body that are written although it is not kept, so that further clients can join its transfer.
+    /// Returns how many leading bytes of an oversized body are written to the cache anyway, so that more clients can join its download.
     pub(crate) fn joinable_bytes(&self) -> u64 {
         self.capacity() / JOINABLE_PART
     }

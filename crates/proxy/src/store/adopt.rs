@@ -15,8 +15,8 @@ use super::verified::{SummedObject, covers, stored_sum, with};
 use crate::request::mirrored::IMPORTED;
 
 impl ResponseStore {
-    /// Moves the verified slices of `imported` under the stored head, whose key the caller has locked. `false`: there
-    /// is no head of that body, and nothing was done. If a slice cannot be moved, all imported ones are gone.
+    /// Moves the verified slices of `imported` into the stored response with the same body. The caller must hold the key's lock. Returns
+    /// `false`, without changes, if there is no such response. If a move fails, the remaining imported slices are discarded.
     pub(super) async fn adopt_slices(
         &self,
         policy: &Policy,
@@ -52,8 +52,8 @@ impl ResponseStore {
         Ok(true)
     }
 
-    /// Whether an import can leave out a slice. Under a keep, there may be no room for a second copy, and elsewhere the stored one may be
-    /// evicted.
+    /// Whether an import can skip slice `index`, because a verified copy is stored and protected from eviction. The reserved space may not
+    /// fit a second copy. An unprotected copy does not count, because it could be evicted.
     pub(super) async fn has_same_slice(&self, imported: &SlicedBody, index: u64) -> bool {
         let Ok(Some((_, stored))) = self.same_body(imported).await else { return false };
         self.is_kept(&stored.head_key) && self.has_sound_slice(&stored, index).await
@@ -69,14 +69,14 @@ impl ResponseStore {
         Ok(entry.sliced().filter(is_same).map(|stored| (entry, stored)))
     }
 
-    /// Whether others have completed a body since it was read from its head, or have made it a part of a striped one.
+    /// Whether another task has completed `body`, or made it part of a striped body, since its head was read.
     pub(super) async fn is_adopted(&self, body: &SlicedBody) -> bool {
         let is_changed = |entry: StoredResponse| entry.slices != Some(body.slices);
         self.has_each_slice(body)
             || self.head_of(body).await.is_ok_and(|head| head.is_some_and(is_changed))
     }
 
-    /// Whether a slice is known to be right, and passes its checksums now.
+    /// Whether slice `index` was verified against the digest and still passes the cache's checksums.
     async fn has_sound_slice(&self, body: &SlicedBody, index: u64) -> bool {
         let Some(slice) = self.open_slice(body, index).await else { return false };
         let verify = || slice.prepare(0..slice.len());

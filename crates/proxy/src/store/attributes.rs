@@ -14,12 +14,11 @@ use crate::store::variants::{VARIANTS, VariantList};
 const RESPONSE: u8 = 0xc1;
 /// First byte of the attributes of an object that names a variant by its language. The rest of the variant's key follows.
 pub(crate) const ALIAS: u8 = 0xc3;
-/// First byte of the attributes of a response whose body lies in slices. The number and the length of the slices follow, then the
-/// head.
+/// The type byte that starts the attributes of a sliced response. The body's ID, the slice length and the head follow.
 const SLICES: u8 = 0xc4;
 /// As [`SLICES`], for a body whose slices are spread over the members of a cluster.
 const STRIPES: u8 = 0xc5;
-/// Heads that a network thread remembers; a power of two.
+/// The number of decoded heads that each network thread caches. A power of two.
 const SLOTS: usize = 1024;
 
 /// The layout of a large body's slices, of which some may be missing.
@@ -29,12 +28,12 @@ pub(crate) struct SliceLayout {
     pub(crate) number: u64,
     /// The length in bytes of each slice but the last.
     pub(crate) len: u64,
-    /// Whether each slice belongs on the member of a cluster that ranks highest for it.
+    /// Whether the slices are spread across the cluster, each on the member chosen for it by hashing.
     pub(crate) is_striped: bool,
 }
 
 impl SliceLayout {
-    /// The bytes of a slice, in a body of `total` bytes.
+    /// Returns the byte range of slice `index` in a body of `total` bytes.
     pub(crate) fn range(self, index: u64, total: u64) -> Range<u64> {
         let at = |index: u64| index.saturating_mul(self.len).min(total);
         at(index)..at(index.saturating_add(1))
@@ -46,11 +45,12 @@ impl SliceLayout {
 pub(crate) enum DecodedAttributes {
     Response(Arc<Stored>, Option<SliceLayout>),
     Variants(Arc<VariantList>),
-    /// The rest of the key of a variant.
+    /// A link to a variant. Holds the suffix of the variant's key.
     Alias(Arc<str>),
 }
 
-/// Attributes and their description. The version of an object only chooses the slot, because two caches can have the same version.
+/// A slot of the decoding cache: raw attributes and their decoded form. Lookups compare the raw bytes, because object versions are not
+/// unique across caches.
 type Recent = Option<(Bytes, DecodedAttributes)>;
 
 thread_local! {
@@ -62,7 +62,7 @@ pub fn is_response(attributes: &[u8]) -> bool {
     matches!(attributes.first(), Some(&(RESPONSE | VARIANTS | ALIAS | SLICES | STRIPES)))
 }
 
-/// Reads the attributes of an object. `None`: it is no response of an origin.
+/// Decodes an object's attributes, using a per-thread cache. Returns `None` if the object does not belong to an origin response.
 pub(crate) fn describe(object: &Object) -> Option<DecodedAttributes> {
     let version = object.version();
     let attributes = object.attributes();

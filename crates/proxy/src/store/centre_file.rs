@@ -1,4 +1,4 @@
-//! [`CentreFile`]: carries over a reload or a restart which origins are other nodes, because they may be down at that time.
+//! [`CentreFile`]: persists which origins are other Straightway nodes, because they may be unreachable after a reload or restart.
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::timed::DISK_TIMEOUT;
 /// Maximum number of entries. Only an origin in the settings adds one.
 const MAX_CENTRES: usize = 1024;
 
-/// The public address of each centre, by its URL as an origin.
+/// A persistent map from origin URL to public address, for origins that are themselves Straightway nodes (centres).
 #[derive(Debug, Default)]
 pub(crate) struct CentreFile {
     addresses: Mutex<BTreeMap<String, String>>,
@@ -22,7 +22,7 @@ pub(crate) struct CentreFile {
 }
 
 impl CentreFile {
-    /// Reads the file at `path`. A damaged file counts as empty, because each centre is found again when it answers.
+    /// Reads the file at `path`. A damaged file counts as empty, because each upstream node is detected again when it responds.
     pub(super) async fn open(path: PathBuf) -> Self {
         let text = tokio::fs::read(&path).await.unwrap_or_default();
         let addresses = Mutex::new(serde_json::from_slice(&text).unwrap_or_default());

@@ -18,24 +18,25 @@ use crate::clock::now_ms;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::VERIFIED;
 
-/// How long the disk may take. No client waits, and there is no origin to turn to.
+/// The disk timeout for imports and exports. It is long because no client is waiting and there is no origin to fall back to.
 pub(super) const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
 /// Bytes that are read at a time.
 const READ_BYTES: u64 = 1 << 20;
 
-/// A response that is being stored. No request finds any of it before [`Self::finish`], so the former one stays until then.
+/// A response that is being written to the cache. It stays invisible until [`Self::finish`], and any previous response is served until
+/// then.
 pub(crate) struct ResponseUpload<'a> {
     store: &'a ResponseStore,
     request: &'a ProxyRequest,
     head: Arc<Stored>,
-    /// The slices, if the body is long. They are discarded unless they get their head.
+    /// The slices of a large body. They are discarded on drop unless the upload was committed.
     sliced: Option<SlicedBody>,
     /// The writer for the body, or for the current slice unless that is stored already.
     writer: Option<TimedWriter>,
     /// The checksum of the bytes in `writer`.
     sum: SliceSum,
     written: u64,
-    /// Whether a slice was left out, so that the others are of use only under the stored head.
+    /// True if a slice was skipped because the existing response already has it. The new slices must then be merged into that response.
     has_gaps: bool,
 }
 
@@ -90,7 +91,7 @@ impl<'a> ResponseUpload<'a> {
         }
     }
 
-    /// Stores one slice, which waits for its head. If bytes are missing, so is the slice.
+    /// Stores slice `index`, which is unreachable until the response head is stored. Nothing is stored if `bytes` ends early.
     pub(crate) async fn store_slice(
         mut self,
         index: u64,
@@ -200,7 +201,7 @@ impl ResponseStore {
         true
     }
 
-    /// The body of a response. It ends early if a slice is missing or cannot be read.
+    /// Streams the body of `entry`. The stream ends early if a slice is missing or unreadable.
     pub(crate) fn bytes_of(
         &self,
         entry: StoredResponse,
@@ -218,7 +219,7 @@ struct BodyReader {
     sliced: Option<SlicedBody>,
     next_slice: u64,
     open: Option<Object>,
-    /// The place in the open object, and up to where that has been read ahead.
+    /// The read offset in the open object. `ahead` is the end of the read-ahead.
     at: u64,
     ahead: u64,
 }

@@ -18,7 +18,7 @@ use crate::request::ProxyRequest;
 pub(crate) struct StoreLookup {
     /// The response that fits the request.
     pub(crate) entry: Option<StoredResponse>,
-    /// The list of variants, if responses with this key vary, and the object that holds it.
+    /// The list of `Vary` variants for this key, with a handle to the cache object that stores the list. `None` if responses do not vary.
     pub(crate) variants: Option<(Arc<VariantList>, Known)>,
 }
 
@@ -83,8 +83,8 @@ impl ResponseStore {
         Ok(confirmable)
     }
 
-    /// Earlier versions stored a bucket's object once for each `Accept-Encoding`. The variant without one, which `warm` has fetched, is
-    /// what the bucket would send for this request.
+    /// Finds a bucket object that an earlier release stored as one variant per `Accept-Encoding`. Uses the variant that `warm` fetched
+    /// without that header, because the bucket would send the same bytes for this request.
     async fn find_warmed_variant(
         &self,
         request: &ProxyRequest,
@@ -129,7 +129,7 @@ impl ResponseStore {
     }
 }
 
-/// The fields under which a response for this request may be stored: with each coding that it accepts, and then as they are.
+/// Returns the request headers to try in a variant lookup: one copy per accepted content coding, then the original headers.
 fn by_coding<'a>(fields: &'a HeaderMap, vary: &HeaderMap) -> Vec<Cow<'a, HeaderMap>> {
     let name = ACCEPT_ENCODING.as_str().as_bytes();
     let mut names =

@@ -49,7 +49,7 @@ impl HeldSlices {
         self.bits.iter().map(|word| u64::from(word.count_ones())).sum()
     }
 
-    /// The bytes of the slices in the set.
+    /// The total size in bytes of the slices in the set.
     pub(crate) fn bytes(&self) -> u64 {
         let Some(last) = self.len.checked_div(self.slice_len) else { return 0 };
         let shorter_by =

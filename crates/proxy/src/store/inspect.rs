@@ -4,23 +4,23 @@ use bytes::Bytes;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
 
-/// The head of a sliced body takes less space than this, so an object that is larger has a body of its own.
+/// An upper bound on the stored size of a sliced response's head. A larger object must contain a body.
 const MAX_HEAD_BYTES: u64 = 4096;
-/// Maximum number of slices that are looked for: 8 TiB at their usual length. An origin may state any length.
+/// Maximum number of slices to look up per body (8 TiB at the usual slice size). Bounded because an origin can claim any length.
 pub(super) const MAX_SLICES: u64 = 1 << 20;
 
 impl ResponseStore {
-    /// Visits the keys with these beginnings. `false`: the disk has failed. Blocks.
+    /// Calls `visit` for each key that starts with one of `prefixes`. Returns `false` if the disk fails. Blocks.
     pub fn each_key(&self, prefixes: &[String], visit: impl FnMut(&str)) -> bool {
         self.cache.untimed().each_key(prefixes, visit)
     }
 
-    /// Has the disk begin to read what [`Self::inspect`] will need. Blocks.
+    /// Starts the disk read-ahead for a later [`Self::inspect`] of `key`. Blocks.
     pub(crate) fn expect_inspection(&self, key: &str) {
         self.cache.untimed().disk_of(key).expect_inspection(key);
     }
 
-    /// The response with a key, and its body if that has 1 to `max_len` bytes in one object. Blocks.
+    /// Reads the response under `key`. Also returns the body if it is unsliced and 1 to `max_len` bytes long. Blocks.
     pub(crate) fn inspect(
         &self,
         key: &str,
@@ -41,7 +41,7 @@ impl ResponseStore {
         self.cache.untimed().disk_of(&key).longest_body(&key).is_some()
     }
 
-    /// The stored bytes of a body, and whether one of its slices was evicted lately.
+    /// Returns how many bytes of the body are stored, and whether any of its slices was recently evicted.
     pub(crate) fn stored_bytes(&self, entry: &StoredResponse) -> (u64, bool) {
         let Some(body) = entry.sliced() else { return (entry.len(), false) };
         (0..body.count().min(MAX_SLICES)).fold((0, false), |(stored, was_evicted), index| {
@@ -59,7 +59,7 @@ impl ResponseStore {
         self.cache.untimed().each().any(|disk| disk.was_evicted(key))
     }
 
-    /// Whether the cache has evicted objects, or is so full that it may have before its start.
+    /// Whether the cache has evicted objects, or is more than half full and so may have evicted some before the last restart.
     pub(crate) fn has_been_full(&self) -> bool {
         let stats = self.cache.untimed().stats();
         stats.evictions > 0 || stats.bytes > self.capacity() / 2

@@ -17,11 +17,12 @@ use tokio::time::timeout;
 
 use crate::clock::now_ms;
 
-/// A file of this length replaces the one before it, and a new one begins.
+/// The size at which the journal is rotated. One previous file is retained.
 const MAX_FILE_BYTES: u64 = 32 << 20;
 /// Maximum number of bytes that wait to be written. Further entries are lost while the disk stalls.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
-/// After this time, clients go on without their entries until the disk answers again. One request may wait for two journals.
+/// How long a client waits for its entry to be written. After a timeout, clients stop waiting until the disk responds. One request may wait
+/// for two journals.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
@@ -36,13 +37,13 @@ struct WriteQueue {
     lines: Vec<u8>,
     /// The number of entries so far.
     appended: u64,
-    /// How many entries are written or lost. One thread writes while this is lower.
+    /// The number of entries written or lost. A writer thread runs while `finished < appended`.
     finished: u64,
     is_stalled: bool,
 }
 
 impl JournalFile {
-    /// Passes the readable entries up to `max_age` to `replay`, in their order and with their ages. Blocks.
+    /// Opens the journal, and calls `replay` in order with each readable entry and its age. Skips entries older than `max_age`. Blocks.
     pub(crate) fn open<T: DeserializeOwned>(
         path: PathBuf,
         max_age: Duration,
@@ -81,7 +82,7 @@ impl JournalFile {
         }
     }
 
-    /// Waits until the entries so far would outlast this process, unless the disk fails.
+    /// Waits until the queued entries would survive a process crash. Gives up if the disk fails or stalls.
     pub(crate) async fn written(&self) {
         let mut states = self.queue.subscribe();
         let count = states.borrow().appended;

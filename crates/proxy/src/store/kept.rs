@@ -1,4 +1,4 @@
-//! What the cache has under the stem of a keep.
+//! Summarizes the responses under a key prefix (stem) that a keep protects from eviction.
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
@@ -13,15 +13,15 @@ use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 
-/// The prefix of a stem in the keep of a member that holds no replica of it. No key begins with this character, so such
-/// a stem protects nothing.
+/// Prepended to a kept (eviction-protected) key prefix on members that hold no replica of it. No key starts with this character, so the
+/// entry protects nothing locally.
 pub const KEPT_ELSEWHERE: char = '\u{2}';
-/// Maximum number of forms, variants and names of one URL that are looked at.
+/// Maximum number of derived keys (`URL#...`) examined per URL.
 const MAX_FORMS: usize = 256;
-/// With this many keys under a stem, a purge of their prefix is faster than one of each.
+/// If a URL has at least this many derived keys, one prefix purge is faster than purging each key.
 const MAX_PURGED_FORMS: usize = 16;
 
-/// Longest `Link` that is reported. Many findings share one answer to a member.
+/// Maximum length of a `Link` header in a [`StemContent`]. Limited because one reply to a member carries many summaries.
 const MAX_LINK_BYTES: usize = 2048;
 
 /// How much of a response is stored.
@@ -31,7 +31,7 @@ pub enum StoredPart {
     /// No successful response, or one that lacks slices.
     #[default]
     Nothing,
-    /// A mirror's name, whose body lies under another key.
+    /// Only a mirror's header entry, which points to a body stored under another key.
     Name,
     /// A whole body.
     Body,
@@ -42,13 +42,13 @@ pub enum StoredPart {
 pub struct StemContent {
     /// The most complete response under this key prefix.
     pub part: StoredPart,
-    /// As [`Self::opens_path`]. `None`: a member of the previous release does not tell.
+    /// The value for [`Self::opens_path`]. `None` from members on the previous release, which do not send it.
     #[serde(default)]
     opens_path: Option<bool>,
     /// Whether any of the responses has its slices on several members.
     #[serde(default)]
     pub is_striped: bool,
-    /// Whether any of the responses has a body that the members could not serve from several caches.
+    /// Whether any of the bodies must be stored whole on one member, because it cannot be served in slices from several.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_indivisible: bool,
     /// Whether a cache could not be read, so that the summary may be incomplete.
@@ -65,7 +65,7 @@ pub struct StemContent {
     pub commit: Option<String>,
     /// The newest response's `Link`, which leads to the next page of a list.
     pub link: Option<String>,
-    /// The tags of all the responses. They may be long, so other members do not tell theirs.
+    /// The tags of all the responses. Not sent between members, because tags can be long.
     #[serde(skip)]
     pub tags: BTreeSet<String>,
 }
@@ -76,13 +76,13 @@ impl StemContent {
         Self { is_unknown: true, ..Self::default() }
     }
 
-    /// Whether a request for the stem's path finds one of the responses. A body that is stored behind names is found
-    /// only through a name.
+    /// Whether a request for the URL would find one of these responses. False if only a body is stored, without the header entry that
+    /// points to it.
     pub fn opens_path(&self) -> bool {
         self.opens_path.unwrap_or(self.part > StoredPart::Nothing || self.is_striped)
     }
 
-    /// Combines two summaries of the same stem.
+    /// Combines two summaries of the same key prefix.
     #[must_use]
     pub fn merged(self, other: Self) -> Self {
         let part = self.part.max(other.part);
@@ -98,23 +98,24 @@ impl StemContent {
 }
 
 impl ResponseStore {
-    /// Whether a keep covers the key. Does not wait for the disk.
+    /// Whether a keep protects `key` from eviction on this node. Does not wait for the disk.
     pub fn is_kept(&self, key: &str) -> bool {
         self.cache.is_kept(key)
     }
 
-    /// As [`Self::is_kept`], also if only other members protect it.
+    /// Like [`Self::is_kept`], but also true if only other members protect `key` from eviction.
     pub fn is_kept_anywhere(&self, key: &str) -> bool {
         self.is_kept(key) || self.has_keeps() && self.is_kept(&format!("{KEPT_ELSEWHERE}{key}"))
     }
 
-    /// Whether an object is an origin's error for which a kept response stands in.
+    /// Whether `object` is a cached 404, 410, 451 or 5xx response. A kept (eviction-protected) response is served instead of such an error.
     pub fn is_withdrawal(object: &Object) -> bool {
         let entry = StoredResponse::of(object.clone());
         entry.is_some_and(|entry| matches!(entry.head.status().as_u16(), 404 | 410 | 451 | 500..))
     }
 
-    /// Stores an object that is no response under a kept key, so that an invalidated one does not return with a disk that is away.
+    /// Writes a tombstone under a kept (eviction-protected) key, so that the invalidated response does not reappear when an offline disk
+    /// returns.
     pub(super) async fn leave_tombstone(&self, key: &str) -> Result<(), CacheError> {
         if !self.is_kept(key) || self.cache.untimed().has_been_alone() {
             return Ok(());
@@ -124,12 +125,12 @@ impl ResponseStore {
         writer.finish(None).await.map(drop)
     }
 
-    /// Whether a disk may be away, and return with kept responses.
+    /// Whether a disk may be offline, and could later return with kept (eviction-protected) responses.
     pub(crate) fn may_lack_disk(&self) -> bool {
         self.has_keeps() && self.cache.untimed().has_lost_disk()
     }
 
-    /// The most bytes that an import can store beside the kept ones.
+    /// The maximum number of bytes that an import can store outside the space reserved for kept content.
     pub fn unkept_capacity(&self) -> u64 {
         self.largest_possible().saturating_sub(self.kept_bytes())
     }
@@ -159,7 +160,8 @@ impl ResponseStore {
         Ok(content)
     }
 
-    /// As [`Self::purge`], for all responses under a stem. It adds no rule to the cache, so thousands of stems cost little.
+    /// Like [`Self::purge`], for the key `stem` and all keys that start with `{stem}#`. Usually purges key by key and adds no prefix rule,
+    /// so thousands of calls are cheap.
     pub async fn purge_stem(&self, stem: &str) {
         let prefix = format!("{stem}#");
         let forms = self.cache.try_sorted_keys(&prefix, MAX_PURGED_FORMS).await.ok();

@@ -5,7 +5,7 @@ use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-/// A secret that the members of a cluster share. Secrets sort by age, the oldest first.
+/// A cluster-wide secret with which mirrors hash client credentials into cache keys. Secrets sort oldest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeySecret {
     pub(super) since_ms: u64,

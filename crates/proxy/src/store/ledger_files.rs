@@ -19,19 +19,18 @@ use super::replace::replace_file;
 
 /// Above this number, the older half of the files is removed.
 const MAX_FILES: usize = 2048;
-/// Older files are removed at a start, because their clients have long given up.
+/// Files older than this are removed at startup, because their clients have long given up.
 const MAX_AGE: Duration = Duration::from_hours(2);
-/// Threads that a stalled disk may hold up.
+/// Maximum number of concurrent writes. Limits how many threads a stalled disk can block.
 const MAX_WRITERS: usize = 8;
-/// How long a write may take. A flush may take seconds on a disk that is being filled.
+/// How long a write waits for a free writer slot. A flush may take seconds on a busy disk.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The folder of saved ledgers of Xet downloads. Each file has a checksum, and then the content that its writer gave
-/// it.
+/// The folder that saves the state of Xet downloads across restarts. Each file holds a checksum followed by the caller's content.
 #[derive(Debug)]
 pub(crate) struct LedgerFiles {
     folder: PathBuf,
-    /// The contents at the start, by name.
+    /// The file contents read at startup, by file name.
     found: Mutex<HashMap<String, Vec<u8>>>,
     writers: Arc<Semaphore>,
 }
@@ -41,7 +40,7 @@ pub(crate) struct LedgerFiles {
 pub(crate) enum WriteOutcome {
     Written,
     Absent,
-    /// The old content or the new one.
+    /// The file may have either the old or the new content.
     Unknown,
 }
 
@@ -59,7 +58,7 @@ impl LedgerFiles {
         Self { folder, found: Mutex::new(found), writers: Arc::new(Semaphore::new(MAX_WRITERS)) }
     }
 
-    /// The content of a file at the start. Only the first caller gets it, because it is outdated afterwards.
+    /// Takes the content that file `name` had at startup. Later calls return `None`, because that content is then outdated.
     pub(crate) fn take(&self, name: &str) -> Option<Vec<u8>> {
         self.found.lock().remove(name)
     }

@@ -17,7 +17,7 @@ use super::timed::TimedCache;
 /// Pause between two attempts to make the purges durable.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The file that marks purges as not yet durable, and the task that keeps it while purges are overdue.
+/// A marker file that exists while acknowledged purges are not yet durable, and the task that retries those purges.
 #[derive(Debug)]
 pub(super) struct PurgeMarker {
     path: PathBuf,
@@ -26,7 +26,7 @@ pub(super) struct PurgeMarker {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Purges that have failed since all were durable. The task runs while there are any.
+    /// The number of purges that have failed since all purges were last durable. The retry task runs while this is nonzero.
     failures: usize,
     /// The number of failed purges that name a prefix or a tag.
     scopes: usize,
@@ -38,9 +38,9 @@ struct State {
 /// Whether the node may have missed purges, so that its responses must not be served yet (`missed.rs`).
 #[derive(Debug, Default)]
 pub(super) struct PurgeDoubt {
-    /// How often purges may have been missed since the responses were last sorted out.
+    /// The number of times that purges may have been missed since the store was last cleaned up. Zero means that responses may be served.
     pub(super) count: AtomicU64,
-    /// An empty file that carries the doubt over a restart.
+    /// The path of an empty marker file that preserves this state across a restart.
     pub(super) file: Mutex<Option<PathBuf>>,
 }
 
@@ -55,12 +55,12 @@ impl PurgeMarker {
         Arc::new(Self { path, state: watch::Sender::default() })
     }
 
-    /// Whether an earlier process has left the file, as far as that can be found out.
+    /// Whether the marker file exists, as left by an earlier process. An I/O error counts as `false`.
     pub(super) fn is_left(&self) -> bool {
         self.path.exists()
     }
 
-    /// Has the file made, and kept until `cache` has no overdue purges.
+    /// Records a failed purge. A background task creates the marker file, and removes it once all purges in `cache` are durable.
     pub(super) fn note_failure(self: &Arc<Self>, cache: &TimedCache) {
         let mut failures = 0;
         self.state.send_modify(|state| {
@@ -72,7 +72,7 @@ impl PurgeMarker {
         }
     }
 
-    /// Counts a failure as that of a prefix or a tag. Returns the number of these so far.
+    /// Counts a failed prefix or tag purge, and returns the total.
     pub(super) fn count_scope(&self) -> usize {
         self.state.send_modify(|state| state.scopes += 1);
         self.state.borrow().scopes
@@ -83,7 +83,7 @@ impl PurgeMarker {
         drop(self.state.subscribe().wait_for(|state| state.exists || state.failures == 0).await);
     }
 
-    /// As [`Self::secured`], but gives up once the file has been refused.
+    /// Like [`Self::secured`], but also returns if creating the marker file fails.
     pub(super) async fn attempted(&self) {
         let is_over = |state: &State| state.exists || state.is_refused || state.failures == 0;
         drop(self.state.subscribe().wait_for(is_over).await);

@@ -15,7 +15,7 @@ use super::responses::ResponseStore;
 /// Why purges may have been missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MissedPurges {
-    /// The disk has refused the purges.
+    /// The purges could not be written to disk.
     Overdue,
     /// A snapshot has replaced the entries of the cluster's log.
     Snapshot,
@@ -24,10 +24,11 @@ pub enum MissedPurges {
 }
 
 impl ResponseStore {
-    /// Purges all responses, or puts them in doubt until [`Self::sort_out`].
+    /// Handles possibly missed purges by purging all responses. If some are kept (protected from eviction), instead marks the store as
+    /// unsafe to serve until [`Self::sort_out`] and [`Self::end_doubt`] have run.
     ///
     /// # Errors
-    /// The purge or doubt is in force, but a restart would undo it.
+    /// The change is in effect, but a restart would undo it.
     pub async fn missed_purges(&self, why: MissedPurges) -> io::Result<()> {
         if !self.has_keeps() {
             if self.cache.untimed().stats().objects > 0 {
@@ -48,16 +49,16 @@ impl ResponseStore {
         if why == MissedPurges::OtherCache { Ok(()) } else { self.purge_softly(&Purge::All).await }
     }
 
-    /// How often purges may have been missed, for [`Self::end_doubt`]. `None` if the responses may be served.
+    /// Returns how many times purges may have been missed, to pass to [`Self::end_doubt`]. `None` if stored responses are safe to serve.
     #[inline]
     pub fn doubt(&self) -> Option<u64> {
         Some(self.doubt.count.load(Ordering::SeqCst)).filter(|count| *count > 0)
     }
 
-    /// Durably drops all responses that are not spared.
+    /// Durably removes every response for which `is_spared` returns `false`.
     ///
     /// # Errors
-    /// A disk has failed, and some may be left.
+    /// A disk has failed, so some responses may remain.
     pub async fn sort_out(&self, is_spared: SpareTest) -> Result<(), CacheError> {
         let stays: SpareTest =
             Arc::new(move |key, tags| !Self::is_response_key(key) || is_spared(key, tags));

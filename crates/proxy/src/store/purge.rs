@@ -20,16 +20,18 @@ use super::stored_response::SlicedBody;
 use super::timed::DISK_TIMEOUT;
 use crate::redact::redacted;
 
-/// How the keys of all responses begin.
+/// The prefixes of response keys.
 const SCHEMES: [&str; 3] = ["http://", "https://", "file://"];
-/// After this many purges of prefixes and tags have failed, they count as missed, because the cache keeps a limited number of them.
+/// Maximum number of failed prefix and tag purges, because the cache can remember only a limited number. Beyond it, the store acts as if it
+/// had missed purges.
 const MAX_FAILURES: usize = 512;
-/// How long a purge of the cluster waits for the marker. The member applies nothing meanwhile, and loses its serve lease.
+/// How long a failed cluster purge waits for the marker file to be written. Meanwhile the member applies no log entries, and loses its
+/// lease to serve cached responses.
 const MARKER_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl ResponseStore {
-    /// Records overdue purges in a file at `path` from now on. If the last process has left that file, purges were missed. Call
-    /// [`Self::with_soft_purges`] first.
+    /// Uses `path` as the marker file for purges that are not yet durable. If the file already exists, the store treats those purges as
+    /// missed. Call [`Self::with_soft_purges`] first.
     #[must_use]
     pub async fn with_marker(mut self, path: PathBuf) -> Self {
         self.doubt = Arc::new(PurgeDoubt::open(path.with_file_name("missed-purges")));
@@ -53,10 +55,10 @@ impl ResponseStore {
         self
     }
 
-    /// Makes the covered responses stale, also those that the origin has been asked for already.
+    /// Marks the matching responses as stale, including responses still in flight.
     ///
     /// # Errors
-    /// The purge holds, but a restart would undo it.
+    /// The purge is in effect, but a restart would undo it.
     pub async fn purge_softly(&self, what: &Purge) -> io::Result<()> {
         self.soft_purges.add(what).await
     }
@@ -74,7 +76,7 @@ impl ResponseStore {
         self.soft_purges.import(exported).await
     }
 
-    /// Removes the record of overdue purges. Only for a cache that was closed with none.
+    /// Removes the marker file for non-durable purges. Call it only after the cache was closed with all purges durable.
     pub async fn remove_marker(&self) {
         if let Some(marker) = self.marker.as_ref().filter(|marker| marker.is_left()) {
             marker.remove().await;
@@ -108,7 +110,7 @@ impl ResponseStore {
         }
     }
 
-    /// As [`Self::missed_purges`], for a member that installs a snapshot. It returns in time, as [`Self::purge`] does.
+    /// As [`Self::missed_purges`], for a member that installs a snapshot. The wait is bounded by a timeout, as in [`Self::purge`].
     pub async fn skip_purges(&self, why: MissedPurges) {
         if !self.has_keeps() {
             return self.purge(&Purge::All).await;
@@ -153,7 +155,8 @@ impl ResponseStore {
         }
     }
 
-    /// Removes what a key leads to, and keeps its uploads from being stored. `false`: that is not durable yet.
+    /// Removes the response under `key`, and prevents writes in progress from storing it. Returns `false` if the removal is not durable
+    /// yet.
     pub(crate) async fn remove(&self, key: &str) -> bool {
         // A removal is flushed, so only if there is something to remove.
         if !self.cache.may_hold(key) {
@@ -175,7 +178,8 @@ impl ResponseStore {
         self.discard_slices(body, 0..body.count()).await;
     }
 
-    /// Removes the head of a body whose origin sends no further slices, unless a keep counts on those that others have added.
+    /// Removes the head of a body whose remaining slices the origin no longer serves. A kept (eviction-protected) body stays if another
+    /// task has completed or striped it.
     pub(crate) async fn give_up_body(&self, body: &SlicedBody) {
         let _turn = self.turn_at_head(body).await;
         if self.has_head_of(body).await
@@ -189,7 +193,7 @@ impl ResponseStore {
         self.turn_at(as_variant(&body.head_key).map_or(&body.head_key, |(list, ..)| list)).await
     }
 
-    /// Removes the variants of a key that no request finds any more, and counts them. Those that stay are evicted in time.
+    /// Removes the unreachable variants of a purged `key` and returns their number. Any left over after a failure are eventually evicted.
     pub(crate) async fn remove_variants(&self, key: &str) -> u64 {
         self.cache.discard_prefix(&format!("{key}#")).await.unwrap_or_else(|error| {
             tracing::debug!(key, %error, "the variants of a purged response were not removed");
@@ -222,7 +226,7 @@ fn shown(what: &Purge) -> Purge {
     }
 }
 
-/// The purges of the cache that cover the responses among `what`. The cluster's own objects have other names there.
+/// Narrows `what` to cache purges that match origin responses. Objects uploaded to the cluster use different cache keys.
 fn of_responses(what: &Purge) -> Vec<Purge> {
     let is_url = ResponseStore::is_response_key;
     let schemes_with = |prefix: &str| {

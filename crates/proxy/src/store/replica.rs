@@ -19,9 +19,9 @@ use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
 use crate::request::mirrored::{DIGEST, parsed};
 
-/// Maximum number of responses under one stem that get replicas. Each login may have one.
+/// Maximum number of responses replicated per key prefix. Each user may have a separate response.
 const MAX_RESPONSES: usize = 1024;
-/// How long the disk may take for a list.
+/// The timeout for listing replicas from disk.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One response on one member. Its *parts* are its slices, or else its whole body.
@@ -50,23 +50,23 @@ pub(super) struct ReplicaSlices {
 }
 
 impl Replica {
-    /// The response's identity on all members: the key of its requests, and the hash that selects its variant, if any.
+    /// Identifies the response across members, as `(request key, variant hash)`. The hash is `None` if the response does not vary.
     pub fn name(&self) -> (&str, Option<&str>) {
         as_variant(&self.key).map_or((&self.key, None), |(key, _, variant)| (key, Some(variant)))
     }
 
-    /// As [`StemContent::opens_path`](super::kept::StemContent::opens_path).
+    /// Whether a request for the URL finds this response directly. See [`StemContent::opens_path`](super::kept::StemContent::opens_path).
     pub fn opens_path(&self) -> bool {
         ResponseKey::parse(&self.key).opens_path()
     }
 
-    /// A new hasher that checks the body. `None` if the body has no binding digest.
+    /// Creates a hasher that verifies the body. `None` if the body has no digest, or only an advisory checksum.
     pub fn hasher(&self) -> Option<Hasher> {
         let digest: Digest = self.digest.as_ref()?.parse().ok()?;
         digest.hasher(Some(self.len)).filter(Hasher::is_binding)
     }
 
-    /// The indices of all parts, also of missing ones.
+    /// The indices of all parts, including missing parts. A part is a slice, or the whole body if it is not sliced.
     pub fn parts(&self) -> Range<u64> {
         0..self
             .slices
@@ -79,7 +79,7 @@ impl Replica {
         self.slices.as_ref().is_none_or(|slices| slices.held.has(part))
     }
 
-    /// The offset that decides which members get a part.
+    /// Returns the byte offset used to assign `part` to members. Always 0 for a body that cannot be divided among members.
     pub fn place_of(&self, part: u64) -> u64 {
         self.slices
             .as_ref()
@@ -87,7 +87,7 @@ impl Replica {
             .map_or(0, |slices| slices.len.saturating_mul(part))
     }
 
-    /// The bytes of the parts that are there.
+    /// The number of body bytes that the member stores.
     pub fn stored_bytes(&self) -> u64 {
         self.slices.as_ref().map_or(self.len, |slices| slices.held.bytes())
     }
@@ -107,7 +107,7 @@ impl ResponseStore {
         tokio::time::timeout(LIST_TIMEOUT, listing).await.map_err(|_| CacheError::Stalled)??
     }
 
-    /// Lists this member's responses under one stem. Blocks.
+    /// Lists this member's responses under the key prefix `stem`. Blocks.
     fn replicas_under(&self, stem: String) -> Result<Vec<Replica>, StoreError> {
         let prefix = format!("{stem}#");
         let mut keys = BTreeSet::from([stem]);
@@ -137,7 +137,7 @@ impl ResponseStore {
         Ok(replicas)
     }
 
-    /// Removes parts that other members have. Clients get them from there.
+    /// Removes the local copies of `parts`, which other members store. Later reads fetch those parts from the other members.
     pub async fn drop_parts(&self, replica: &Replica, parts: Vec<u64>) -> Result<(), StoreError> {
         let store = self.uncounted();
         let unreadable = || StoreError::Unreadable(replica.key.clone());
@@ -154,7 +154,7 @@ impl ResponseStore {
         Ok(())
     }
 
-    /// Removes parts that have wrong bytes, so that they are made again.
+    /// Removes the corrupt `parts`, so that they are replicated or fetched again.
     pub async fn drop_wrong_parts(&self, replica: &Replica, parts: Vec<u64>) {
         let store = self.uncounted();
         let _turn = store.turn_at(replica.name().0).await;
@@ -208,8 +208,8 @@ impl ResponseStore {
     }
 }
 
-/// The [`Replica::version`] of a response. `None` for an error response, which a replica may replace. A hub's answer
-/// that a file has left its branch does not count as an error.
+/// The [`Replica::version`] of a response. `None` for an error response, which a replica may replace. A model hub's response that a branch
+/// lacks the file does not count as an error.
 pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
     let status = entry.head.status();
     let fields = entry.head.headers();
@@ -231,7 +231,7 @@ pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
     hasher.finalize().first_chunk().copied().map(u64::from_le_bytes)
 }
 
-/// The key of a variant's list, that list's number, and the rest of the variant's key.
+/// Splits a variant's key into the variant list's key, the list's ID and the variant hash. `None` for other keys.
 pub(super) fn as_variant(key: &str) -> Option<(&str, u64, &str)> {
     ResponseKey::parse(key).variant.map(|variant| (variant.list, variant.number, variant.selector))
 }

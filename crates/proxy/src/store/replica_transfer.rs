@@ -19,7 +19,7 @@ use super::variants::VariantList;
 use super::verified::{SummedObject, covers, stored_sum};
 use crate::checksums::SliceSum;
 
-/// How long the disk may take. No client waits.
+/// The disk timeout for copying a replica. It is long because no client is waiting.
 const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Names one object of a replica.
@@ -34,13 +34,13 @@ pub struct ReplicaObject {
 /// The metadata that a member sends before the bytes of a [`ReplicaObject`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReplicaHeader {
-    /// Up to which entry of the log the sender had applied purges before it opened the object.
+    /// The log index up to which the sender had applied purges before opening the object.
     applied: u64,
     head: Vec<u8>,
     len: u64,
-    /// The list that leads to a variant.
+    /// The encoded [`VariantList`], if the response is a `Vary` variant.
     variants: Option<Vec<u8>>,
-    /// The checksum of a slice, and whether the slice is verified.
+    /// The checksum, if the object is a slice. `is_right` says whether the slice is verified.
     sum: Option<u32>,
     is_right: bool,
 }
@@ -52,7 +52,7 @@ pub type ReplicaStream = (ReplicaHeader, BoxStream<'static, Bytes>);
 pub trait ReplicaSource: Sync {
     /// Begins to fetch an object.
     fn pull(&self, member: u64, object: ReplicaObject) -> BoxFuture<'_, Option<ReplicaStream>>;
-    /// The entry of the log with the last purge that this member has begun to apply.
+    /// The log index of the latest purge that this member has started to apply.
     fn last_purge(&self) -> u64;
 }
 
@@ -88,7 +88,7 @@ impl Replica {
 }
 
 impl ResponseStore {
-    /// Opens an object for another member. `applied` must have been read before.
+    /// Opens a replica's object to send to another member. `applied` is this member's applied log index, read before the call.
     pub async fn send_replica(
         &self,
         wanted: &ReplicaObject,
@@ -118,11 +118,11 @@ impl ResponseStore {
         Some((header, store.bytes_of(StoredResponse { slices: None, ..entry }).boxed()))
     }
 
-    /// Stores these parts of the one version that `sources` have, and then its head. `local` is what this member has under that name, and is
-    /// served until then.
+    /// Copies `parts` of a response from `sources`, which must all have the same version, and then stores its head. `local` is this
+    /// member's current replica, which is served until the copy completes.
     ///
     /// # Cancel safety
-    /// A later call goes on with the slices that have arrived.
+    /// A later call reuses the slices already copied.
     pub async fn copy_replica(
         &self,
         members: &dyn ReplicaSource,
@@ -160,7 +160,8 @@ struct ReplicaCopy<'a> {
 }
 
 impl ReplicaCopy<'_> {
-    /// Fetches a slice, or the head, from the first member that sends it. The holders of a slice take turns.
+    /// Fetches a slice, or the head, from the first member that sends it. The first member tried rotates with the slice index, to spread
+    /// the load.
     async fn pull(&self, slice: Option<u64>) -> Result<ReplicaStream, ReplicaError> {
         let mut holders = self.sources.to_vec();
         holders.retain(|(_, replica)| slice.is_none_or(|index| replica.has(index)));

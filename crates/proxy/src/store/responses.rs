@@ -32,14 +32,14 @@ use crate::store::transient::TransientBodies;
 use crate::store::variants::{VariantList, joined, name_by_coding};
 use crate::upstream::fields::X_FORWARDED_PROTO;
 
-/// Different `Vary` fields that a list keeps; the oldest one is dropped.
+/// Maximum number of distinct `Vary` values per variant list. The oldest is dropped first.
 const MAX_SETS: usize = 8;
-/// Maximum number of slices that are looked for to remove them. An origin may state any length.
+/// Maximum number of slices to look up when removing a body. Bounded because an origin can claim any length.
 const MAX_DISCARDED: usize = 64 * 1024;
-/// Longest media type that the cache keeps; it is only for lists, as the head has it too.
+/// Maximum length of the media type in an object's metadata. Only listings use that copy, because the response head has the header too.
 const MAX_CONTENT_TYPE_BYTES: usize = 256;
 
-/// When each of 1,024 large bodies was refused the last three times, the earliest time first.
+/// The last three times, oldest first, that each of up to 1,024 large bodies was denied admission to the cache.
 type RefusalTimes = BoundedTable<[Option<Instant>; 3], 1024>;
 
 /// The responses of origins in a cache.
@@ -58,19 +58,19 @@ pub struct ResponseStore {
     pub(super) refusal_times: Arc<RefusalTimes>,
     /// When the last successful flush began. Locked during a flush, so that the requests which wait meanwhile share the next one.
     pub(super) last_flush: Arc<Mutex<Option<Instant>>>,
-    /// The setting that limits the length of objects. Several disks hold a longer body than each of them.
+    /// The configured maximum object size, if any. It may exceed one disk's limit, because slices spread across disks.
     limit: Option<u64>,
-    /// Whether the limit is the cache's default, and no setting.
+    /// True if no maximum object size is configured, so the cache's default applies.
     has_default_limit: bool,
     /// Held while a list of variants is read and changed.
     list_locks: Arc<KeyLocks>,
-    /// See [`Self::turn_at`].
+    /// The per-key locks for replacing a response. See [`Self::turn_at`].
     pub(super) head_locks: Arc<KeyLocks>,
     pub(crate) transient: TransientBodies,
 }
 
 impl ResponseStore {
-    /// The responses in `cache`. All users of one cache share one store, by cloning it.
+    /// Creates a response store on `cache`. Create only one store per cache, and clone it to share it.
     pub fn new(cache: impl Into<Disks>) -> Self {
         let cache = TimedCache::new(cache.into());
         Self {
@@ -92,19 +92,19 @@ impl ResponseStore {
         }
     }
 
-    /// Says that no setting limits the length of objects. A body of known length may then take 7/8 of the cache.
+    /// Sets whether the default maximum object size applies. By default, a body of known length may take 7/8 of the cache.
     #[must_use]
     pub fn with_default_limit(self, has_default_limit: bool) -> Self {
         Self { has_default_limit, ..self }
     }
 
-    /// Says which setting limits the length of objects, if any.
+    /// Sets the maximum object size in bytes. `None` selects the default.
     #[must_use]
     pub fn with_limit(self, limit: Option<u64>) -> Self {
         Self { limit, has_default_limit: limit.is_none(), ..self }
     }
 
-    /// Continues the downloads by Xet that are saved in `folder`, and saves further ones there.
+    /// Restores the state of Xet downloads from `folder`, and saves later downloads there.
     #[must_use]
     pub async fn with_xet_ledgers(self, folder: PathBuf) -> Self {
         let files = tokio::task::spawn_blocking(move || LedgerFiles::open(folder)).await;
@@ -122,20 +122,21 @@ impl ResponseStore {
         self.has_default_limit
     }
 
-    /// The same store, whose lookups count neither as hits nor as uses.
+    /// Returns a handle whose lookups affect neither the hit statistics nor the eviction order.
     pub(crate) fn uncounted(&self) -> Self {
         let mut store = self.clone();
         store.cache.counts = false;
         store
     }
 
-    /// Finds a response again, and the list of variants that led to it, if nothing has changed and nothing has to be read.
+    /// Reopens a previously found response without disk I/O. Returns `None` if the response or its variant `list` has changed, or a read is
+    /// needed.
     pub(crate) fn find_again(&self, known: &Known, list: Option<&Known>) -> Option<Object> {
         let is_current = list.is_none_or(|list| self.cache.is_current(list));
         if is_current { self.cache.open_known(known) } else { None }
     }
 
-    /// Makes a variant known under the language that it has, as well as under the languages of the request.
+    /// Adds an alias so that a variant is also found by its `Content-Language`, in addition to the request's `Accept-Language`.
     async fn add_language(
         &self,
         key: &str,
@@ -196,7 +197,8 @@ impl ResponseStore {
         Ok((writer, own_key))
     }
 
-    /// Prepares the list of variants for a response, and returns the response's key. `known` is under the key of the list now.
+    /// Creates or updates the variant list for a response, and returns the variant's key. `known` is the entry currently stored under the
+    /// request's key.
     async fn add_variant(
         &self,
         request: &ProxyRequest,
@@ -250,12 +252,12 @@ impl ResponseStore {
         }
     }
 
-    /// The length of the largest object that a route may ask for.
+    /// The largest object size that the cache supports, which caps any route's limit.
     pub(crate) fn largest_possible(&self) -> u64 {
         self.cache.largest_possible()
     }
 
-    /// The length of the largest object, unless its route has a limit of its own.
+    /// The maximum object size for routes without their own limit.
     pub(crate) fn max_object(&self) -> u64 {
         match self.limit {
             Some(limit) => limit.min(self.largest_possible()),
@@ -297,8 +299,8 @@ impl ResponseStore {
         }
     }
 
-    /// Makes up for a lost disk when a head is found. A spare that has taken its place is renewed, so that lists show it. A head without a
-    /// spare gets one.
+    /// Restores the redundancy of a sliced response's head after a disk loss. If `entry` is the spare copy, rewrites it as the primary so
+    /// that listings show it. If the spare is missing, creates one.
     pub(super) fn mend_head(&self, entry: &StoredResponse) {
         if entry.slices.is_none() {
             return;
@@ -325,7 +327,7 @@ impl ResponseStore {
         Ok(SliceLayout { number: random()?, len: self.slice_len(), is_striped })
     }
 
-    /// Begins to store a slice. Lists do not show it.
+    /// Starts storing a slice. Slices are hidden from listings.
     pub(crate) async fn begin_slice(
         &self,
         key: &str,
@@ -364,7 +366,7 @@ impl ResponseStore {
         (object.len() == bytes.end - bytes.start).then_some(object)
     }
 
-    /// Verifies a pinned slice, unless its body is short enough to have been verified whole.
+    /// Checks a pinned slice for corruption just before it is read. Slices of short bodies were already checked when they were pinned.
     pub(crate) async fn is_sound(&self, slice: &Object) -> bool {
         let verified = self.cache.watch.limit(DISK_TIMEOUT, || slice.verify_ahead()).await;
         // The reader of a stalled disk knows best what to do.
@@ -383,7 +385,8 @@ impl ResponseStore {
         matches!(self.head_of(body).await, Ok(Some(_)))
     }
 
-    /// Whether the slices of a body have lost their head for good. That of a kept one may be on a disk that is away.
+    /// Whether the head of `body` is permanently gone, leaving its slices unreachable. A missing head of a kept (eviction-protected) body
+    /// does not count, because it may be on an offline disk.
     pub(crate) async fn is_orphan(&self, body: &SlicedBody) -> bool {
         match self.reopen(&body.head_key).await {
             Ok(Some(entry)) => !entry.is_head_of(body),
@@ -391,7 +394,7 @@ impl ResponseStore {
         }
     }
 
-    /// Gives the listed head of a sliced body the length of that body.
+    /// Sets `meta.len` to the full body length if `meta` describes the head of a sliced response, which listings would show as empty.
     pub async fn add_sliced_len(&self, meta: &mut ObjectMeta) {
         if meta.len == 0
             && meta.key.contains("://")
@@ -411,7 +414,7 @@ impl ResponseStore {
         slice_len(self.cache.untimed().max_object())
     }
 
-    /// The list of variants of a key, with this `Vary` field in it.
+    /// Returns the variant list for `key`, creating it or adding `vary` to it as needed.
     pub(super) async fn list(
         &self,
         key: &str,
@@ -476,8 +479,8 @@ impl ResponseStore {
         Ok(self.cache.open_expired(own_key).await?.and_then(StoredResponse::of))
     }
 
-    /// Starts to remove a key's slices, which no walk over the keys finds. Call it before purging the key. Returns
-    /// whether the key is known to lead to variants.
+    /// Starts removing the slices of the response under `key`, which key scans do not find. Call it before purging `key`. Returns whether
+    /// `key` holds a variant list.
     pub(crate) async fn before_removal(&self, key: &str) -> bool {
         let object = self.cache.open_expired(key).await.unwrap_or_default();
         let varies =
@@ -495,7 +498,7 @@ impl ResponseStore {
         tokio::spawn(async move { store.discard_slices(&body, 0..body.count()).await });
     }
 
-    /// Frees the space of slices. Those beyond [`MAX_DISCARDED`] stay until they are evicted.
+    /// Removes the slices at `indices`, at most [`MAX_DISCARDED`]. Any others stay until they are evicted.
     pub(crate) async fn discard_slices(
         &self,
         body: &SlicedBody,
@@ -511,12 +514,12 @@ impl ResponseStore {
         }
     }
 
-    /// The first keys that begin with `prefix`. Those of purged responses may be among them.
+    /// Returns the first `at_most` keys with `prefix`, in order. May include the keys of purged responses.
     pub(crate) async fn sorted_keys(&self, prefix: &str, at_most: usize) -> Vec<String> {
         self.cache.sorted_keys(prefix, at_most).await
     }
 
-    /// Whether a response with this key may be stored, or may be soon. Does not wait for the disk.
+    /// Whether the cache might contain `key`, or is currently writing it. Does not wait for the disk.
     pub fn may_hold(&self, key: &str) -> bool {
         self.cache.may_hold(key)
     }
@@ -531,18 +534,19 @@ impl ResponseStore {
         self.cache.watch.is_stalled(DISK_TIMEOUT)
     }
 
-    /// The watch of the disk, for reads of stored bodies.
+    /// Returns the disk stall detector, which applies timeouts to reads of stored bodies.
     pub(crate) fn disk_watch(&self) -> &DiskWatch {
         &self.cache.watch
     }
 }
 
-/// The options for objects that are no responses by themselves. Their lifetime is zero, so lists leave them out.
+/// Returns the store options for auxiliary objects, such as slices and variant lists. A TTL of zero hides them from listings.
 pub(super) fn hidden() -> StoreOptions {
     StoreOptions { ttl: Some(Duration::ZERO), ..StoreOptions::default() }
 }
 
-/// The lifetime of a response in lists; its head decides whether it is fresh. Never zero, which would make it [`hidden`].
+/// Returns the TTL that listings show for a response. Freshness is decided from the head instead. Never zero, which would make the response
+/// [`hidden`].
 fn ttl(head: &Stored) -> Duration {
     head.freshness().lifetime().max(Duration::from_millis(1))
 }

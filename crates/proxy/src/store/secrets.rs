@@ -1,7 +1,7 @@
-//! The secrets with which mirrors hash logins into keys, and seal the tickets of Xet.
+//! The secrets with which mirrors hash credentials into cache keys and seal Xet tickets.
 //!
-//! A node has that of its cache. The members of a cluster tell each other theirs, so that a replica is found under the key that it came
-//! with. All make new keys with the oldest one.
+//! A single node uses its cache's secret. Cluster members exchange their secrets, so that a replica is found under its original key. All
+//! members create new keys with the oldest secret.
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -10,11 +10,11 @@ use super::replace::replace_file;
 use super::responses::ResponseStore;
 use crate::clock::now_ms;
 
-/// Maximum number of shared secrets. Only a node that brings responses into a cluster adds one.
+/// Maximum number of key-hashing secrets in a cluster. A node adds a secret only if it joins with cached responses.
 const MAX_SECRETS: usize = 64;
 
 impl ResponseStore {
-    /// Uses the shared secrets in the file at `path`, and records further ones there.
+    /// Loads the cluster's [`KeySecret`]s from `path`, and saves later additions there.
     #[must_use]
     pub async fn with_secrets(self, path: PathBuf) -> Self {
         let stored = tokio::fs::read(&path).await.unwrap_or_default();
@@ -28,7 +28,7 @@ impl ResponseStore {
         self.secrets.all.load().to_vec()
     }
 
-    /// Adds the secret of this cache to the shared ones.
+    /// Adds this cache's key-hashing secret to the cluster's shared secrets.
     pub async fn share_own_secret(&self) {
         let known = self.shared_secrets();
         let bytes = self.cache.secret();
@@ -39,7 +39,7 @@ impl ResponseStore {
         }
     }
 
-    /// Adds the secrets that another member or a keep knows.
+    /// Merges key-hashing secrets from another member or a keep record into the shared list, and saves the list.
     pub async fn add_secrets(&self, mut all: Vec<KeySecret>) {
         let file = self.secrets.file.lock().await;
         let known = self.shared_secrets();
@@ -60,7 +60,8 @@ impl ResponseStore {
         }
     }
 
-    /// The oldest shared secret, unless this member has brought responses with its own into the cluster.
+    /// Returns this cache's own key-hashing secret if it is in the shared list or that list is empty. Otherwise returns the oldest shared
+    /// secret.
     pub(crate) fn original_secret(&self) -> [u8; 16] {
         let local = self.cache.secret();
         let all = self.secrets.all.load();
@@ -77,7 +78,8 @@ impl ResponseStore {
         all
     }
 
-    /// The key that `make` gives for the first secret with which it is stored, or else for the oldest.
+    /// Builds a key with `make` for each key-hashing secret, and returns the first key that the cache may hold. Defaults to the key for the
+    /// oldest secret.
     pub(crate) fn hashed_key(&self, make: impl Fn([u8; 16]) -> String) -> String {
         let Some(usual) = self.secrets.all.load().first().map(|secret| make(secret.bytes)) else {
             return make(self.cache.secret());

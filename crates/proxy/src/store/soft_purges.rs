@@ -19,9 +19,9 @@ use super::soft_rules::{POINTERS, SoftRules};
 use super::tags::tags;
 use crate::clock::now_ms;
 
-/// How long a purge waits for the file.
+/// The timeout for writing the soft purge rules to their file.
 const FILE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes of a URL that tell pointers apart.
+/// Maximum number of URL bytes used in a [`pointer_rule`]. Longer URLs are truncated.
 const MAX_POINTER_BYTES: usize = 512;
 
 /// The rules in force, and the file that keeps them over a restart.
@@ -35,12 +35,12 @@ pub(crate) struct SoftPurges {
     changing: parking_lot::Mutex<()>,
     /// The file that records the rules. `None`: a restart undoes the purges.
     path: Option<PathBuf>,
-    /// The `count` that the file has. Locked while it is written.
+    /// The value of `count` when the file was last written. Locked during a write.
     written: Arc<tokio::sync::Mutex<u64>>,
 }
 
 impl SoftPurges {
-    /// The rules in the file at `path`. If it cannot be read, all responses are stale.
+    /// Loads the rules from `path`. If the file is unreadable, marks all responses as stale.
     pub(super) async fn open(path: PathBuf) -> Self {
         let file = path.clone();
         let found = spawn_blocking(move || read(&file)).await.unwrap_or_else(|end| Err(end.into()));
@@ -76,7 +76,8 @@ impl SoftPurges {
         self.count.load(Ordering::Acquire)
     }
 
-    /// The head as a purge has left it. `None`: no purge covers the response. `pointer` gives its URL if it is a mirror's pointer.
+    /// Returns a stale copy of `head` if a soft purge covers the response, and `None` otherwise. `pointer` returns the URL if the response
+    /// is a mirror's mutable resource, such as a tag.
     pub(crate) fn marked<'a>(
         &self,
         key: &str,
@@ -105,7 +106,7 @@ impl SoftPurges {
         self.count.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Returns once the file has the purges up to this count. Those that have waited together share one write.
+    /// Waits until the first `wanted` purges are saved in the file. Concurrent callers share one write.
     async fn write(&self, wanted: u64) -> io::Result<()> {
         let mut written = self.written.clone().lock_owned().await;
         if *written >= wanted {
@@ -143,7 +144,8 @@ impl SoftPurges {
     }
 }
 
-/// The prefix whose soft purge covers a mirror's pointers below a URL, and none of its other responses. Some services ignore case.
+/// Returns the soft purge prefix that matches only a mirror's mutable resources (pointers, such as tags) under `url`. The URL is
+/// lowercased, because some services ignore case.
 pub(crate) fn pointer_rule(url: &str) -> String {
     let url = &url[..url.floor_char_boundary(MAX_POINTER_BYTES)];
     format!("{POINTERS}{}", url.to_ascii_lowercase())

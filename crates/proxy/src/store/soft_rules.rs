@@ -7,13 +7,13 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
 
-/// Maximum number of rules, and most bytes of their texts.
+/// Maximum number of rules. `MAX_BYTES` limits the total length of their keys, prefixes and tags.
 const MAX_RULES: usize = 1024;
 const MAX_BYTES: usize = 256 * 1024;
 /// How far in the future a rule's time may be. A rule that lies further in the future comes from a wrong clock, and
 /// would keep its responses stale until then.
 const MAX_AHEAD_MS: u64 = 3_600_000;
-/// Begins the rules for the pointers of mirrors. No key begins like this.
+/// The prefix of rules that target mirrors' mutable resources, such as tags. No real key has this prefix.
 pub(super) const POINTERS: &str = "http://#";
 
 /// The time of the last soft purge of each key, prefix and tag, in milliseconds since the Unix epoch. 0 stands for none.
@@ -39,7 +39,7 @@ impl SoftRules {
         self.fold();
     }
 
-    /// Adds the rules of `other`. Of two for the same responses, the later one stays.
+    /// Merges in the rules of `other`. For a key, prefix or tag present in both, the later time wins.
     pub(super) fn merge(&mut self, other: Self) {
         self.all = self.all.max(other.all);
         let rules = [&mut self.keys, &mut self.prefixes, &mut self.tags];
@@ -52,7 +52,7 @@ impl SoftRules {
         self.fold();
     }
 
-    /// Folds the oldest rules into that for all responses, until the rest is within the limits.
+    /// Merges the oldest rules into the catch-all rule until the remaining rules fit the limits.
     fn fold(&mut self) {
         loop {
             let all = self.all;

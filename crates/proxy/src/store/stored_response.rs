@@ -11,7 +11,7 @@ use crate::request::stripe::StripeLayout;
 use crate::store::attributes::{DecodedAttributes, SliceLayout, describe};
 use crate::store::tags::tags;
 
-/// Longest slice in bytes. Caches of which it would take too much have shorter ones.
+/// Maximum slice size in bytes. Small caches use smaller slices.
 const MAX_SLICE_BYTES: u64 = 8 << 20;
 
 /// A stored response.
@@ -24,19 +24,19 @@ pub(crate) struct StoredResponse {
     pub(crate) slices: Option<SliceLayout>,
 }
 
-/// The length of slices in a cache with this limit on objects.
+/// Returns the slice size for a cache whose maximum object size is `max_object`.
 pub(crate) fn slice_len(max_object: u64) -> u64 {
     let longest = MAX_SLICE_BYTES.min(max_object.max(1));
     1 << longest.ilog2()
 }
 
-/// Whether this is the head of a part of a file, which an earlier version has stored as a whole response.
+/// Whether `head` belongs to a partial response that an earlier release wrongly stored as a complete one.
 pub(super) fn is_false_whole(head: &Stored) -> bool {
     is_part(head.status(), head.headers())
 }
 
 impl StoredResponse {
-    /// The response in an object. `None`: the object is something else.
+    /// Decodes `object` as a response. Returns `None` if it is another kind of object.
     pub(crate) fn of(object: Object) -> Option<Self> {
         let DecodedAttributes::Response(head, slices) = describe(&object)? else { return None };
         (!is_false_whole(&head)).then_some(Self { head, object, slices })
@@ -57,7 +57,8 @@ impl StoredResponse {
         self.slices.is_some() && !self.head.is_never_fresh()
     }
 
-    /// Whether this response is the head of these slices. It may have become striped since the body was read from it.
+    /// Whether this response is the head of `body`. Compares only the body ID, because the layout may have become striped since `body` was
+    /// read.
     pub(super) fn is_head_of(&self, body: &SlicedBody) -> bool {
         self.slices.is_some_and(|slices| slices.number == body.slices.number)
     }
@@ -111,12 +112,12 @@ impl SlicedBody {
         StripeLayout { len: self.len, slice_len: self.slices.len, is_new: false }
     }
 
-    /// The bytes of a slice.
+    /// Returns the byte range of slice `index`.
     pub(crate) fn bytes(&self, index: u64) -> Range<u64> {
         self.slices.range(index, self.len)
     }
 
-    /// The slices that hold these bytes.
+    /// Returns the indices of the slices that overlap `bytes`.
     pub(crate) fn indices(&self, bytes: &Range<u64>) -> Range<u64> {
         bytes.start / self.slices.len..bytes.end.min(self.len).div_ceil(self.slices.len)
     }

@@ -1,4 +1,4 @@
-//! [`StraySlices`]: slices to which no head in this cache leads. A keep of their stem would protect them for good.
+//! [`StraySlices`]: slices that no response head in this cache refers to. Under a kept key prefix, they would never be evicted.
 use super::inspect::MAX_SLICES;
 use super::kept::StoredPart;
 use super::replica::Replica;
@@ -15,7 +15,7 @@ pub struct StraySlices {
 }
 
 impl StraySlices {
-    /// Whether a copy of this replica's head would lead to these slices.
+    /// Whether these slices are part of the body of `replica`, so that copying its head here would make them reachable.
     pub fn belong_to(&self, replica: &Replica) -> bool {
         replica.slices.as_ref().is_some_and(|slices| slices.number == self.number)
     }
@@ -26,7 +26,7 @@ impl StraySlices {
 }
 
 impl ResponseStore {
-    /// The slices under a stem to which no head leads. Empty if the cache cannot tell now.
+    /// Finds the slices under the key prefix `stem` that no response head refers to. Returns an empty list if the cache is unreadable.
     pub async fn stray_slices(&self, stem: &str) -> Vec<StraySlices> {
         let store = self.uncounted();
         let max_keys = usize::try_from(MAX_SLICES).unwrap_or(usize::MAX);
@@ -43,7 +43,8 @@ impl ResponseStore {
         strays
     }
 
-    /// Removes slices for which no head is on its way. They stay if theirs has come since they were listed. A failure is ignored.
+    /// Removes orphaned slices, unless their head has been stored since they were listed. Call it only if no head is being copied. Errors
+    /// are ignored.
     pub async fn drop_stray_slices(&self, slices: &StraySlices) {
         let store = self.uncounted();
         let _turn = store.turn_at(&slices.head_key).await;
@@ -57,9 +58,11 @@ impl ResponseStore {
         }
     }
 
-    /// Removes the slices under a stem beside the head of another body: theirs was replaced while their disk was away, or never came.
+    /// Removes orphaned slices under the key prefix `stem` whose key now holds a different body. Their own head never arrived, or was
+    /// replaced while their disk was offline.
     ///
-    /// They stay unless the stored head has its whole body, or is striped and `is_settled` says that no further slices are on their way.
+    /// The slices are removed only if the current body is complete, or is striped and `is_settled` confirms that no more slices are
+    /// arriving.
     pub async fn drop_replaced_slices(&self, stem: &str, is_settled: impl Fn() -> bool) {
         let store = self.uncounted();
         for slices in self.stray_slices(stem).await {
@@ -78,7 +81,7 @@ impl ResponseStore {
     }
 }
 
-/// Groups the slices among sorted keys.
+/// Groups the slice keys in the sorted `keys` by body, ignoring other keys.
 fn by_body(keys: Vec<String>) -> Vec<StraySlices> {
     let mut bodies = Vec::<StraySlices>::new();
     for key in keys {

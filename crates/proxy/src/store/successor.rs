@@ -13,7 +13,7 @@ impl ResponseStore {
         self.head_locks.lock(key).await
     }
 
-    /// As [`Self::reopen`], unless a fill is about to discard the response.
+    /// Like [`Self::reopen`], but returns `None` for a response that is only being shared among its readers and will be discarded.
     pub(super) async fn reopen_lasting(
         &self,
         own_key: &str,
@@ -21,8 +21,8 @@ impl ResponseStore {
         Ok(self.reopen(own_key).await?.filter(|entry| !self.transient.contains(entry.slices)))
     }
 
-    /// Finishes the object of a response, which is only a head if it has `slices`. The slices of the former response are freed afterwards,
-    /// so a store that fails costs nothing.
+    /// Commits a response (only its head, if `slices` is set), then frees the slices of the response it replaces. A failed commit leaves
+    /// the old response intact.
     pub(crate) async fn finish_successor(
         &self,
         writer: TimedWriter,

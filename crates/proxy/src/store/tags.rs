@@ -16,15 +16,15 @@ const SURROGATE_KEY: HeaderName = HeaderName::from_static("surrogate-key");
 /// Tags as Varnish takes them, separated by white space or commas.
 const XKEY: HeaderName = HeaderName::from_static("xkey");
 static FIELDS: [HeaderName; 3] = [CACHE_TAG, SURROGATE_KEY, XKEY];
-/// At most this many URLs are named in a period, each of them once.
+/// Maximum number of warnings per `PERIOD`. Each URL is logged at most once per period.
 const MAX_WARNINGS: usize = 10;
 const PERIOD: Duration = Duration::from_mins(1);
 
-/// The cache's limits: the number of tags, the bytes of one, and those of all tags and the attributes together.
+/// Maximum number of tags per object. `MAX_TAG_BYTES` limits one tag, and `MAX_BYTES` limits all tags plus the attributes.
 const MAX_TAGS: usize = 64;
 const MAX_TAG_BYTES: usize = 1024;
 const MAX_BYTES: usize = 17 * 1024;
-/// The most that the attributes hold besides the head.
+/// Maximum number of bytes that precede the response head in an object's attributes.
 const BEFORE_HEAD_BYTES: usize = 17;
 
 /// The tags of a response, each of them once. Origins that serve several caches send the same tags in several fields.
@@ -32,7 +32,8 @@ pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
     fitting(head).0.into_iter()
 }
 
-/// The tags, and whether some are left out. Fields for other caches have other limits, so they never keep a response from being stored.
+/// Returns the response's tags, and whether any were dropped. `Surrogate-Key` and `xkey` target caches with other limits, so their excess
+/// tags are dropped instead of making the response uncacheable.
 fn fitting(head: &Stored) -> (Vec<&str>, bool) {
     // Most responses have none, and one pass over their names is cheaper than a search for each.
     if !head.headers().keys().any(|name| FIELDS.contains(name)) {

@@ -10,7 +10,7 @@ use straightway_cache::{
 use crate::store::error::StoreError;
 use crate::store::in_cache::InCache;
 
-/// After the disk has not finished an operation for this long, requests pass by the cache.
+/// Requests bypass the cache once the disk has completed no operation for this long.
 pub const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A cache whose methods fail with [`CacheError::Stalled`] after [`DISK_TIMEOUT`].
@@ -18,7 +18,7 @@ pub const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct TimedCache {
     cache: Disks,
     pub(super) watch: DiskWatch,
-    /// Whether lookups are counted, and keep their objects from being evicted.
+    /// Whether lookups count in the hit statistics and mark objects as recently used.
     pub(super) counts: bool,
 }
 
@@ -77,7 +77,7 @@ impl TimedCache {
         self.watch.limit(DISK_TIMEOUT, renew).await.map(drop)
     }
 
-    /// Copies an object to a second disk. A failure costs only the spare.
+    /// Copies an object to a second disk as a spare. A failure is only logged.
     pub(super) async fn add_spare(&self, key: &str) {
         if let Err(error) = self.watch.limit(DISK_TIMEOUT, || self.cache.add_spare(key)).await {
             tracing::debug!(key, %error, "the head of a large body lies on one disk only");
@@ -93,14 +93,14 @@ impl TimedCache {
         self.watch.limit(DISK_TIMEOUT, || self.cache.start_purge(what)).await
     }
 
-    /// Makes the overdue purges durable. Has no deadline, because no request waits for it.
+    /// Retries the failed purges to make them durable. Has no timeout, because no request waits for it.
     pub(super) async fn settle_purges(&self) -> Result<(), CacheError> {
         self.cache.settle_purges().await
     }
 
     /// Discards the objects whose keys begin with `prefix`, and counts them.
     pub(super) async fn discard_prefix(&self, prefix: &str) -> Result<u64, CacheError> {
-        /// Objects that are removed at a time.
+        /// The number of objects removed per batch.
         const TOGETHER: usize = 64;
         let begin = || async { Ok(self.cache.walk_prefix(prefix, 0).await) };
         let mut walk = self.watch.limit(DISK_TIMEOUT, begin).await?;
@@ -186,7 +186,7 @@ impl TimedCache {
         self.cache.bytes_hit_within(time)
     }
 
-    /// The space that keeps claim. `None`: a keep covers this key.
+    /// Returns the bytes reserved for kept (eviction-protected) content, or `None` if `key` itself is kept.
     pub(super) fn kept_beside(&self, key: &str) -> Option<u64> {
         (!self.cache.is_kept(key)).then(|| self.cache.kept_bytes())
     }
@@ -210,7 +210,7 @@ pub struct TimedWriter {
 }
 
 impl TimedWriter {
-    /// The writer that `begin` makes. Fails at once if the disk is stalled.
+    /// Creates a writer by calling `begin` with a timeout. Fails immediately if the disk is stalled.
     pub async fn begin<F: Future<Output = Result<ObjectWriter, CacheError>>>(
         watch: &DiskWatch,
         timeout: Duration,

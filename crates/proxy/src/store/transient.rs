@@ -1,16 +1,15 @@
-//! [`TransientBodies`]: the sliced bodies that their readers only share. Their fills discard all that lies under their numbers.
+//! [`TransientBodies`]: sliced bodies that are only shared among their current readers. All their slices are discarded afterwards.
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::attributes::SliceLayout;
 
-/// The sliced bodies that are only shared and not kept, by the number in their slices' keys.
+/// The IDs of the sliced bodies that are only shared among their current readers and then discarded.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TransientBodies(Arc<Mutex<Vec<u64>>>);
 
-/// Marks a sliced body as only shared and not kept. Until it is dropped, no import or replica adds its slices to the
-/// body, or counts on it.
+/// A guard that marks a sliced body as temporary. While it exists, imports and replication neither add slices to the body nor rely on it.
 #[derive(Debug)]
 pub(crate) struct TransientBody {
     all: TransientBodies,

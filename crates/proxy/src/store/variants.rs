@@ -11,7 +11,7 @@ use crate::upstream::fields::X_FORWARDED_PROTO;
 /// First byte of the attributes of a list of variants.
 pub(crate) const VARIANTS: u8 = 0xc2;
 
-/// By which fields the responses with one key vary.
+/// The `Vary` headers seen for one key, from which the keys of its variants are derived.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct VariantList {
     /// The random number in the keys of the variants.
@@ -21,7 +21,7 @@ pub(crate) struct VariantList {
 }
 
 impl VariantList {
-    /// The key of the variant that fits a request, if responses with this `Vary` field can fit any other request.
+    /// Returns the key of the variant that `request` selects under `vary`. `None` if `vary` can never match, as with `Vary: *`.
     pub(crate) fn key(&self, key: &str, request: &HeaderMap, vary: &HeaderMap) -> Option<String> {
         let digest = Sha256::digest(variant_key(request, vary)?);
         Some(format!("{key}#{:016x}-{}", self.number, HEXLOWER.encode(&digest[..16])))
@@ -63,14 +63,15 @@ impl VariantList {
     }
 }
 
-/// A `Vary` field on one line, as a list of variants keeps it.
+/// Joins several `Vary` lines into one, the form in which a [`VariantList`] stores them.
 pub(crate) fn joined(vary: &HeaderMap) -> HeaderMap {
     let lines: Vec<&[u8]> = vary.values().map(HeaderValue::as_bytes).collect();
     let line = HeaderValue::from_bytes(&lines.join(&b", "[..])).ok();
     line.filter(|line| !line.is_empty()).map(|line| (VARY, line)).into_iter().collect()
 }
 
-/// Puts the coding of a response in place of the list that it was chosen from, so that all lists with this result lead to one key.
+/// Replaces `Accept-Encoding` in `selecting` with the response's actual coding, so that all requests that get this coding share one variant
+/// key.
 pub(crate) fn name_by_coding(selecting: &mut HeaderMap, head: &Stored) {
     if let Some(Ok(coding)) = head.shared_coding().map(HeaderValue::from_bytes) {
         selecting.insert(ACCEPT_ENCODING, coding);

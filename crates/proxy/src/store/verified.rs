@@ -1,9 +1,9 @@
-//! The stored verdict on a sliced body: its head records until when the slices were stored that are known to be right.
+//! Records which slices of a body are verified. The head stores a timestamp, and all slices stored up to that time matched the digest.
 //!
-//! A slice that is evicted and fetched again is younger than that. Each member of a cluster has its own verdict, on its own slices.
+//! A slice that is evicted and fetched again is newer, and so unverified. Each cluster member tracks its own slices.
 //!
-//! Each slice also has its checksum in its own head, so that a member can vouch for it without reading it. A copy that has passed the
-//! checksum of another member says so there, and needs no other verdict.
+//! Each slice also stores its checksum in its own head, so a member can report the checksum without reading the slice. A copy that matched
+//! another member's verified checksum is marked as verified there, and needs no timestamp.
 use std::ops::Range;
 
 use http::{HeaderName, HeaderValue};
@@ -19,23 +19,24 @@ use super::timed::TimedWriter;
 use crate::checksums::RightSums;
 use crate::request::mirrored::{VERIFIED, parsed};
 
-/// On the head of a slice: its checksum.
+/// The header that stores a slice's checksum in the slice's own head.
 const CHECKSUM: HeaderName = HeaderName::from_static("straightway-checksum");
-/// Replaces [`CHECKSUM`], if the slice is known to be right.
+/// Used instead of [`CHECKSUM`] if the slice is verified.
 const RIGHT_CHECKSUM: HeaderName = HeaderName::from_static("straightway-right-checksum");
 
 /// The kind of object that a checksum is stored with, for a body with a digest.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SummedObject {
-    /// A whole body, which is stored only if it has the digest.
+    /// A whole body, which is stored only if it matches its digest.
     Whole,
     Slice,
-    /// A slice that has passed the checksum of a verified one.
+    /// A slice whose checksum matched a verified copy.
     RightSlice,
 }
 
 impl SummedObject {
-    /// Adds the checksum to the head of an object that has all its bytes. If the head has no room, other members hash the body.
+    /// Adds `sum` to the head of a fully written object. If the head is too large for that, the checksum is omitted and other members must
+    /// hash the body.
     pub(crate) fn store_sum(
         self,
         writer: &mut TimedWriter,
@@ -59,13 +60,13 @@ pub(crate) fn covers(body: &SlicedBody, slice: &Object) -> bool {
         || sum_in(slice, &[RIGHT_CHECKSUM]).is_some()
 }
 
-/// The checksum of a slice. `None`: an earlier version has stored it.
+/// Returns the checksum stored with `slice`. `None` if it has none, as with slices from earlier releases.
 pub(crate) fn stored_sum(slice: &Object) -> Option<u32> {
     sum_in(slice, &[CHECKSUM, RIGHT_CHECKSUM])
 }
 
 impl ResponseStore {
-    /// Notes in the head that the slices which were stored until `newest_ms` are right.
+    /// Records in the body's head that all slices stored up to `newest_ms` are verified.
     pub(crate) async fn note_verified(&self, policy: &Policy, body: &SlicedBody, newest_ms: u64) {
         let Ok(Some(current)) = self.head_of(body).await else { return };
         let marked = with(policy, &current.head, Some((VERIFIED, newest_ms.into())));
@@ -90,7 +91,8 @@ impl ResponseStore {
         sums
     }
 
-    /// The [`RightSums`] for another member, if a range consists of whole slices that are verified.
+    /// Returns the [`RightSums`] header that tells another member the checksums of `range`. `None` unless the range consists of whole,
+    /// verified slices.
     pub(crate) async fn vouch(&self, body: &SlicedBody, range: Range<u64>) -> Option<HeaderValue> {
         let indices = body.indices(&range);
         let mut sums = Vec::new();
@@ -130,7 +132,8 @@ impl ResponseStore {
         listing.await?
     }
 
-    /// Removes a body that does not have its digest. Of a kept one, the head and the slices that were verified before stay.
+    /// Removes a body that failed its digest check. If the body is kept (protected from eviction), its head and previously verified slices
+    /// stay.
     pub(crate) async fn remove_wrong(&self, body: &SlicedBody) {
         if !self.is_kept(&body.head_key)
             || verified_until(&body.head).is_none() && self.right_sums(body).await.is_empty()
@@ -143,7 +146,7 @@ impl ResponseStore {
     }
 }
 
-/// The head of a mirror's response with another field.
+/// Returns a copy of `head` with `field` set and the slice checksum headers removed.
 pub(super) fn with(
     policy: &Policy,
     head: &Stored,

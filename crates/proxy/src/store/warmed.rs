@@ -1,4 +1,4 @@
-//! What `warm` needs of the store: whether all of a body is there, that it stays for a while, and that it is on the medium.
+//! Store support for `warm`: checks that a body is complete, delays its eviction and flushes it to disk.
 use std::time::Instant;
 
 use super::held::HeldSlices;
@@ -7,17 +7,17 @@ use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
 
 impl ResponseStore {
-    /// Has eviction take other objects before the one with this key.
+    /// Gives the object under `key` priority, so that other objects are evicted first.
     pub(crate) fn favor(&self, key: &str) {
         self.cache.favor(key);
     }
 
-    /// The bytes that the keeps claim.
+    /// The bytes reserved for kept (eviction-protected) content.
     pub(crate) fn kept_bytes(&self) -> u64 {
         self.cache.kept_bytes()
     }
 
-    /// Favors a response and the slices that it has. Returns whether it has all of them. Reads no byte of the body.
+    /// Delays the eviction of a response and its slices, and returns whether all slices are stored. Does not read the body.
     pub(crate) async fn favor_whole(&self, entry: &StoredResponse) -> bool {
         self.favor(&entry.object.meta().key);
         let Some(body) = entry.sliced() else { return true };
@@ -33,7 +33,7 @@ impl ResponseStore {
         is_whole
     }
 
-    /// Favors the head of a striped body, and these of its slices.
+    /// Delays the eviction of a striped body's head and of the slices in `held`.
     pub(crate) fn favor_slices(&self, body: &SlicedBody, held: &HeldSlices) {
         self.favor(&body.head_key);
         for index in (0..body.count().min(MAX_SLICES)).filter(|index| held.has(*index)) {

@@ -1,7 +1,7 @@
-//! The way of a body to one client. If the origin would have sent all of it, the client gets all of it.
+//! Delivers a body to one client. The client gets the complete body whenever the origin would have sent it.
 //!
-//! A [`reader`] takes the bytes from the cache or a shared transfer for as long as it can. After that it goes on from the origin at its
-//! own offset, by an [`OriginStream`](super::origin_stream::OriginStream).
+//! A [`reader`] reads from the cache or a shared transfer for as long as possible. It then resumes from the origin at its current offset,
+//! using an [`OriginStream`](super::origin_stream::OriginStream).
 pub(crate) mod reader;
 pub(crate) mod stream;
 mod way;

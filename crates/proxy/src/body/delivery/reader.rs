@@ -28,13 +28,13 @@ use crate::upstream::OriginError;
 
 /// The total time that a reader waits for slower readers of a body that is not stored.
 const HOLD_BACK_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long a reader waits for slower readers again, after the origin was unavailable to take over.
+/// How long a reader that is held up by slower readers waits before it retries switching to its own origin request.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// Reads a range of one version of a response.
 pub(crate) struct DeliveryReader {
     fallback: OriginFallback,
-    /// The body in the cache or in flight. `None`: it lies in slices, or only the origin has the rest.
+    /// The body in the cache or in flight. `None` if the body is stored in slices, or the reader has switched to the origin.
     cached: Option<CachedBody>,
     source: Source,
     /// Set while the bytes come from slices.
@@ -42,21 +42,22 @@ pub(crate) struct DeliveryReader {
     /// The offset in the current object up to which the cache was asked to read ahead.
     read_ahead: u64,
     progress: BodyProgress,
-    /// Whether the client got its first bytes straight from the cache, and a checksum of them would be needed to resume.
+    /// True if the first bytes were sent without a checksum and the response has no safe validator. Resuming from the origin must then
+    /// compute that checksum first, to compare the two responses.
     lacks_checksum: bool,
     /// Whether the reader delivers a whole body that has a digest. The cache and shared transfers check the digest
     /// themselves, so a reader that switches to the origin must hash the body from its start.
     has_digest: bool,
-    /// Whether the receiving member was told that the bytes are verified. It would then store unhashed bytes from the
-    /// origin as verified too.
+    /// True if the receiver is a cluster member that was told these bytes are verified. The reader must then not fall back to unhashed
+    /// origin bytes, which the member would store as verified.
     pub(crate) is_vouched: bool,
 }
 
 /// Where the next bytes come from. `base` is the offset of the source's first byte in the whole body.
 enum Source {
     None,
-    /// An object in the cache. `stays`: the origin cannot take over, so the reader keeps the object although the cache
-    /// needs its space.
+    /// An object in the cache. `stays` is set once switching to the origin has failed. The reader then keeps using the object, even if the
+    /// cache needs the space.
     Object {
         object: Object,
         base: u64,
@@ -78,9 +79,9 @@ enum Source {
 /// The result of reading from a source.
 enum ReadStep {
     Bytes(Bytes),
-    /// The source has changed, or has skipped bytes.
+    /// No bytes yet, for example because the source has changed. Read again.
     Again,
-    /// The source has ended as it should.
+    /// The source ended normally.
     End,
     /// The source has no more bytes, but the origin may have them.
     Lost,
@@ -119,7 +120,7 @@ impl DeliveryReader {
         }
     }
 
-    /// Reads a range of a stored response, of which the client has the first `sent` bytes.
+    /// Creates a reader for `range` of a stored response, skipping the first `sent` bytes, which the client already has.
     pub(crate) fn continuing(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
@@ -157,8 +158,8 @@ impl DeliveryReader {
         }
     }
 
-    /// Opens the first slice, if the body lies in slices. Returns where the range comes from, or `None` if it cannot be had.
-    /// `has_asked`: the origin has named this version in its response to this very request.
+    /// Opens the first slice of a sliced body. Returns the source of the range, or `None` if the range is unavailable. Pass `has_asked` if
+    /// the origin has already confirmed this version during the current request.
     pub(crate) async fn open_first(&mut self, has_asked: bool) -> Option<SliceSource> {
         let Some(slices) = &mut self.slices else { return Some(SliceSource::Cache) };
         let source = slices.prepare(&self.progress.rest, has_asked).await?;
@@ -215,7 +216,7 @@ impl DeliveryReader {
         self.resume(OnOutage::Wait).await
     }
 
-    /// Passes on the last bytes of a range of slices, unless the fill finds that the body does not have its digest.
+    /// Holds back `last`, the final bytes of the range, until any pending digest check of the body ends. Fails on a mismatch.
     async fn await_verdict(&mut self, last: Bytes) -> ReadStep {
         let Some(slices) = &self.slices else { return ReadStep::Bytes(last) };
         let delivered_sum = || {
@@ -234,7 +235,7 @@ impl DeliveryReader {
         }
     }
 
-    /// Reads the bytes that the client has from the cache again, for their checksum. `None`: they cannot be read either.
+    /// Computes the checksum of the bytes already sent by rereading them from the cache. Returns `None` if that read fails.
     async fn checksum_of_stored(&self) -> Option<Box<Digest>> {
         let Source::Object { object, .. } = &self.source else { return None };
         let mut checksum = Box::new(new_checksum());
@@ -249,7 +250,7 @@ impl DeliveryReader {
         Some(checksum)
     }
 
-    /// Goes on from the origin. The current source is kept until the origin has reached the same byte of the same version.
+    /// Resumes from the origin. The current source is kept until the origin has reached the same byte of the same version.
     async fn resume(&mut self, on_outage: OnOutage) -> Result<(), OriginError> {
         if self.fallback.request.needs_verified || self.is_vouched && !self.has_digest {
             return Err(OriginError::Replaced);

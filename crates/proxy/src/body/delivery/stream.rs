@@ -11,7 +11,7 @@ use super::reader::DeliveryReader;
 use crate::body::origin_stream::OriginStream;
 use crate::error::ProxyError;
 
-/// The bytes of a response for one client. It ends with an error unless it is complete.
+/// A stream of response body bytes for one client. An incomplete body ends with an error.
 pub struct Delivery {
     bytes: Pin<Box<dyn Stream<Item = Result<Bytes, ProxyError>> + Send>>,
     len: Option<u64>,
@@ -41,7 +41,7 @@ impl Delivery {
         Self { bytes: Box::pin(bytes), len }
     }
 
-    /// Several ranges, each after its framing. `len` counts all bytes.
+    /// Builds a multipart body from `(part header, part body)` pairs and the closing boundary `end`. `len` is the total length.
     pub(crate) fn multipart(parts: Vec<(Bytes, Self)>, end: Bytes, len: u64) -> Self {
         let framing = |bytes| stream::iter([Ok(bytes)]);
         let parts = stream::iter(parts).flat_map(move |(before, part)| framing(before).chain(part));

@@ -13,11 +13,11 @@ const COPY_BYTES: u64 = 64 * 1024;
 /// How an object is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BodyWay {
-    /// In windows of the frames in which the node holds the body in memory.
+    /// Directly from frames, the in-memory buffers in which the cache holds the body.
     Framed,
     /// As slices of the memory-mapped cache file.
     Mapped,
-    /// Short pieces that user code may read. They are copies, unless they lie in a frame.
+    /// As short chunks that are safe to read in user space. Each chunk is a copy unless the cache already holds it in memory.
     Copied,
 }
 
@@ -35,7 +35,7 @@ impl BodyWay {
         }
     }
 
-    /// The first bytes of a range, if they need neither a wait nor a copy.
+    /// Returns the first chunk of `wanted` if it is available without waiting or copying.
     pub(super) fn now(self, object: &Object, wanted: &Range<u64>) -> Option<Bytes> {
         match self {
             Self::Framed => object.next_bytes_now(wanted),
@@ -47,7 +47,7 @@ impl BodyWay {
         }
     }
 
-    /// The first bytes of a range.
+    /// Reads the first chunk of `wanted`, waiting for the disk if necessary.
     pub(super) async fn read(
         self,
         object: &Object,

@@ -24,15 +24,15 @@ use crate::store::verified::covers;
 /// Bytes that are read from the disk and hashed at a time.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// The digest and the checksum of the bytes so far. No digest is needed as long as all slices are verified.
+/// The running digest and checksum of the body. The digest is `None` as long as every slice was already verified.
 type Sums = Box<(Option<Box<Hasher>>, Digest)>;
 
 pub(super) fn is_promised(request: &ProxyRequest, body: &SlicedBody) -> bool {
     request.hasher(body.head.headers(), Some(body.len)).is_some()
 }
 
-/// Whether the digest check can be expected to reach the end: a reader wants the whole body, or ranges have left no
-/// slice missing.
+/// Whether to start the digest check. True if the origin promised a digest, and either a reader wants the whole body or range requests have
+/// covered every slice.
 pub(super) fn is_due(
     bodies: &BodyService,
     request: &ProxyRequest,
@@ -50,7 +50,7 @@ pub(super) fn is_due(
             || !state.fetched.is_empty() && (0..body.count()).rev().all(is_there))
 }
 
-/// Hashes the body, and tells its readers the verdict. A wrong body is removed.
+/// Hashes the body and publishes the result to its readers. Removes the body if the digest does not match.
 pub(super) async fn check(
     bodies: Arc<BodyService>,
     request: Arc<ProxyRequest>,
@@ -117,7 +117,7 @@ fn hashing(hasher: Option<Box<Hasher>>) -> BackgroundHasher<Sums> {
     BackgroundHasher::new(Box::new((hasher, new_damage_checksum())), add).in_long_batches()
 }
 
-/// Waits for a slice. One that was evicted meanwhile is fetched once more, if a reader has yet to read it.
+/// Waits for slice `index` and returns handles to its bytes. An evicted slice is fetched once more if a reader still needs it.
 async fn hold(
     bodies: &BodyService,
     store: &ResponseStore,
@@ -137,10 +137,11 @@ async fn hold(
     None
 }
 
-/// The fill's handles on a slice: the bytes as they arrived, and the object in the cache. Either may be absent.
+/// Handles to one slice: the bytes as received from the origin, and the cached object. Either may be absent.
 type Held = (Option<Arc<SharedBody>>, Option<Object>);
 
-/// The fill's handles on a slice. `None` if the slice is yet to arrive, and `Some(None)` if it never will.
+/// Returns the handles to slice `index`, or `None` if the caller must keep waiting. Both handles are absent if the download does not hold
+/// the slice.
 #[expect(clippy::option_option, reason = "the outer one ends a wait")]
 fn arrived(
     bodies: &BodyService,

@@ -1,4 +1,5 @@
-//! The task of a fill: starts the requests that its schedule names, and releases the slices that the readers have passed.
+//! The task that drives a fill (the shared download of a body's missing slices). It starts scheduled requests and releases slices that all
+//! readers have passed.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,20 +13,20 @@ use crate::request::ProxyRequest;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::SliceFailure;
 
-/// How often a fill checks its speed, its pauses and whether pins were revoked.
+/// The interval at which the driver checks the download speed, retry delays and revoked pins.
 const TICK: Duration = Duration::from_millis(50);
 
 struct Driver {
     bodies: Arc<BodyService>,
-    /// The request that began the fill. It says which digest the body has.
+    /// The client request that started this download. It determines the body's expected digest.
     cause: Arc<ProxyRequest>,
     fill: Arc<SliceFill>,
-    /// The number of this fill's running requests that the table of fills has counted.
+    /// The number of active requests that this driver last reported to the node-wide `FillTable`.
     counted: usize,
     has_fetched: bool,
 }
 
-/// Runs a fill until it has no reader and no request.
+/// Downloads missing slices until `fill` has no readers and no running requests.
 pub(super) async fn drive(
     bodies: Arc<BodyService>,
     cause: Arc<ProxyRequest>,
@@ -143,7 +144,7 @@ impl Driver {
         passed
     }
 
-    /// Ends the fill if it has nothing to do. The next reader then begins another one.
+    /// Removes the download from the `FillTable` if it is idle, and returns whether it did. A later reader starts a new download.
     fn leave_table(&self) -> bool {
         let is_idle = |state: &FillState| {
             state.schedule.interests.is_empty()

@@ -1,4 +1,4 @@
-//! A reader's part in a fill: joining it, beginning it with a response, and leaving it.
+//! How a reader starts, joins and leaves a fill, the shared download of a body's missing slices.
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use crate::store::transient::TransientBody;
 const WINDOW: u64 = 32;
 /// Maximum number of slices that a fill keeps pinned ahead of a reader.
 const MAX_PINNED: u64 = 128;
-/// For a body too large to keep, the read-ahead is at most the cache's space outside keeps, divided by this.
+/// Limits the read-ahead for a body that is too large to cache to `(capacity - reserved bytes) / TRANSIENT_PART`.
 const TRANSIENT_PART: u64 = 8;
 const MIN_TRANSIENT_WINDOW: u64 = 2;
-/// Maximum number of ranges that one fill continues to fetch after their clients have left.
+/// Maximum number of ranges per body that continue downloading after their clients have disconnected.
 const MAX_BACKGROUND: usize = 64;
 
-/// Keeps a fill working on the slices that one reader has yet to read.
+/// A reader's registration with a [`SliceFill`]. While it exists, the slices that the reader still needs are downloaded.
 #[derive(Debug)]
 pub(crate) struct FillEnrolment {
     pub(super) fill: Arc<SliceFill>,
@@ -36,10 +36,10 @@ pub(crate) struct FillEnrolment {
     pub(super) outlives_reader: bool,
 }
 
-/// Begins a fill with the response that brought the head, which contains at least `bytes`.
+/// Starts downloading a sliced body from the origin's first response, which contains at least `bytes`.
 ///
-/// The result holds the first slices until the client has a reader. `transient` is set if the body is only shared, and
-/// not kept.
+/// The returned registration retains the first slices until the client has a reader. `transient` is set if the body is only shared among
+/// current readers and then discarded.
 pub(crate) fn begin(
     bodies: &Arc<BodyService>,
     request: &Arc<ProxyRequest>,
@@ -84,7 +84,8 @@ pub(crate) fn begin(
 }
 
 impl FillEnrolment {
-    /// Joins the fill of a body for these slices, or begins one. `is_whole`: the client wants all of the body.
+    /// Registers a reader for `slices` with the body's running download, or starts a download. `is_whole` is true if the client wants the
+    /// entire body.
     pub(super) fn new(
         bodies: &Arc<BodyService>,
         request: &Arc<ProxyRequest>,
@@ -136,7 +137,7 @@ impl FillEnrolment {
         (Self { fill: fill.clone(), number, outlives_reader: is_whole }, prepared)
     }
 
-    /// Notes that the reader has passed the slices before this one.
+    /// Records that the reader no longer needs the slices before `index`.
     pub(super) fn move_to(&self, index: u64) {
         self.fill.change(|state| {
             if let Some(interest) = state.schedule.interests.get_mut(&self.number) {
@@ -177,13 +178,15 @@ fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &Slice
     }
 }
 
-/// Whether keeps leave room for the slices that the readers of an unstored body share. Without it, each slice would wait for space.
+/// Whether the cache has enough unreserved space to buffer the slices of a body that is shared but not retained. Otherwise each slice would
+/// wait for space.
 pub(crate) fn has_room_for_transient(store: &ResponseStore) -> bool {
     let needed = transient_reach(MIN_TRANSIENT_WINDOW) * store.slice_len();
     !store.has_keeps() || needed <= store.unkept_capacity()
 }
 
-/// The number of slices that the fill of an unkept body pins: about twice its window, for slower readers.
+/// Returns how many slices to pin for a body that is shared but not retained: about twice the read-ahead `window`, to allow for slower
+/// readers.
 fn transient_reach(window: u64) -> u64 {
     2 * window + 1
 }

@@ -21,19 +21,19 @@ use crate::store::responses::ResponseStore;
 use crate::store::stored_response::SlicedBody;
 use crate::store::verified::covers;
 
-/// Times that a slice may disappear before it is read.
+/// Maximum number of attempts to fetch and open a slice that keeps being evicted.
 const TRIES: usize = 3;
-/// Slices that are pinned ahead of a reader, so that neither a purge nor an eviction cuts its download: 64 GiB at their usual length.
-/// As many are looked for before a response begins, to tell whether it is a hit.
+/// Maximum number of slices pinned ahead of a reader (64 GiB at the usual slice size), so that a purge or eviction cannot abort the
+/// download. Also limits how many slices are looked up to decide whether a response is a hit.
 const MAX_AHEAD: usize = 8192;
-/// Slices that are pinned at a time, because each may cost a read.
+/// Maximum number of slices pinned in one batch. Each pin may need a disk read.
 const PINNED_AT_ONCE: usize = 128;
-/// How long stored slices wait for the origin to confirm their version.
+/// Timeout for the origin to confirm that a partly stored body is still current, before the stored slices are sent.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the last bytes of a range wait for the verdict on the whole body. Some clients give up after ten seconds.
+/// How long the last bytes of a range wait for the digest check of the whole body. Some clients give up after ten seconds.
 pub(crate) const RANGE_VERDICT_TIMEOUT: Duration = Duration::from_secs(8);
-/// The maximum length of a range that gets its own request while its slice is fetched. A range that ends within this
-/// many bytes of the slice's start waits for the slice instead.
+/// Maximum length of a range that is requested from the origin separately, instead of waiting for its slice to download. A range that ends
+/// within this many bytes of the slice's start always waits.
 pub(crate) const SHORT_RANGE_BYTES: u64 = 1 << 20;
 
 /// An open slice.
@@ -67,7 +67,7 @@ pub(crate) struct SliceReader {
     /// The pinned slices ahead of the reader, starting with the first of `rest`.
     pinned: VecDeque<Object>,
     enrolment: Option<FillEnrolment>,
-    /// The fill that ran when the response began. It may be hashing the slices, although the reader needs none from it.
+    /// The slice download that was running when the response began. Its digest check matters even if this reader needs no slices from it.
     found_fill: Option<Arc<SliceFill>>,
 }
 
@@ -91,8 +91,8 @@ impl SliceReader {
         }
     }
 
-    /// Finds out where `range` comes from, before the response begins. `None`: it cannot be completed.
-    /// `has_asked`: the origin has named this version in its response to this very request.
+    /// Determines the source of `range` before the response begins. Returns `None` if the range cannot be completed. Pass `has_asked` if
+    /// the origin has already confirmed this version during the current request.
     pub(crate) async fn prepare(
         &mut self,
         range: &Range<u64>,
@@ -162,7 +162,7 @@ impl SliceReader {
         Some(if is_joined && !has_asked { SliceSource::Joined } else { SliceSource::Origin })
     }
 
-    /// Waits for the slices that have arrived and lack only the last step of storing them, so that a client's next request is a hit.
+    /// Waits for fully received slices to be committed to the cache, so that a client's repeated request is a hit.
     async fn wait_for_commits(&self, fill: &SliceFill) {
         let ended: Vec<_> = {
             let fetched = &fill.state.lock().fetched;
@@ -236,7 +236,7 @@ impl SliceReader {
         self.is_whole && !self.trusts_head && digest::is_promised(&self.request, &self.body)
     }
 
-    /// Opens the slice that holds `offset`, and also returns the offset of its first byte. `None`: it is not stored, and cannot be now.
+    /// Opens the slice that contains `offset`, and returns it with its start offset. `None` if the slice is unavailable.
     pub(crate) async fn open(&mut self, offset: u64) -> Option<(OpenSlice, u64)> {
         let index = offset / self.body.slices.len;
         self.rest.start = index;
@@ -283,7 +283,7 @@ impl SliceReader {
         Some((slice, self.body.bytes(index).start))
     }
 
-    /// Waits until the fill has a slice, in which the reader has an interest.
+    /// Waits for `fill` to provide slice `index`, for which the reader must be registered. Returns `None` if the download fails.
     async fn fetch(&self, fill: &SliceFill, index: u64) -> Option<OpenSlice> {
         // An earlier failure may have been for another reader, or long ago.
         let mut outdated = SliceState::Failed;
@@ -319,7 +319,8 @@ impl SliceReader {
         None
     }
 
-    /// Before the last bytes of the range: waits for the check of the whole body, if one runs. `None`: the reader needs none.
+    /// Waits for the result of the body's digest check, if one is running. Call it before sending the last bytes of the range. `None` means
+    /// that the reader can finish without a result.
     pub(crate) async fn verdict(&self) -> Option<DigestCheck> {
         let fill = self
             .enrolment

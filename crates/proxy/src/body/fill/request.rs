@@ -1,4 +1,4 @@
-//! The requests of a fill: the stream that has the whole body, and a range for one slice.
+//! The origin requests that download slices: one whole-body response, and range requests for single slices.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,10 +28,10 @@ const DEFAULT_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_mins(5);
 /// The minimum wait for a response head before a second request is sent in parallel.
 const LATE_HEAD: Duration = Duration::from_secs(4);
-/// Slices stay in memory for a reader that is at most this many behind.
+/// A downloaded slice stays in memory if a reader is at most this many slices behind it.
 const MAX_KEPT_DISTANCE: u64 = 8;
 
-/// Fetches slices of a fill with one reader's request.
+/// Downloads slices for a [`SliceFill`], using the URL and headers of one reader's request.
 #[derive(Clone)]
 pub(super) struct SliceJob {
     bodies: Arc<BodyService>,
@@ -66,7 +66,7 @@ impl SliceJob {
         self.fill.change(|state| state.schedule.end_stream());
     }
 
-    /// Fetches one slice, from `response` if that is given. The schedule counts the request already.
+    /// Downloads slice `index`, from `response` if given. The caller must already have registered the request with the schedule.
     pub(super) async fn range(self, index: u64, response: Option<OriginResponse>) {
         let fetched = self.fetch(index, response).await;
         self.fill.change(|state| {
@@ -119,7 +119,7 @@ impl SliceJob {
         }
     }
 
-    /// The origin's response, if it begins with the slice and may be stored for all clients.
+    /// Requests slice `index`. Fails unless the response starts at that slice and may be cached for all clients.
     async fn ask(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
         let body = &self.fill.body;
         let fallback = self.fallback();
@@ -183,7 +183,8 @@ impl SliceJob {
         Err(SliceFailure::OtherVersion)
     }
 
-    /// Receives a claimed slice. Returns the stream, positioned after the slice, without waiting for the commit.
+    /// Receives slice `index`, which the caller has reserved in the schedule. Returns the stream, positioned after the slice, without
+    /// waiting for the commit.
     async fn receive(
         &self,
         index: u64,

@@ -1,4 +1,4 @@
-//! Chooses how a checked range is answered: from verified slices, through the ledger, or with a refusal.
+//! Answers range requests for clients that verify no digest: from verified slices, with recorded block checksums, or with an error status.
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -30,8 +30,8 @@ const NO_QUORUM: HeaderValue = HeaderValue::from_static(
 );
 
 impl HttpCache {
-    /// Answers a mirror's request for a body. `None`: its client needs no check, or the file has no digest.
-    /// `trusts_disk`: stored bodies can be read.
+    /// Serves a mirrored file with integrity checks, for a client that does not verify digests itself. Returns `None` if the client needs
+    /// no checks or the file has no digest. `trusts_disk` is true if stored bodies can be read.
     pub(crate) fn get_checked(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
@@ -91,8 +91,8 @@ impl CheckedFile {
         self.admit(bytes.end == self.len).await.then_some(response)
     }
 
-    /// Sends the whole file while its ledger refuses ranges and records no checksums. The file is first verified in a
-    /// separate read, and each block is compared with that read.
+    /// Sends the whole file while range requests are being refused after corruption. Reads the file twice: first to verify the digest, then
+    /// to send each block after comparing it with the first read.
     async fn verified_first(&self) -> Result<ProxyResponse, ProxyError> {
         let right = self.right_sums().await?.into_iter();
         let response = self.read(None).await?;
@@ -113,8 +113,8 @@ impl CheckedFile {
         Ok(ProxyResponse { body: ProxyBody::Stream(trickling(pieces.boxed(), len)), ..response })
     }
 
-    /// Wraps a response of [`Self::verified`], so that after a break it continues with unverified bytes that the ledger
-    /// records.
+    /// Wraps a response from [`Self::verified`] so that, if its body fails, the rest is sent as a [`NotedRange`] (unverified bytes with
+    /// recorded checksums).
     fn with_fallback(self, response: ProxyResponse, bytes: Range<u64>) -> ProxyResponse {
         let ProxyBody::Stream(body) = response.body else { return response };
         let len = bytes.end - bytes.start;

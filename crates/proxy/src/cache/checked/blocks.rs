@@ -41,8 +41,8 @@ impl BlockReader {
         })
     }
 
-    /// The checksum of the next block, and those of its bytes that are `wanted`. The last block comes only after the end of the body.
-    /// A cancelled call loses nothing.
+    /// Reads the next block, and returns its checksum and the bytes that overlap `wanted`. The last block is returned only after the body
+    /// has ended. Cancel-safe.
     pub(super) async fn next(
         &mut self,
         wanted: &Range<u64>,

@@ -1,4 +1,4 @@
-//! [`CheckedFile`]: shares the ledger of a file with the other members, and has one of them settle it.
+//! [`CheckedFile`]: shares the checksums of a file's unverified blocks across the cluster, and picks one member to verify the file.
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,15 +26,15 @@ use crate::shared::transfer::range_ledger::{
 use crate::shared::transfer::range_ledgers::LedgerName;
 use crate::upstream::OriginError;
 
-/// How often a member asks whether another one still reads the file.
+/// The interval at which a member polls whether another member is still verifying the file.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
 /// The pause before each attempt to reach a quorum, which a member lacks just after its start.
 const QUORUM_PAUSES_MS: [u64; 5] = [0, 50, 200, 750, 2000];
 
-/// Yields a member's ID and its state, if it answers.
+/// A call to another member. Resolves to that member's ID and [`RangeLedger`] state, or `None` without a reply.
 type LedgerCall = BoxFuture<'static, Option<(u64, LedgerNews)>>;
 
-/// One client's handle on a file with a digest, and on the ledger of the file's unverified ranges.
+/// One client's handle to a file with a digest, and to the [`RangeLedger`] that records which unverified blocks were sent.
 #[derive(Clone)]
 pub(super) struct CheckedFile {
     pub(super) cache: Arc<HttpCache>,
@@ -44,12 +44,13 @@ pub(super) struct CheckedFile {
     pub(super) ledger: watch::Sender<RangeLedger>,
 }
 
-/// The background task that verifies the whole file to settle its ledger. It outlives its client, so that a repeated
-/// range finds the work done.
+/// The background task that verifies the whole file, and so confirms the blocks already sent. It outlives its client, so a retried range
+/// request need not repeat the work.
 struct SettlingTask(CheckedFile);
 
 impl HttpCache {
-    /// Answers [`ProxyCall::RangeSums`]. `None`: its argument cannot be read.
+    /// Handles [`ProxyCall::RangeSums`]: merges another member's block checksums and returns the local state. `None` if `sent` is
+    /// malformed.
     pub(crate) fn merge_range_sums(&self, sent: Value) -> Option<Value> {
         let (name, news, sums): (LedgerName, LedgerNews, BlockSums) =
             serde_json::from_value(sent).ok()?;
@@ -69,7 +70,7 @@ impl CheckedFile {
         self.ledger.borrow().stage
     }
 
-    /// The client's request for these bytes, or for the whole file.
+    /// Derives an unconditional `GET` for `bytes` from the client's request. `None` requests the whole file.
     pub(super) fn request_for(&self, bytes: Option<&Range<u64>>) -> ProxyRequest {
         let mut fields = self.request.headers.clone();
         for name in CONDITIONS.iter().chain(&[RANGE, IF_RANGE]) {
@@ -91,7 +92,8 @@ impl CheckedFile {
         Box::pin(self.cache.get(&Arc::new(request), Extensions::new)).await
     }
 
-    /// Whether clients may have wrong bytes. A wrong digest counts too, because it yields no right checksums to compare.
+    /// Whether clients may have received corrupt bytes. Also true after a digest mismatch, which leaves no trusted checksums to compare
+    /// with.
     pub(super) fn is_wrong(&self) -> bool {
         let was_wrong = self.cache.bodies.had_wrong_bytes(&self.request);
         if was_wrong && self.stage() == LedgerStage::Open {
@@ -100,7 +102,8 @@ impl CheckedFile {
         was_wrong || self.ledger.borrow().is_refusing()
     }
 
-    /// Fails if clients may have wrong bytes. The other members learn that first, because the client may turn to any of them.
+    /// Returns an error if clients may have received corrupt bytes. Notifies the other members first, because the client may retry on any
+    /// of them.
     pub(super) async fn cut_if_wrong(&self) -> Result<(), ProxyError> {
         if !self.is_wrong() {
             return Ok(());
@@ -145,7 +148,7 @@ impl CheckedFile {
         self.cut_if_wrong().await
     }
 
-    /// Opens the ledger, and returns whether the checksums have reached a quorum.
+    /// Marks the file as having unverified blocks, and sends `list` to the other members. Returns whether a quorum received it.
     async fn share(&self, list: &BlockSums) -> bool {
         self.ledger.send_modify(RangeLedger::open);
         for pause_ms in QUORUM_PAUSES_MS {
@@ -188,7 +191,8 @@ impl CheckedFile {
         self.cache.range_ledgers.save(self.name, &self.ledger, sums);
     }
 
-    /// Whether a range whose bytes are verified or recorded may end now. `has_end`: it has the file's last byte.
+    /// Decides whether a range response may finish now. Its bytes must be verified or have recorded checksums. `has_end` is true if the
+    /// range includes the file's last byte.
     pub(super) async fn admit(&self, has_end: bool) -> bool {
         let is_first_end = has_end && !self.ledger.borrow().has_sent_end;
         let admit = || self.ledger.send_if_modified(|ledger| ledger.admit(has_end));
@@ -206,13 +210,15 @@ impl CheckedFile {
         true
     }
 
-    /// Whether this member knows enough to decide on a range. It asks the others if it has to.
+    /// Consults a quorum if other members may know of unverified blocks that affect this range. Returns `false` if a quorum is needed and
+    /// unreachable.
     pub(super) async fn is_informed(&self, has_end: bool) -> bool {
         let needs_quorum = self.ledger.borrow().needs_quorum(has_end, Instant::now());
         !needs_quorum || Box::pin(self.consult_quorum()).await
     }
 
-    /// Merges the states of a quorum, which has the checksum of every unverified block that was sent. `false`: none answers.
+    /// Fetches and merges the [`RangeLedger`] states of a quorum, which together knows of every unverified block sent. Returns `false` if
+    /// no quorum replies.
     async fn consult_quorum(&self) -> bool {
         for pause_ms in QUORUM_PAUSES_MS {
             let is_repeated = pause_ms > 0;
@@ -237,7 +243,7 @@ impl CheckedFile {
         false
     }
 
-    /// Calls the members until their answers are enough. The other calls go on in the background.
+    /// Calls all members and returns once enough have replied, normally a quorum. The remaining calls finish in the background.
     async fn first_answers(&self) -> Vec<(u64, LedgerNews)> {
         let mut calls: FuturesUnordered<_> =
             self.calls(&BlockSums::default()).into_iter().collect();
@@ -261,8 +267,8 @@ impl CheckedFile {
         self.is_quorum_with(current.map(|(id, _)| *id))
     }
 
-    /// Whether another member's ledger is still open although this one is settled. Its answer counts only once it has
-    /// compared the verified checksums, because a settled ledger holds nothing back.
+    /// Whether the sender of `news` still has unconfirmed blocks, although this member has verified the file. Such a reply does not count
+    /// towards a quorum until the sender has compared the verified checksums, because this member no longer delays any range.
     fn is_behind(&self, news: &LedgerNews) -> bool {
         news.is_open && self.stage() == LedgerStage::Settled
     }
@@ -281,7 +287,7 @@ impl CheckedFile {
         Ok(right)
     }
 
-    /// Has all members compare their ledgers with the checksums of a verified read.
+    /// Sends the verified block checksums `right` to all members, which compare them with the blocks already sent to clients.
     pub(super) async fn publish(&self, right: &[u64]) {
         let mut first = 0;
         for sums in right.chunks(MAX_SUMS) {
@@ -315,7 +321,7 @@ impl CheckedFile {
         })
     }
 
-    /// Waits until the ledger is no longer open, or the file could not be read. The timeouts of the origin limit that.
+    /// Starts verifying the whole file if necessary, and waits until that succeeds or fails. The origin timeouts bound the wait.
     pub(super) async fn settle(&self) {
         let is_first = self.ledger.send_if_modified(|ledger| {
             let is_first = ledger.claim.is_none();

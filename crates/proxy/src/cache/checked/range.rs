@@ -35,7 +35,7 @@ pub(super) struct NotedRange {
 }
 
 impl NotedRange {
-    /// A response with the wanted bytes, or the origin's failure.
+    /// Builds the response for the range `wanted`. An error response from the origin is passed through.
     pub(super) async fn respond(
         file: CheckedFile,
         wanted: Range<u64>,
@@ -77,7 +77,7 @@ impl NotedRange {
         Ok(ProxyResponse { head, body: ProxyBody::Stream(trickling(pieces.boxed(), len)), result })
     }
 
-    /// The wanted bytes of the next blocks. `None`: the range may end.
+    /// Returns the requested bytes of the next batch of blocks, or `None` once the response may finish.
     async fn next(&mut self) -> Result<Option<Vec<Bytes>>, ProxyError> {
         self.permits.clear();
         let Some(mut blocks) = self.blocks.take() else {

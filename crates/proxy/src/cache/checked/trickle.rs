@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::body::delivery::stream::Delivery;
 use crate::error::ProxyError;
 
-/// The silence after which one byte is sent. Some clients give up below one byte in a second.
+/// While the source stalls, one byte is sent at this interval. Some clients time out below one byte per second.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The number of bytes held back, to be sent one at a time during a wait. They last more than four hours.
 const RESERVE_BYTES: usize = 64 << 10;

@@ -5,7 +5,7 @@ use crate::shared::sharing::CachedResponse;
 use crate::store::stored_response::StoredResponse;
 
 impl OriginFetch {
-    /// Why a body is too large to keep, if it is.
+    /// Returns the reason why a body of `len` bytes is too large to cache, or `None` if it fits.
     pub(super) fn excess(
         &self,
         len: Option<u64>,
@@ -37,8 +37,8 @@ impl OriginFetch {
         None
     }
 
-    /// Whether the readers of a body that is too large share its transfer. A limit that the operator has set keeps the bytes out of the
-    /// cache altogether.
+    /// Whether concurrent clients may share the download of a body that is too large to cache. Sharing buffers bytes in the cache, so it is
+    /// off if the operator has set a size limit.
     pub(super) fn shares_excess(&self) -> bool {
         self.cache.store.has_default_limit()
             && self.request.route.settings.max_object.is_none()

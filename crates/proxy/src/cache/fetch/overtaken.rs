@@ -14,8 +14,8 @@ use crate::store::attributes::SliceLayout;
 use crate::store::stored_response::StoredResponse;
 
 impl OriginFetch {
-    /// Whether a kept response may have been stored since the lookup. Always `false` if the origin refused the client's
-    /// login, because that ends its access in any case.
+    /// Whether another task may have stored a kept (eviction-protected) response under this key since the lookup. Always `false` if the
+    /// origin rejected the client's credentials, because the client loses access either way.
     pub(super) fn may_be_overtaken(&self) -> bool {
         let store = &self.cache.store;
         let stale = self.stale.as_ref().and_then(CachedResponse::entry);
@@ -42,7 +42,8 @@ impl OriginFetch {
         }
     }
 
-    /// Stores the head of a response whose body will come in slices. `None`: it is purged or overtaken, or the cache fails.
+    /// Stores the head of a sliced response. Returns `None` if the key was purged, another task stored a kept response first, or the cache
+    /// fails.
     pub(super) async fn store_head(
         &mut self,
         head: &Stored,

@@ -13,7 +13,7 @@ use crate::upstream::OriginError;
 pub(super) enum StoreObstacle {
     /// A caching rule forbids storing the response.
     Rule(NotStored),
-    /// The response says nothing that could replace the stored response.
+    /// The response is no replacement for the stored one, for example a 304 to the client's own condition.
     Unrelated,
     /// The body is too large to keep, always or now.
     Length(Reason),
@@ -58,8 +58,8 @@ impl OriginFetch {
         reason
     }
 
-    /// The reason recorded for an earlier response that was never fresh, if any. The caching rules refuse a range
-    /// before they check its lifetime.
+    /// Returns the recorded reason if the previous response for this key was not stored because it was never fresh. A range response would
+    /// hide that reason, because the caching rules reject ranges before they check the lifetime.
     fn lacked_lifetime(&self) -> Option<Reason> {
         let last =
             self.cache.bodies.refusals.last(&self.request).filter(|last| !last.is_outdated)?;
@@ -67,7 +67,7 @@ impl OriginFetch {
             .then_some(last.reason)
     }
 
-    /// Notes the failure of the origin for which a stale response stands in.
+    /// Records, for `explain`, the origin failure that caused a stale response to be served.
     pub(super) fn note_outage(&self, how: Failure, error: Option<&OriginError>) {
         let refusals = &self.cache.bodies.refusals;
         let request = &*self.request;

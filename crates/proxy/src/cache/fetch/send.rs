@@ -32,8 +32,8 @@ impl OriginFetch {
         origins.send(request, self.outgoing(), via).await
     }
 
-    /// Whether the response should stay only on the member that holds it, because it was imported without a keep. Such
-    /// an import uses another member if the owner lacks room, and a copy here would evict the rest of the import.
+    /// Whether to relay the response instead of copying it here. True for an import that is not protected from eviction. Such an import
+    /// goes to another member when the owner lacks space, so a local copy would evict the rest of the import.
     fn stays_with_holder(&self) -> bool {
         let bodies = &self.cache.bodies;
         let key = self.request.key();
@@ -42,8 +42,8 @@ impl OriginFetch {
             && !self.request.stripe.is_slice()
     }
 
-    /// Whether a former owner's stored response may replace a request to the origin. Not if this member has a stale
-    /// response or a recorded refusal, or the client's directives may forbid it.
+    /// Whether to try the key's previous owners before the origin. False if this member has a stale response, the last response was
+    /// uncacheable, or the client's cache directives may forbid it.
     fn may_take_over(&self) -> bool {
         let request = &self.request;
         let has_directive =

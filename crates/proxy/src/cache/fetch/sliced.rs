@@ -21,7 +21,8 @@ use crate::store::stored_response::StoredResponse;
 const MAX_WHOLE_SLICES: u64 = 2;
 
 impl OriginFetch {
-    /// Whether a response that may be stored begins a fill. `is_too_long`: the cache cannot keep it, so its readers only share it.
+    /// Whether to store a cacheable response in slices. `is_too_long` means that the body is too large to cache, so the slices would only
+    /// be shared among current readers.
     pub(super) fn is_sliced(
         &self,
         head: &Stored,
@@ -70,7 +71,7 @@ impl OriginFetch {
         is_complete && Grant::on_error(stale, &self.request, Failure::Unreachable).is_some()
     }
 
-    /// Stores the head and begins the fill of the slices. Gives the response back if the cache cannot take it now.
+    /// Stores the head and starts downloading the slices. Returns the response as `Err` if the cache cannot accept it now.
     pub(super) async fn store_sliced(
         &mut self,
         head: Stored,

@@ -22,7 +22,7 @@ pub(super) enum ObtainedResponse {
     Own(Box<OriginResponse>, Reason),
 }
 
-/// Keeps the first bytes of a new response for its client, until that has a reader.
+/// A guard that keeps the first bytes of a new response available until the client's reader is created.
 #[expect(dead_code, reason = "held, and not read")]
 pub(super) enum FirstBytes {
     Whole(straightway_arrival::Reader),

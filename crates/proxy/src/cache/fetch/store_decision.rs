@@ -41,7 +41,7 @@ pub(super) struct StoreFacts {
     can_slice: bool,
     /// Whether the node asked the origin for a slice.
     asked_for_slice: bool,
-    /// Whether the node sent the origin another range than the client's, or none.
+    /// Whether the node changed or removed the client's `Range` in the origin request.
     changed_range: bool,
     /// Whether clients may share the transfer of a whole body that is too large to keep.
     may_share_excess: bool,

@@ -25,7 +25,7 @@ use crate::store::attributes::SliceLayout;
 use crate::store::stored_response::StoredResponse;
 use crate::upstream::OriginError;
 
-/// A body is striped if it is longer than this many slices. A shorter one is not worth the further requests.
+/// A body is striped (spread across members) only if it is longer than this many slices. A shorter body is not worth the extra requests.
 const MAX_UNSTRIPED_SLICES: u64 = 4;
 /// The number of test ranges that must return the same version before a body is striped. Each uses its own connection,
 /// so they may reach several servers.
@@ -34,7 +34,7 @@ const PROBES: u64 = 3;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl OriginFetch {
-    /// Whether a mirror knows before the response that its body is likely to be striped.
+    /// Whether the body is likely to be striped across members, judging by the length that the mirror knows in advance.
     pub(super) fn expects_stripes(&self) -> bool {
         let request = &self.request;
         let bodies = &self.cache.bodies;
@@ -44,9 +44,10 @@ impl OriginFetch {
             && !bodies.hints.has(request.key(), UrlHint::KeepRange)
     }
 
-    /// Gets the head of a body that is likely to be striped, by requesting one byte. The owners of the slices fetch all
-    /// bytes, so the origin would send any others twice. If the body is not striped, the fetch continues, with this
-    /// answer unless the range may have caused it.
+    /// Requests only the first byte, to get the headers of a body that will probably be striped across members. Each slice's owner
+    /// downloads that slice, so more bytes would be fetched twice.
+    ///
+    /// Returns `Continue` if the body is not striped, with the origin's result unless the range may have affected it.
     pub(super) async fn stripe_by_first_byte(
         &mut self,
     ) -> ControlFlow<ObtainedResponse, Option<Box<Result<OriginResponse, OriginError>>>> {
@@ -90,7 +91,7 @@ impl OriginFetch {
         self.stripe(head, stripes, (response.head.status, response.head.headers)).await
     }
 
-    /// Whether the request and the settings allow to stripe a body of this length.
+    /// Whether the request and the settings allow a body of `len` bytes to be striped across members.
     fn may_stripe(&self, len: u64) -> bool {
         let request = &self.request;
         let bodies = &self.cache.bodies;
@@ -105,7 +106,7 @@ impl OriginFetch {
             && !bodies.hints.has(request.key(), UrlHint::NoStripes)
     }
 
-    /// How a response that may be stored would be striped. `None`: it stays with this member, whatever the others and the origin say.
+    /// Returns the layout for striping a cacheable response across members. `None` if the response is not eligible for striping.
     pub(super) fn stripes_for(
         &self,
         head: &Stored,
@@ -122,8 +123,8 @@ impl OriginFetch {
         .then_some(StripeLayout { len, slice_len, is_new: true })
     }
 
-    /// Stripes a body by storing only its head, if all members take slices and the origin sends them. `None`: the
-    /// response has to be read.
+    /// Stripes a body across members, storing only its head here. Returns `None` if the members lack space or the origin fails the test
+    /// ranges. The caller must then read the body itself.
     pub(super) async fn stripe(
         &mut self,
         head: Stored,
@@ -153,7 +154,7 @@ impl OriginFetch {
         Some(FetchStep::cached(Grant::caused(entry.into(), fields), result, None))
     }
 
-    /// Takes the head that another member has sent in place of a striped body.
+    /// Handles another member's head-only response for a body that is striped across the cluster.
     pub(super) async fn adopt(
         &mut self,
         response: OriginResponse,
@@ -204,7 +205,7 @@ impl OriginFetch {
     }
 }
 
-/// Whether the origin sends the byte at this offset by itself, as a part of the same version that may be stored.
+/// Tests range support by requesting the single byte at `at`. True if the origin returns a cacheable 206 of the same version.
 async fn has_range(fallback: &OriginFallback, at: u64) -> bool {
     let wanted = at..at + 1;
     let Ok(response) = fallback.ask_for(&wanted, FirstHop::Origin).await else { return false };

@@ -36,21 +36,22 @@ use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
 use crate::store::variants::VariantList;
 
-/// Memory for the responses that the network threads remember, in bytes, and again for the answers of mirrors. They share it equally, but each gets [`MIN_THREAD_BYTES`].
+/// Total memory in bytes for the per-thread tables of hot responses. The mirrors' tables get the same amount again. Threads get equal
+/// shares of at least [`MIN_THREAD_BYTES`].
 const ALL_THREADS_BYTES: usize = 24 << 20;
 const MIN_THREAD_BYTES: usize = 256 << 10;
-/// Longest head and target of a response that is remembered, in bytes.
+/// Maximum combined size in bytes of the response head and request target for an entry in the hot table.
 pub(crate) const MAX_TEXT_BYTES: usize = 4096;
 /// The memory of an entry of a `HeaderMap`, in bytes.
 pub(crate) const FIELD_BYTES: usize = 112;
-/// The memory in bytes of the cache's description of an object, without its texts and parts.
+/// The estimated size in bytes of a cached object's metadata, excluding its strings and its list of parts.
 const DESCRIPTION_BYTES: usize = 512;
 
 thread_local! {
     static HOT: RefCell<Option<HotTable<Hot>>> = const { RefCell::new(None) };
 }
 
-/// The answer to a request from a response that the thread remembers.
+/// A response served from the current thread's table of recently used responses.
 #[derive(Debug)]
 pub struct HotHit {
     /// 200, 206 or 304.
@@ -74,8 +75,7 @@ pub enum HotBody {
     Made(Bytes),
 }
 
-/// The fresh stored response that answered one of a mirror's requests to the cache. It is attached to the answer as an
-/// extension.
+/// Identifies the fresh cached response that answered a mirror's internal request. Attached to the response as an extension.
 #[derive(Debug, Clone)]
 pub(crate) struct FreshSource {
     pub(crate) known: Known,
@@ -98,7 +98,7 @@ enum RequestKind {
 struct Hot {
     /// The version of the routing table (`Routes::number`) when the response was remembered.
     routes: u64,
-    /// The count of soft purges when the response was remembered. None of them covers it.
+    /// The soft purge counter when this entry was created. The entry is valid only while the counter is unchanged.
     soft_purges: u64,
     /// The request's route. The reference is weak, so that a reload frees the route.
     route: Weak<Route>,
@@ -153,7 +153,7 @@ impl HttpCache {
     }
 }
 
-/// Remembers a fresh response that was granted to a request, for [`HttpCache::find_hot`].
+/// Adds a fresh response to this thread's hot table, where [`HttpCache::find_hot`] finds it.
 pub(crate) fn note(
     cache: &HttpCache,
     request: &ProxyRequest,
@@ -224,7 +224,8 @@ pub(crate) fn thread_table<T>(cache: &HttpCache) -> HotTable<T> {
     HotTable::new((ALL_THREADS_BYTES / cache.origins.threads()).max(MIN_THREAD_BYTES))
 }
 
-/// The `Cache-Status` of a hit, and the time for which that and its `Age` stay as they are. `None`: the response is stale.
+/// Returns the interval (Unix milliseconds) in which `Age` and `Cache-Status` stay unchanged, and the hit's `Cache-Status` value. `None` if
+/// the response is stale.
 pub(crate) fn status_at(head: &Stored, now: Timestamp) -> Option<(Range<u64>, HeaderValue)> {
     let freshness = Some(head.freshness()).filter(|freshness| freshness.is_fresh(now))?;
     // At a whole second of its age, a response has a second more to live than a moment later.
@@ -307,7 +308,8 @@ impl RequestKind {
 }
 
 impl Hot {
-    /// Applies the conditions and the range of a request. `None`: the origin must be asked, or the answer is a rare one.
+    /// Builds the hit, applying the request's conditions and range. Returns `None` if the slow path is needed, as for revalidation or
+    /// multiple ranges.
     fn answer(
         &self,
         request: &Parts,
@@ -357,7 +359,7 @@ impl Hot {
         })
     }
 
-    /// The fields to send, and one more.
+    /// Returns a copy of the response headers with `name` set to `value`.
     fn with(&self, name: HeaderName, value: HeaderValue) -> HeaderMap {
         let mut fields = self.fields.clone();
         fields.insert(name, value);
@@ -402,7 +404,7 @@ fn weight_of(head: &Stored, object: &Object) -> usize {
     fixed + head.headers().capacity() * FIELD_BYTES + texts + parts
 }
 
-/// The hash of a host and a target. Not keyed: targets that collide only push each other out, and are then found the long way.
+/// Hashes a host and request target. The hash is unkeyed, because a collision only evicts a hot table entry and causes a normal lookup.
 pub fn url_hash(host: &[u8], target: impl AsRef<[u8]>) -> u64 {
     let mut hash = 0_u64;
     let mut add =

@@ -2,19 +2,20 @@
 
 /// The number of slots in a set, which holds all values with one hash.
 const WAYS: usize = 8;
-/// The table has one slot for this many bytes of its limit. Values are several times as large, so a set is hardly ever
-/// full before the table is.
+/// The table allocates about `max_bytes / BYTES_FOR_SLOT` slots. Values are several times larger, so the byte limit is usually reached
+/// before a set fills up.
 const BYTES_FOR_SLOT: usize = 1024;
-/// A table without room admits one of this many values. The hot ones come again soon, and a scan does not pay for a value each time.
+/// A full table accepts only one in this many insertions. Popular values soon get another chance, while a scan rarely pays for building a
+/// value.
 const ADMIT_EVERY: usize = 8;
 
-/// Values by a hash, which need not be keyed: values that collide only push each other out.
+/// A set-associative cache with a byte limit. The hash need not be keyed, because colliding values only evict each other.
 pub(crate) struct HotTable<T> {
     /// The slots, in sets of [`WAYS`]. The number of sets is a power of two.
     slots: Box<[Option<HotSlot<T>>]>,
     max_bytes: usize,
     bytes: usize,
-    /// The slot at which the search for a victim goes on (CLOCK).
+    /// The hand of the CLOCK eviction algorithm: the slot examined last.
     hand: usize,
     /// The number of insertions that found no room.
     crowded: usize,

@@ -33,9 +33,10 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const WARM_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a member waits for slices that are being stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum length of a member's answer, which suffices for the largest number of slices that it looks for.
+/// Maximum size of a member's reply. Large enough to describe a body with the maximum number of slices.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
-/// The slices that a member may have to read for one answer, besides those that were stored in the same millisecond as the last one.
+/// Maximum number of slice checksums per reply, since each may need a disk read. Slices stored in the same millisecond as the last slice
+/// are also included.
 pub(super) const SUMS_PER_CALL: usize = 64;
 
 /// A member's answer to a call, in JSON.
@@ -61,14 +62,14 @@ pub(super) struct CallAnswer {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct CheckRank {
     has_begun: bool,
-    /// The number of slices that the member has. The member with the most is the busiest one, and need not send them
-    /// once more.
+    /// The number of slices that the member stores. The member with the most slices is preferred, because it need not transfer them for
+    /// hashing.
     slices: u64,
     /// The random number in the keys of the member's slices, which breaks ties.
     number: u64,
 }
 
-/// All unverified slices that a member has stored until a time.
+/// The checksums of a member's unverified slices that were stored up to `until_ms`.
 #[derive(Serialize, Deserialize)]
 pub(super) struct UnverifiedSlices {
     /// The random number in the keys of the slices.
@@ -86,7 +87,8 @@ impl HttpCache {
         entry.is_striped().then(|| entry.sliced().filter(|_| self.origins.members.is_some()))?
     }
 
-    /// The slices that the members have. For a request of `warm`, they favor these and make them durable.
+    /// Asks all members which slices they store, and returns the union. For a `warm` request, members also flush those slices and evict
+    /// them last.
     pub(crate) async fn survey(
         &self,
         request: &ProxyRequest,
@@ -255,7 +257,7 @@ impl HttpCache {
         Some(UnverifiedSlices { number: body.slices.number, until_ms, sums, is_last })
     }
 
-    /// The checksum of a slice that was stored without one.
+    /// Computes a slice's checksum by reading it. Used for slices stored without a checksum.
     async fn read_sum(&self, slice: StoredResponse) -> Option<u32> {
         let mut sum = SliceSum::new();
         let mut rest = 0..slice.len();
@@ -269,7 +271,7 @@ impl HttpCache {
         Some(sum.take())
     }
 
-    /// Waits until the slices that have arrived are stored. `all`: also for those that still arrive.
+    /// Waits until all fully received slices are stored. If `all` is true, also waits for slices still being received.
     async fn wait_for_slices(&self, body: &SlicedBody, all: bool) {
         let Some(fill) = self.bodies.fills.find(body.slices.number).await else { return };
         let slices: Vec<_> =

@@ -30,10 +30,11 @@ use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
 use crate::store::held::HeldSlices;
 use crate::upstream::OriginError;
 
-/// The pauses between surveys of an incomplete body after a reader has ended, because its last slices may still be arriving.
+/// The delays in seconds between polls of the members while a body is incomplete. Its last slices may still be arriving after a reader has
+/// finished.
 const PAUSES_S: [u64; 5] = [1, 2, 4, 8, 16];
-/// The time after the check of an incomplete body during which reads of stored slices start no new check. `LONG_REST`
-/// applies to a complete body.
+/// The cooldown after checking an incomplete body. During it, reading stored slices starts no new check. `LONG_REST` is the cooldown for a
+/// complete body.
 const SHORT_REST: Duration = Duration::from_secs(1);
 const LONG_REST: Duration = Duration::from_mins(1);
 /// The first pause before a member asks again whether another one has verified the body. After `TURN_TIMEOUT`, it
@@ -41,7 +42,7 @@ const LONG_REST: Duration = Duration::from_mins(1);
 const TURN_PAUSE: Duration = Duration::from_millis(250);
 const TURN_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// One reader's part in the check of a body. It asks for a check when it ends, also if its client has left.
+/// A reader's handle to the digest check of a striped body. Dropping it requests a check if one is due, even if the client disconnected.
 pub(super) struct ReaderCheck {
     source: Arc<StripeSource>,
     progress: watch::Sender<CheckProgress>,
@@ -82,8 +83,8 @@ impl ReaderCheck {
         Some(Self { source: source.clone(), progress, sums, failures, has_hashed: false })
     }
 
-    /// Turns hashing off if the members have verified the whole body, and returns the check of their checksums. Call it
-    /// before the first byte.
+    /// Disables hashing if every slice is already verified on some member, and returns a cheaper checksum comparison to use instead. Call
+    /// it before the first byte.
     pub(super) async fn trust_members(&mut self) -> Option<VerifiedRead> {
         if self.sums.is_none() || self.source.stripes.is_new {
             return None;
@@ -99,7 +100,8 @@ impl ReaderCheck {
         sums.update(bytes.clone()).await.map_err(OriginError::broken)
     }
 
-    /// Tells all members that a slice was not the verified one. It may also be a wrong copy, so a check follows.
+    /// Tells the other members that a slice did not match its verified checksum. Also schedules a check, because a stored copy may be
+    /// corrupt.
     pub(super) async fn note_damage(&self) -> OriginError {
         let OriginFallback { bodies, request, head, .. } = &self.source.fallback;
         self.progress.send_modify(|state| state.has_new_slice = true);
@@ -108,8 +110,7 @@ impl ReaderCheck {
         error
     }
 
-    /// Waits for the verdict on the body if one is due, and fails if the body is wrong. Call it before the reader
-    /// passes on its last bytes.
+    /// Waits for any pending digest check, and fails on a mismatch. Call it before sending the last bytes.
     pub(super) async fn finish(mut self) -> Result<(), OriginError> {
         if let Some(sums) = &mut self.sums {
             let sums = sums.finish().await.map_err(OriginError::broken)?;
@@ -190,7 +191,7 @@ impl BodySums {
         }
     }
 
-    /// After the last byte: notes the checksums of a right body, and removes a wrong one.
+    /// Checks the digest after the last byte. Records the slice checksums if it matches, and removes the body otherwise.
     async fn judge(
         mut self,
         source: &Arc<StripeSource>,
@@ -264,7 +265,7 @@ impl CheckTask {
         }
     }
 
-    /// Checks a complete body. `None`: it is wrong, or could not be read.
+    /// Verifies a complete body. Returns `None` if the body is corrupt or unreadable.
     async fn verify(&self) -> Option<()> {
         let mut is_unhashed = false;
         self.progress.send_modify(|state| {
@@ -299,8 +300,8 @@ impl CheckTask {
         Some(())
     }
 
-    /// The members' checksums and slices, once no other member is about to hash the body. `None`: the member that
-    /// hashed the body has removed it.
+    /// Waits until no other member is about to hash the body, then returns the members' checksums and stored slices. `None` if another
+    /// member has removed the body after hashing it.
     async fn checksums_in_turn(&self) -> Option<(Vec<CallAnswer>, HeldSlices)> {
         let StripeSource { cache, fallback: OriginFallback { request, head, .. }, stripes, .. } =
             &*self.source;
@@ -372,7 +373,7 @@ impl Drop for CheckTask {
     }
 }
 
-/// Removes a body with wrong bytes, and cuts the ranges that this member is sending.
+/// Removes a corrupt body from all members, and aborts this member's range responses for it.
 async fn reject(
     source: &Arc<StripeSource>,
     progress: &watch::Sender<CheckProgress>,
@@ -382,7 +383,8 @@ async fn reject(
     OriginError::WrongDigest
 }
 
-/// Has all members remove their slices. That goes on if the client leaves, and ends before it can ask again.
+/// Removes the body's slices on all members. The removal continues if the client disconnects, and is awaited so that a retry cannot find
+/// the slices.
 pub(super) async fn remove_everywhere(source: &Arc<StripeSource>, why: StripeRole) {
     let source = source.clone();
     let removal = tokio::spawn(async move {

@@ -25,7 +25,7 @@ use crate::request::stripe::{StripeLayout, StripeRole};
 
 /// Maximum number of slices that are fetched ahead of a reader.
 const MAX_AHEAD: usize = 32;
-/// Times that a slice may break off at the same offset.
+/// Maximum number of retries when reading a slice fails at the same offset.
 const MAX_BREAKS: u32 = 2;
 
 /// Reads a range of one version of a striped body.
@@ -33,7 +33,7 @@ pub(in crate::cache) struct StripeReader {
     source: Arc<StripeSource>,
     /// The bytes that are still to be read.
     rest: Range<u64>,
-    /// The bytes from the first of `rest` on, up to the end of their slice or further.
+    /// The open stream, which starts at `rest.start` and extends at least to the end of the range's current slice.
     open: Option<Delivery>,
     /// How often the slice has broken off since the last byte arrived.
     breaks: u32,
@@ -51,12 +51,12 @@ pub(in crate::cache) struct StripeReader {
     may_ask_origin: bool,
 }
 
-/// A reader that goes on without its client, so that a new body is completed and verified.
+/// Wraps a reader so that it finishes in the background if the client disconnects. A new body is then still fully stored and verified.
 struct CompletingReader(Option<Box<StripeReader>>);
 
 impl HttpCache {
-    /// A range of a striped body, for a request that may have the response with this head. `None`: its first bytes cannot be had, or
-    /// the request wants only stored ones and some are missing.
+    /// Opens `range` of a body striped across members. The request must already be allowed to use `head`. Returns `None` if the first bytes
+    /// are unavailable, or an `only-if-cached` request needs a missing slice.
     pub(crate) fn read_stripes(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
@@ -151,7 +151,7 @@ impl StripeReader {
         self.rest.start / len..self.rest.end.div_ceil(len)
     }
 
-    /// The next bytes, or `None` at the end. The last ones come only if the body has its digest.
+    /// Returns the next chunk, or `None` at the end. Fails instead of returning the last chunk if the digest does not match.
     async fn next(&mut self) -> Result<Option<Bytes>, ProxyError> {
         while !self.rest.is_empty() {
             let Some(open) = &mut self.open else {
@@ -198,7 +198,7 @@ impl StripeReader {
         Ok(bytes)
     }
 
-    /// The next bytes from a member, or else from the origin.
+    /// Opens a stream at the current offset from a member, falling back to the origin.
     async fn open_any(&mut self) -> Result<Delivery, ProxyError> {
         let refusal = match self.open_slice().await {
             Ok(slice) => return Ok(slice),

@@ -28,12 +28,12 @@ const VALIDATED: HeaderValue = HeaderValue::from_static("no-cache");
 /// Gets the slices of one version of a striped body, with one client's request.
 pub(super) struct StripeSource {
     pub(super) cache: Arc<HttpCache>,
-    /// Has the client's request and the head.
+    /// Holds the client's request and the response head, and resumes from the origin.
     pub(super) fallback: OriginFallback,
     pub(super) stripes: StripeLayout,
     /// Whether the request must not cause a slice to be fetched.
     pub(super) is_read_only: bool,
-    /// Whether the bytes are only sent, and no code reads them.
+    /// Whether memory-mapped bytes are acceptable, because they only go to a socket and are not read in user space.
     pub(super) takes_mapped: bool,
     /// Whether the node reads the body to verify it. Such reads do not make a slice hot.
     pub(super) is_check: bool,
@@ -52,7 +52,7 @@ pub(super) enum SliceRefusal {
 }
 
 impl StripeSource {
-    /// Has the owner of a slice begin to fetch it, by a request for its first byte. Returns whether it was stored already.
+    /// Prefetches slice `index` on its owner by requesting the first byte. Returns whether the slice was already stored.
     pub(super) async fn fetch_ahead(self: Arc<Self>, index: u64) -> Result<bool, SliceRefusal> {
         let start = index * self.stripes.slice_len;
         let bytes = start..start + 1;
@@ -87,8 +87,8 @@ impl StripeSource {
         opened
     }
 
-    /// Opens a range of a slice only if the slice is verified. Only a success adds to the heat, because the reader asks
-    /// again after a failure.
+    /// Opens a range of a slice only if the slice is verified. Only a success counts towards the slice's popularity, because the reader
+    /// retries after a failure.
     async fn open_if_verified(
         &self,
         request: Arc<ProxyRequest>,
@@ -105,7 +105,7 @@ impl StripeSource {
         Ok(slice)
     }
 
-    /// A slice that is stored and verified on this member. It ends with an error rather than go on from another source.
+    /// Opens a range of a slice that is stored and verified locally. The stream fails instead of falling back to another source.
     pub(super) async fn open_verified(&self, bytes: &Range<u64>) -> Option<Delivery> {
         let mut request = Arc::into_inner(self.request(bytes, true, ANY_STORED))?;
         request.client.takes_mapped = self.fallback.request.client.takes_mapped;
@@ -186,8 +186,9 @@ impl StripeSource {
         get_here().await
     }
 
-    /// Whether this member has stored a slice, or makes a copy because it is hot. That needs a head: members that fetched theirs from
-    /// each other would wait for each other. A replica that is still arriving does not count, because no reader can join it.
+    /// Whether to read the slice locally: it is stored here, or `is_hot` asks for a local copy. The response head must be stored here too,
+    /// because members fetching heads from each other could deadlock. A replica that is still arriving does not count, because readers
+    /// cannot join it.
     async fn is_read_here(&self, request: &ProxyRequest, is_hot: bool) -> bool {
         let StripeRole::Slice { index, .. } = request.stripe else { return false };
         let store = self.cache.store.uncounted();
@@ -208,7 +209,7 @@ impl StripeSource {
         ProxyResponse::passed(&self.cache.bodies, request, response, result)
     }
 
-    /// The body of a response, if it has exactly these bytes of this version.
+    /// Returns the body of `response` if it contains exactly the range `bytes` of the expected version.
     fn examine(
         &self,
         response: Option<ProxyResponse>,
@@ -236,7 +237,8 @@ impl StripeSource {
     }
 }
 
-/// The fields of a client, without its range, conditions and directives, which were applied to `head`.
+/// Builds the headers for a slice request from the client's headers. Drops the range, conditions and cache directives, which were already
+/// evaluated against `head`.
 pub(super) fn fields_for(request: &ProxyRequest, head: &Stored) -> HeaderMap {
     let mut fields = request.headers.clone();
     for name in CONDITIONS.iter().chain(&[RANGE, IF_RANGE, CACHE_CONTROL, PRAGMA]) {

@@ -53,7 +53,8 @@ impl VerifiedRead {
         Some(Self { check, is_here, reads_own: false, repeated: 0 })
     }
 
-    /// The slice with which `rest` begins, if it is verified on this member. If such a slice has broken off, `rest` goes back to its start.
+    /// Opens the slice at `rest.start` if it is verified locally. If the previous local read failed midway, first rewinds `rest` to the
+    /// start of that slice.
     pub(super) async fn open_own(
         &mut self,
         source: &StripeSource,

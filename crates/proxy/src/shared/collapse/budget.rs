@@ -9,15 +9,15 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 /// Memory for all responses that are being stored, in units of [`UNIT_BYTES`]: 384 MiB.
 const ALL_UNITS: usize = 128 * MOST_UNITS as usize;
 pub(crate) const UNIT_BYTES: u64 = 64 * 1024;
-/// Units for a long response: its last MiB, and the bytes that are being written to the device.
+/// Maximum number of memory units per response. Covers the last MiB received plus the bytes being written to disk.
 const MOST_UNITS: u32 = 48;
 
-/// Memory for slices that were fetched ahead and wait for their readers, in the same units: 64 MiB. It is apart from the rest, so that
-/// clients that stop reading keep no response from being stored.
+/// Memory for prefetched slices, in units of [`UNIT_BYTES`] (64 MiB). The budget is separate, so that stalled clients cannot prevent other
+/// responses from being stored.
 const AHEAD_UNITS: usize = 1024;
 
-/// Bytes of complete bodies that may wait for the device before new responses wait too. Their clients have gone on to the next request,
-/// so nothing else slows them to the pace of the device, and each byte would pass through newly allocated memory.
+/// Maximum bytes of received bodies queued for the disk before new responses must wait. Clients do not wait for writes, so this is the only
+/// backpressure. Without it, every byte would need newly allocated memory.
 const MAX_BACKLOG_BYTES: u64 = 8 << 20;
 /// Maximum number of complete bodies that may wait for the device: twice what the cache takes for one write. Each keeps
 /// its request and both heads in memory, and thousands of short ones would not fit into the processor's caches.
@@ -26,10 +26,10 @@ const MAX_BACKLOG_BODIES: u64 = 512;
 /// How long a response waits for memory. A device that is slower than the origins frees some within this time.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(5);
-/// After a wait has timed out, responses do not wait during this period, because slow origins hold the memory and not the device.
+/// How long to stop waiting for memory after a wait has timed out. A timeout means that slow origins hold the memory, so waiting for the
+/// disk does not help.
 const PAUSE: Duration = Duration::from_secs(10);
-/// How long a stop waits for responses that are not in the backlog. Their last bytes may be on the way to the cache, or still at the
-/// origin.
+/// How long shutdown waits for responses that are not yet queued for the disk, and whose last bytes may still be arriving.
 const LAST_BYTES_WAIT: Duration = Duration::from_secs(2);
 
 /// Limits the memory of the responses that are being stored.
@@ -43,7 +43,7 @@ pub(crate) struct MemoryBudget {
     waited_in_vain: Mutex<Option<Instant>>,
 }
 
-/// The share of one body in the bytes that wait for the device.
+/// A guard that counts one body in the disk write backlog until dropped.
 pub(crate) struct WriteBacklog<'a> {
     budget: &'a MemoryBudget,
     bytes: u64,
@@ -56,7 +56,7 @@ impl Drop for WriteBacklog<'_> {
     }
 }
 
-/// An amount that waits for the device, and the new responses that wait because it is above its limit.
+/// A counter of pending disk writes, in bytes or bodies. New responses wait while it exceeds `limit`.
 #[derive(Debug)]
 struct Level {
     amount: AtomicU64,
@@ -109,8 +109,8 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// Memory for another response, with this length if it is known. It must be held until the response is stored. `None`: too many
-    /// responses are being stored, so this one cannot be.
+    /// Reserves memory for storing a response of `len` bytes, if known. Hold the permit until the response is stored. Returns `None` if the
+    /// budget is exhausted, and the response must then not be stored.
     pub(crate) async fn take(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
         // Short responses take little of the device's time, and should not wait for long ones.
         let is_long = len.is_none_or(|len| len >= UNIT_BYTES);
@@ -130,19 +130,20 @@ impl MemoryBudget {
         }
     }
 
-    /// Memory for the first [`UNIT_BYTES`] of a response of unknown length, or for all of one whose length is known. Many streams never
-    /// send more, and must not use up the budget.
+    /// Like [`Self::take`], but reserves memory only for the first [`UNIT_BYTES`] if `len` is unknown. Many streams never send more, and
+    /// must not exhaust the budget.
     pub(crate) async fn take_first(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
         self.take(len.or(Some(UNIT_BYTES - 1))).await
     }
 
-    /// Memory to keep a whole slice of this length for its reader. `None`: the reader gets it from the disk.
+    /// Reserves memory to buffer a prefetched slice of `len` bytes. Returns `None` if the prefetch budget is exhausted, and the slice is
+    /// then read back from disk.
     pub(crate) fn take_ahead(&self, len: u64) -> Option<OwnedSemaphorePermit> {
         let units = len.div_ceil(UNIT_BYTES).try_into().ok()?;
         self.ahead_units.clone().try_acquire_many_owned(units).ok()
     }
 
-    /// Counts a complete body of this length as waiting for the device, until the result is dropped. A stop waits for that.
+    /// Adds a received body of `len` bytes to the disk write backlog until the guard is dropped. Shutdown waits for the backlog to drain.
     pub(crate) fn add_to_backlog(&self, len: u64) -> WriteBacklog<'_> {
         // The earlier parts of a long body are written already.
         let bytes = len.min(1 << 20);
@@ -184,7 +185,7 @@ impl MemoryBudget {
     }
 }
 
-/// Units for a response of this length. It counts twice, because hyper's buffer may hold the same bytes.
+/// Returns the memory units needed for a response of `len` bytes. The length is doubled, because hyper may buffer the same bytes.
 fn units(len: Option<u64>) -> u32 {
     let units = len.map(|len| (2 * len.div_ceil(UNIT_BYTES)).max(1));
     units.and_then(|units| u32::try_from(units).ok()).unwrap_or(MOST_UNITS).min(MOST_UNITS)

@@ -11,36 +11,38 @@ const MAX_HINTS: usize = 64 * 1024;
 /// A fact about the responses with one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum UrlHint {
-    /// The response to a request with or without credentials was not stored, so such requests do not wait for each other.
+    /// The last response was uncacheable, so requests are not collapsed. Tracked separately for requests with and without credentials.
     HitForPass { with_credentials: bool },
-    /// As `HitForPass`, after an error response. It does not hold while another member owns the response: that one may
-    /// have a copy which stands in.
+    /// Like `HitForPass`, but after an error response. Ignored while another member owns the key, because the owner may have a stale copy
+    /// to serve.
     ErrorForPass { with_credentials: bool },
     /// Ranges go to the origin as the client sent them.
     KeepRange,
-    /// The origin has sent a range of another version, so the next body stays on one member, which keeps its first response.
+    /// A range request returned a different version. The next body is therefore downloaded by one member from its first response, instead
+    /// of being striped.
     NoStripes,
     /// The origin fails on the conditions that revalidate a response.
     NoConditions,
     /// The origin refuses a `HEAD`, and answers a `GET`.
     NoHead,
-    /// A body did not have its digest, so a client may hold wrong first bytes.
+    /// A body failed its digest check, so a client may hold a corrupt partial download.
     WrongDigest,
 }
 
 impl UrlHint {
-    /// The two hints that keep a request from waiting for others.
+    /// Returns the two hints that disable request collapsing.
     pub(crate) fn for_pass(with_credentials: bool) -> [Self; 2] {
         [Self::HitForPass { with_credentials }, Self::ErrorForPass { with_credentials }]
     }
 }
 
-/// The hints, by a keyed hash. A collision costs an origin some requests, or a client its range.
+/// The recent [`UrlHint`]s, indexed by a keyed hash. A collision only causes extra origin requests or an unhonoured range.
 #[derive(Debug, Default)]
 pub(crate) struct UrlHints {
     /// The hints that only save requests. Any client can fill this table.
     savings: Table,
-    /// The hints without which a client could complete a wrong file.
+    /// The [`UrlHint::WrongDigest`] hints, which stop clients from completing a corrupt file. Stored separately so that other hints cannot
+    /// evict them.
     wrong_digests: Table,
 }
 

@@ -19,15 +19,15 @@ use crate::upstream::OriginError;
 /// The state of a fetch, for the clients that wait for it.
 #[derive(Debug, Clone)]
 pub(crate) enum FetchState {
-    /// No head yet.
+    /// The response headers have not arrived yet.
     Waiting,
     /// The body is on its way, and is being stored.
     Arriving(Arc<SharedBody>),
     /// The origin has confirmed this response, or has sent its head with a first slice.
     Stored(CachedResponse, CacheStatus),
-    /// The response is for the leader alone.
+    /// The response cannot be shared, and goes only to the client that started the fetch.
     Unshared,
-    /// The response says nothing about what the others would get. They begin anew, together.
+    /// The response does not apply to the waiting clients. They repeat the lookup, and may share a new fetch.
     Retry,
     /// The origin has failed, with this error if there is no response.
     Failed(Failure, Option<Arc<OriginError>>),
@@ -36,7 +36,7 @@ pub(crate) enum FetchState {
 /// A request to the origin that several clients can share.
 #[derive(Debug)]
 pub(crate) struct InFlight {
-    /// The request of the leader.
+    /// The client request that started this fetch.
     pub(crate) cause: Arc<ProxyRequest>,
     /// A moment before the request is sent. `None`: the fetch entered the table with its response.
     pub(crate) began: Option<Instant>,
@@ -56,7 +56,7 @@ impl InFlight {
         self.state.receiver_count() > 0
     }
 
-    /// Returns once no client waits for the head, unless the head is here.
+    /// Resolves when all waiting clients have left before the response headers arrived. Otherwise never resolves.
     pub(crate) async fn abandoned(&self) {
         self.state.closed().await;
         if !self.is_waiting() {
@@ -85,7 +85,7 @@ pub(crate) struct InFlightTable {
     purges: AtomicU64,
 }
 
-/// A client's part in a fetch.
+/// A client's role in a collapsed (shared) fetch.
 pub(crate) enum CollapseRole {
     /// This client sends the request.
     Leader(LeaderGuard),
@@ -154,7 +154,7 @@ impl InFlightTable {
         self.flights.lock().contains_key(key)
     }
 
-    /// Keeps the responses in flight from being shared and stored, as far as a purge covers them.
+    /// Marks the in-flight responses that match `purged`, so that they are neither shared with later requests nor stored.
     pub(crate) fn outdate(&self, purged: &Purge) {
         let flights = self.flights.lock();
         self.purges.fetch_add(1, Ordering::AcqRel);
@@ -171,7 +171,7 @@ impl InFlightTable {
     }
 }
 
-/// The leader's place in the table. Dropping it ends the fetch, and clients that still wait begin anew.
+/// The in-flight table entry held by the client that sends the origin request. Dropping it ends the fetch, and waiting clients retry.
 #[derive(Debug)]
 pub(crate) struct LeaderGuard {
     table: Arc<InFlightTable>,
@@ -180,7 +180,8 @@ pub(crate) struct LeaderGuard {
 }
 
 impl LeaderGuard {
-    /// Tells the followers the result. A purged response is not for them, because they may have come after the purge of its tag.
+    /// Publishes `state` to the waiting clients. A purged response becomes [`FetchState::Retry`], because those clients may have joined
+    /// after its tag was purged.
     pub(crate) fn publish(&self, state: FetchState) {
         let is_response = matches!(state, FetchState::Arriving(..) | FetchState::Stored(..));
         let state = if is_response && self.is_outdated() { FetchState::Retry } else { state };

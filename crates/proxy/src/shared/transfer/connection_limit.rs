@@ -1,4 +1,5 @@
-//! How many requests a fill runs at a time: more only while they raise its speed, and no more after the origin has refused one.
+//! The adaptive concurrency limit for downloading one body's slices. It rises while throughput improves, and stops rising once the origin
+//! throttles a request.
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -7,17 +8,17 @@ use tokio::time::Instant;
 const MIN_SAMPLE: Duration = Duration::from_millis(200);
 /// How long further connections may take to show a gain, because TCP starts slowly.
 const MAX_SAMPLE: Duration = Duration::from_secs(2);
-/// The pause after further connections have shown no gain.
+/// How long to wait before trying more connections again, after an increase did not improve throughput.
 const PAUSE: Duration = Duration::from_secs(30);
-/// A fill that ends within this time is not worth further connections.
+/// No connections are added to a download that is expected to finish within this time.
 const MIN_TIME_LEFT: Duration = Duration::from_secs(1);
-/// Each step multiplies the connections by this factor, and has to multiply the speed by [`MIN_GAIN`].
+/// The factor by which the connection limit is raised. The increase is undone unless throughput grows by the factor [`MIN_GAIN`].
 const STEP: usize = 4;
 const MIN_GAIN: f64 = 1.5;
-/// Requests for single slices overlap at least in pairs, so that the origin is not idle between two of them.
+/// The initial concurrency for range requests. Two requests overlap, so the origin is not idle between slices.
 const MIN_FOR_RANGES: usize = 2;
 
-/// The progress of a fill, from which its speed is measured.
+/// A snapshot of a download's progress, used to measure throughput.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FillProgress {
     /// Bytes that have arrived.
@@ -28,12 +29,12 @@ pub(crate) struct FillProgress {
     pub(crate) responses: usize,
 }
 
-/// The number of requests at a time for one body.
+/// The adaptive limit on concurrent origin requests for one body.
 #[derive(Debug)]
 pub(crate) struct ConnectionLimit {
     current: usize,
     ceiling: usize,
-    /// The limit before the last step, and the bytes a second that it gave. `None`: no step is on trial.
+    /// The limit and throughput (bytes per second) before the last increase. `None` if no increase is being evaluated.
     before: Option<(usize, f64)>,
     /// When the current sample began, and the bytes that had arrived by then.
     sample: Option<(Instant, u64)>,
@@ -47,22 +48,22 @@ impl ConnectionLimit {
         Self { current, ceiling: ceiling.max(1), before: None, sample: None, paused_until: None }
     }
 
-    /// The limit for slices that no client waits for yet.
+    /// The concurrency limit for prefetching slices that no client is waiting for yet.
     pub(crate) fn current(&self) -> usize {
         self.current.min(self.ceiling)
     }
 
-    /// The limit for all slices.
+    /// The hard concurrency limit, which also applies to slices that clients are waiting for.
     pub(crate) fn ceiling(&self) -> usize {
         self.ceiling
     }
 
-    /// Lowers the ceiling for good, to the requests that still run.
+    /// Permanently lowers the hard limit to `running`, the number of requests still in progress.
     pub(crate) fn lower_to(&mut self, running: usize) {
         self.ceiling = running.clamp(1, self.ceiling);
     }
 
-    /// Raises the limit, or takes back a step that has not raised the speed.
+    /// Measures throughput, then raises the limit or undoes an increase that did not help.
     pub(crate) fn observe(&mut self, now: Instant, progress: FillProgress) {
         let is_settled = self.before.is_none() && self.current >= self.ceiling;
         if is_settled || self.paused_until.is_some_and(|until| now < until) {

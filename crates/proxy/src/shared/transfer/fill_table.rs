@@ -1,4 +1,4 @@
-//! The fills in progress, and the state that the readers and tasks of one fill share.
+//! The running fills (shared downloads of a body's missing slices), and the state that their readers and tasks share.
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,21 +19,20 @@ use crate::store::attributes::SliceLayout;
 use crate::store::stored_response::SlicedBody;
 use crate::store::transient::TransientBody;
 
-/// Maximum number of requests of the node for slices at which no client waits.
+/// Node-wide limit on concurrent requests that prefetch slices.
 const MAX_AHEAD: usize = 64;
-/// How long new fills keep to the number of requests that an origin has accepted.
+/// How long new downloads use the reduced concurrency limit after an origin has throttled requests.
 const THROTTLE_LIFETIME: Duration = Duration::from_mins(2);
-/// Maximum number of routes for which that number is kept.
+/// Maximum number of routes whose reduced concurrency limit is remembered.
 const MAX_THROTTLED: usize = 1024;
 
-/// The work on the missing slices of one body.
+/// A fill: the download of one body's missing slices, shared by all its readers.
 #[derive(Debug)]
 pub(crate) struct SliceFill {
     pub(crate) body: SlicedBody,
-    /// Set if the body is not kept, so that each slice is removed once the readers have passed it.
+    /// Set if the body is too large to cache. Each slice is then removed once all readers have passed it.
     pub(crate) transient: Option<TransientBody>,
-    /// Maximum number of slices that are fetched ahead of a reader, and by which a reader may be ahead of the check of
-    /// the digest.
+    /// Maximum number of slices prefetched ahead of a reader. Also limits how far a reader may run ahead of the digest check.
     pub(crate) window: u64,
     /// Maximum number of slices that stay pinned ahead of a reader. A faster reader may have had more fetched.
     pub(crate) reach: u64,
@@ -45,42 +44,41 @@ pub(crate) struct SliceFill {
 #[derive(Debug)]
 pub(crate) struct FillState {
     pub(crate) schedule: SliceSchedule,
-    /// The request of each interest, and the thread on which its connections live.
+    /// Each reader's request and the runtime that owns its connections, by reader ID.
     pub(crate) requesters: BTreeMap<u64, (Arc<ProxyRequest>, Handle)>,
     pub(crate) next_reader: u64,
     /// The slices that this fill has fetched, until the readers have passed them.
     pub(crate) fetched: BTreeMap<u64, FetchedSlice>,
-    /// Bytes of the slices that are no longer arriving.
+    /// Total bytes received for slices whose transfer has ended.
     pub(crate) received: u64,
     pub(crate) check: DigestCheck,
-    /// Whether a slice was fetched again after it was hashed, so that the verdict is not one on the stored slices.
+    /// True if a slice was downloaded again after it was hashed. The digest result then does not cover the stored slices.
     pub(crate) has_unhashed_slice: bool,
 }
 
-/// A slice that a fill has fetched, or is fetching.
+/// A slice that is being downloaded, or was downloaded recently.
 #[derive(Debug)]
 pub(crate) struct FetchedSlice {
     pub(crate) body: Arc<SharedBody>,
-    /// The slice's bytes, if there was memory to spare the readers the disk.
+    /// The slice's bytes and their memory permit, if the slice is buffered so that readers need no disk read.
     pub(crate) kept: Option<(KeptBytes, OwnedSemaphorePermit)>,
-    /// Pins the slice once it is stored, because the origin may have another version by the time that a reader is
-    /// there.
+    /// The stored slice, pinned against eviction. A later refetch could return a different version.
     pub(crate) object: Option<Object>,
     /// Whether the attempt to store the slice has ended.
     pub(crate) is_settled: bool,
     /// When the slice began to arrive. `None` once it no longer arrives.
     pub(crate) began: Option<Instant>,
-    /// The signal that makes the slice's rest be requested on a new connection. `None` after it was used.
+    /// Notified to request the rest of a slow slice on a new connection. `None` once used.
     pub(crate) repeat: Option<Arc<Notify>>,
 }
 
-/// How far the check of a sliced body against its digest is.
+/// The state of a sliced body's digest check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DigestCheck {
     NotBegun,
-    /// The slices before this one are hashed.
+    /// All slices before this index are hashed.
     At(u64),
-    /// The slices have the digest. They have this CRC-32C together, by which a reader knows that it got the same bytes.
+    /// The digest matches. Holds the CRC-32C of the whole body, which each reader compares with the bytes it sent.
     Right(u64),
     Wrong,
     /// The check was abandoned, because a slice could not be fetched or read.
@@ -106,7 +104,7 @@ impl SliceFill {
         result
     }
 
-    /// Waits until `look` finds something in the state.
+    /// Waits until `look` returns `Some`, calling it after each state change.
     pub(crate) async fn until<T>(&self, mut look: impl FnMut(&mut FillState) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
@@ -118,22 +116,22 @@ impl SliceFill {
     }
 }
 
-/// The fills of a node.
+/// All running slice downloads ([`SliceFill`]) of a node.
 #[derive(Debug, Default)]
 pub(crate) struct FillTable {
-    /// The running fills, by the number in their slices' keys. Locked before the state of a fill.
+    /// The running downloads, by body ID ([`SliceLayout::number`]). Lock this before any [`SliceFill::state`].
     pub(crate) fills: Mutex<HashMap<u64, Arc<SliceFill>>>,
-    /// The fills whose heads are being stored, by the same number. Each channel closes once its fill has begun.
+    /// The downloads about to start, by body ID, while their response heads are being stored. Each channel closes when its download starts.
     announced: Mutex<HashMap<u64, watch::Receiver<()>>>,
-    /// The number of fills that have requests running.
+    /// The number of [`SliceFill`]s with running requests.
     busy: AtomicUsize,
-    /// The number of running requests of all fills.
+    /// The total number of running slice requests.
     running: AtomicUsize,
-    /// The routes whose origins have refused requests: how many they accepted.
+    /// For each route whose origin has throttled requests, the number of concurrent requests that the origin accepted.
     throttled: BoundedTable<usize, MAX_THROTTLED>,
 }
 
-/// Makes readers wait for a fill that is about to begin.
+/// A guard that makes readers wait for a [`SliceFill`] that is about to start.
 pub(crate) struct FillAnnouncement<'a> {
     table: &'a FillTable,
     number: u64,
@@ -147,15 +145,15 @@ impl Drop for FillAnnouncement<'_> {
 }
 
 impl FillTable {
-    /// Announces a fill. Hold the result from before a head is stored until its fill has begun. A client that finds the
-    /// head meanwhile would otherwise ask for the slices of the response that has brought it.
+    /// Announces that the download of body `number` is about to start. Hold the guard from before storing the head until the download
+    /// starts. Otherwise a client that finds the head would request slices that the first response already carries.
     pub(crate) fn announce(&self, number: u64) -> FillAnnouncement<'_> {
         let (open, closed) = watch::channel(());
         self.announced.lock().insert(number, closed);
         FillAnnouncement { table: self, number, _open: open }
     }
 
-    /// The fill of the slices with this number, if one runs.
+    /// Returns the running download of body `number`. Waits for an announced download to start.
     pub(crate) async fn find(&self, number: u64) -> Option<Arc<SliceFill>> {
         let announced = self.announced.lock().get(&number).cloned();
         if let Some(mut announced) = announced {
@@ -164,7 +162,8 @@ impl FillTable {
         self.fills.lock().get(&number).cloned()
     }
 
-    /// Whether a request should not join the fill of a body that is not kept: it has no reader left, or the request may store the body.
+    /// Whether `request` should ignore a body that is only being shared and will then be discarded. True if no reader is left, or if
+    /// `request` comes from `warm` and may store the body.
     pub(crate) fn is_useless_to(
         &self,
         request: &ProxyRequest,
@@ -176,7 +175,7 @@ impl FillTable {
         })
     }
 
-    /// Notes that a fill has `now` requests running in place of `before`.
+    /// Updates the totals when one download's number of running requests changes from `before` to `now`.
     pub(crate) fn count(&self, before: usize, now: usize) {
         for (total, before, now) in
             [(&self.running, before, now), (&self.busy, before.min(1), now.min(1))]
@@ -186,14 +185,15 @@ impl FillTable {
         }
     }
 
-    /// The most requests for a fill that has `of_this_fill` running, beyond those for which clients wait. Busy fills get equal shares.
+    /// Returns the prefetch concurrency limit for a download with `of_this_fill` running requests. Active downloads share [`MAX_AHEAD`]
+    /// equally.
     pub(crate) fn share(&self, of_this_fill: usize) -> usize {
         let of_others = self.running.load(Ordering::Relaxed).saturating_sub(of_this_fill);
         let equal = MAX_AHEAD.div_ceil(self.busy.load(Ordering::Relaxed).max(1));
         equal.min(MAX_AHEAD.saturating_sub(of_others))
     }
 
-    /// The most requests at a time for a new fill.
+    /// Returns the concurrency limit for a new download: the route's setting, lowered if the origin has recently throttled requests.
     pub(crate) fn connections_for(&self, request: &ProxyRequest) -> usize {
         let wanted = request.route.settings.fill_connections();
         let throttled = self.throttled.get(request.route.id());

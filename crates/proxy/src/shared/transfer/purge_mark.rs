@@ -4,10 +4,10 @@ use straightway_caching::Stored;
 
 use crate::store::tags::tags;
 
-/// Purged tags that are kept until the head of a response is here. With more, it counts as purged.
+/// Maximum number of purged tags remembered while a response's headers are pending. Beyond that, the response counts as purged.
 const MAX_PURGED_TAGS: usize = 256;
 
-/// The purges that have met a response in flight. Later requests do not join a purged one, and it is not stored.
+/// Tracks whether an in-flight response has been purged. A purged response is not stored, and later requests do not join it.
 #[derive(Debug, Default)]
 pub(crate) struct PurgeMark(Mutex<MarkState>);
 
@@ -46,7 +46,8 @@ impl PurgeMark {
         }
     }
 
-    /// Applies the purges of tags so far to the head that has come, and to the one that it renews.
+    /// Records the tags of `heads` (the new head, and the old one after a revalidation). Marks the response as purged if any of those tags
+    /// was purged while it was in flight.
     pub(crate) fn learn_tags(&self, heads: &[&Stored]) {
         let tags = || heads.iter().flat_map(|head| tags(head));
         let mut state = self.0.lock();

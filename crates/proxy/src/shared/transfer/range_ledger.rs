@@ -1,7 +1,7 @@
-//! [`RangeLedger`]: the checksums of the unverified bytes that clients have got of one file by ranges. No I/O.
+//! [`RangeLedger`]: the checksums of a file's blocks that were sent to clients before the file was verified. No I/O.
 //!
-//! Two checksums for one block mean that a client may hold wrong bytes. The checksums of a download that has had the digest are noted like
-//! any others, so a ledger that has taken all of them proves every earlier range.
+//! Two different checksums for one block mean that a client may hold corrupt bytes. The checksums of a digest-verified download are
+//! recorded in the same way. If none of them conflicts, every range sent earlier was correct.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -10,41 +10,43 @@ use tokio::time::Instant;
 
 /// The bytes that one checksum covers. A range is widened to whole blocks.
 pub(crate) const BLOCK_BYTES: u64 = 256 << 10;
-/// Checksums in one call between members, so that their JSON fits.
+/// Maximum number of checksums per call between members, so that the JSON fits the message size limit.
 pub(crate) const MAX_SUMS: usize = 2048;
-/// How long ranges are refused after wrong bytes. Clients give up at the first refusal, and ask again sooner than this after a cut.
+/// How long range requests are refused after corruption is found. Long enough that a client retrying an aborted response is refused, which
+/// makes it give up.
 pub(super) const REFUSAL: Duration = Duration::from_mins(2);
-/// A refusal is only extended by more than this, because the delay of calls would let members prolong each other's without end.
+/// The period of refusing ranges is extended only by more than this amount. Otherwise network latency would let members extend each other's
+/// periods forever.
 const MIN_EXTENSION: Duration = Duration::from_secs(30);
-/// After this time without a range, no client is taken to be reading the file.
+/// A file counts as idle after this long without a range request.
 pub(super) const IDLE: Duration = Duration::from_mins(10);
-/// The checksums that are allocated together.
+/// The number of checksums per page, the unit of allocation.
 pub(super) const PAGE_SUMS: u8 = 64;
 /// An unchanged ledger is saved again after this time, so that a restart knows it to be in use.
 const RESAVE_AFTER: Duration = Duration::from_mins(1);
-/// How long the answers of a quorum let further clients have the file's end. A call that misses this member takes longer to time out.
+/// How long a quorum's replies stay valid for sending the file's last byte to more clients. Shorter than the timeout of a call that fails
+/// to reach this member.
 const ANSWERS_LAST: Duration = Duration::from_secs(1);
-/// The claim of a member that has begun to read the file.
+/// The value of [`RangeLedger::claim`] once a member has started verifying the file. It beats every other bid.
 pub(crate) const READING: u64 = u64::MAX;
 
 #[derive(Debug)]
 pub(crate) struct RangeLedger {
     pub(crate) stage: LedgerStage,
-    /// This member's bid to read the whole file, while one of its tasks wants to. It falls to 0 when another member
-    /// bids higher.
+    /// This member's bid in the election of the member that verifies the file. Drops to 0 when outbid. `None` if no local task is bidding.
     pub(crate) claim: Option<u64>,
     /// Whether a client has got the file's last byte by a range, so that any other range may complete its download.
     pub(crate) has_sent_end: bool,
     /// Set from a restart until a quorum has answered. The journal lacks what other members have sent meanwhile.
     is_restored: bool,
-    /// When the last call began that a quorum has answered.
+    /// The start time of the last call that a quorum answered.
     consulted_at: Option<Instant>,
     blocks: u64,
-    /// The checksums by block. Zero stands for none.
+    /// The block checksums, by page number. Zero means that a block has no checksum.
     pages: BTreeMap<u64, Box<[u64; PAGE_SUMS as usize]>>,
-    /// For each page, a bit for each checksum that this member has brought to a quorum.
+    /// A bitmap per page of the checksums that this member has replicated to a quorum.
     shared: BTreeMap<u64, u64>,
-    /// The blocks before this one have their right checksums.
+    /// All blocks before this index have verified checksums.
     confirmed: u64,
     pub(super) used_at: Instant,
     /// The stage and `has_sent_end` in the journal, and when they were written.
@@ -55,11 +57,11 @@ pub(crate) struct RangeLedger {
 pub(crate) enum LedgerStage {
     /// Only verified bytes were sent.
     Unused,
-    /// Clients have bytes that are not known to be right.
+    /// Unverified bytes have been sent to clients.
     Open,
-    /// The ledger has the right checksum of each block.
+    /// The file is verified, and the checksum of every block is known.
     Settled,
-    /// Clients may have wrong bytes. A new ledger takes its place at this time.
+    /// Clients may have corrupt bytes, so ranges are refused until this time. A new ledger then replaces this one.
     Refusing(Instant),
 }
 
@@ -129,7 +131,8 @@ impl RangeLedger {
         self.pages.len()
     }
 
-    /// Frees the checksums. That ends the running downloads which they have yet to prove.
+    /// Frees the checksums. If active downloads have unverified blocks, starts refusing ranges, because those blocks can no longer be
+    /// checked.
     pub(super) fn evict(&mut self, now: Instant) {
         if self.stage == LedgerStage::Open && !self.is_idle(now) {
             self.refuse(now);
@@ -150,12 +153,14 @@ impl RangeLedger {
         matches!(self.stage, LedgerStage::Refusing(_))
     }
 
-    /// Whether a range could complete a download with unproven bytes. `has_end`: it has the file's last byte.
+    /// Whether a range must wait for verification, because it could complete a download that contains unverified bytes. `has_end` is true
+    /// if the range includes the file's last byte.
     pub(crate) fn holds_back(&self, has_end: bool) -> bool {
         self.stage == LedgerStage::Open && (has_end || self.has_sent_end)
     }
 
-    /// Whether a range could complete a download with bytes of which only other members know.
+    /// Whether to consult a quorum before finishing a range. Needed if the range could complete a download, because other members may have
+    /// sent unverified bytes.
     pub(crate) fn needs_quorum(&self, has_end: bool, now: Instant) -> bool {
         (has_end || self.is_restored && self.has_sent_end)
             && self.consulted_at.is_none_or(|then| now - then >= ANSWERS_LAST)
@@ -172,7 +177,8 @@ impl RangeLedger {
         (self.stage == LedgerStage::Settled).then(|| sums.collect())
     }
 
-    /// Whether a range of verified or noted bytes may end at once. If so, it counts as sent.
+    /// Returns whether a range may finish without waiting for verification. If so, and `has_end` is true, records that the file's last byte
+    /// was sent.
     pub(crate) fn admit(&mut self, has_end: bool) -> bool {
         let is_admitted = !self.is_refusing() && !self.holds_back(has_end);
         self.has_sent_end |= is_admitted && has_end;
@@ -196,7 +202,8 @@ impl RangeLedger {
         }
     }
 
-    /// Whether a block's checksum is right, or known to a quorum. One from another member may have reached only this one.
+    /// Whether the checksum of `block` is verified, or this member has replicated it to a quorum. A checksum received from another member
+    /// does not count, because it may have reached no one else.
     pub(crate) fn is_shared(&self, block: u64) -> bool {
         let (page, slot) = place_of(block);
         match self.stage {
@@ -263,7 +270,8 @@ impl RangeLedger {
         }
     }
 
-    /// The news for the journal, if that needs an entry. `has_sums`: there are unproven checksums for it.
+    /// Returns the state to append to the journal, or `None` if no entry is needed. `has_sums` is true if there are unverified checksums to
+    /// save.
     pub(super) fn news_to_save(&mut self, has_sums: bool, now: Instant) -> Option<LedgerNews> {
         let (stage, has_sent_end, saved_at) = self.saved;
         let is_same = stage == self.stage && has_sent_end == self.has_sent_end;
@@ -274,7 +282,7 @@ impl RangeLedger {
         Some(self.news(now))
     }
 
-    /// Applies an entry of the journal, which was written at `then`. The checksums of a settled ledger are not restored.
+    /// Applies an entry of the journal, which was written at `then`. The checksums of a verified file are not restored.
     pub(super) fn replay(&mut self, news: &LedgerNews, list: &BlockSums, then: Instant) {
         self.is_restored = true;
         self.merge(news, then);

@@ -23,7 +23,7 @@ const SWEEP_AFTER: usize = 512;
 /// parse older entries of the journal.
 const MAX_AGE: Duration = Duration::from_hours(24);
 
-/// A hash of a file's key, and the file's length.
+/// Identifies a file's [`RangeLedger`] by the hash of its cache key and its length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LedgerName(u64, u64);
 
@@ -36,7 +36,7 @@ pub(crate) struct RangeLedgers {
 #[derive(Debug, Default)]
 struct LedgerTable {
     ledgers: BTreeMap<LedgerName, watch::Sender<RangeLedger>>,
-    /// At most this many pages and ledgers are new since the last sweep.
+    /// An upper bound on the pages and ledgers added since the size limits were last enforced.
     growth: usize,
 }
 
@@ -120,7 +120,8 @@ impl LedgerTable {
         }
     }
 
-    /// Evicts idle ledgers first, and those of unproven downloads last. A ledger that a response holds loses only its checksums.
+    /// Evicts ledgers until the limits are met, least recently used first. Ledgers of active downloads with unverified bytes go last. A
+    /// ledger still used by a response loses only its checksums.
     fn sweep(&mut self, max_pages: usize, max_ledgers: usize, now: Instant) {
         self.ledgers
             .retain(|_, ledger| ledger.sender_count() > 1 || ledger.borrow().is_needed(now));

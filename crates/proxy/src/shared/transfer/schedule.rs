@@ -1,7 +1,7 @@
-//! Which slices of a body are requested next. It has no I/O: it takes the readers' places, the slices' states and a clock.
+//! Decides which slices of a body to request next, from the readers' positions, the slice states and the time. No I/O.
 //!
-//! The *stream* is the response that began the fill, if that has the whole body. It takes one slice after the other, and gives way only
-//! once a range has brought its next slice. So an origin without usable ranges needs no second path.
+//! The *stream* is the origin's first response, if that contains the whole body. It delivers consecutive slices until a range request has
+//! fetched its next slice. An origin without working ranges therefore needs no separate code path.
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -10,22 +10,22 @@ use tokio::time::Instant;
 
 use super::connection_limit::{ConnectionLimit, FillProgress};
 
-/// Refusals in a row, with no request running, after which the readers ask the origin themselves.
+/// After this many consecutive throttled requests with none running, range requests stop and each reader contacts the origin itself.
 const MAX_REFUSALS: u32 = 3;
 /// The longest `Retry-After` for which readers wait while no request runs.
 const MAX_IDLE_PAUSE: Duration = Duration::from_secs(5);
-/// The longest `Retry-After` for which readers wait once they have bytes and no stream is near. Their own request would
-/// be refused too, and would end their download.
+/// The maximum `Retry-After` that readers wait for in mid-download, when no whole-body response will reach their position soon. Their own
+/// requests would be throttled too, which would abort their downloads.
 const MAX_PAUSE_UNDER_WAY: Duration = Duration::from_mins(1);
-/// Times that a slice is requested again after a failure, and the pause before that.
+/// Maximum number of retries for a failed slice. `RETRY_PAUSE` is the delay before each retry.
 const MAX_RETRIES: u32 = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
-/// The number of finished slices whose median time is the measure for a slow one.
+/// The number of recent slice download times whose median is used to detect a slow slice.
 const TIMED_SLICES: usize = 15;
 /// The minimum delay of a slice, beyond the median time, that justifies a new connection.
 const MIN_DELAY: Duration = Duration::from_millis(500);
 
-/// The progress of one slice in a fill.
+/// The download state of one slice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SliceState {
     Missing,
@@ -33,7 +33,7 @@ pub(crate) enum SliceState {
     Arriving,
     /// The slice has arrived, or was stored before.
     Complete,
-    /// The fill does not try the slice again unless another client needs it.
+    /// The download failed, and is not retried unless another client needs the slice.
     Failed,
 }
 
@@ -43,11 +43,11 @@ pub(crate) struct ReaderInterest {
     pub(crate) slices: Range<u64>,
     /// Whether the reader originally wanted the whole body.
     pub(crate) is_whole: bool,
-    /// Whether no client reads the slices. Such an interest moves on by itself, and ends at the first failure.
+    /// True if the slices are downloaded without a client. The range then advances as slices complete, and is dropped at the first failure.
     pub(crate) is_background: bool,
 }
 
-/// The next action of a fill's stream, which is its response with the whole body.
+/// What to do next with the origin's whole-body response.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum StreamTurn {
     /// Skip to this slice, and receive it.
@@ -56,12 +56,12 @@ pub(crate) enum StreamTurn {
     End,
 }
 
-/// Why a request has brought no slice.
+/// Why a slice request failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SliceFailure {
-    /// The origin has too many requests, and wants this pause.
+    /// The origin answered 429. Retry after this delay.
     Throttled(Duration),
-    /// The origin has answered 503 and wants this pause. It may have too many requests, or a short outage.
+    /// The origin answered 503, which may mean overload or a short outage. Retry after this delay.
     Overloaded(Duration),
     /// The origin or the cache has failed.
     Unavailable,
@@ -73,12 +73,12 @@ pub(crate) enum SliceFailure {
 struct Stream {
     /// The index of the next slice in the stream, after any that it is receiving.
     next: u64,
-    /// Whether the stream is kept unread once ranges have taken over, in case that they are refused or of another
-    /// version.
+    /// Whether this response stays open, unread, after range requests take over. It is the fallback if ranges are rejected or return
+    /// another version.
     is_reserve: bool,
 }
 
-/// Decides which slices of a body a fill requests next.
+/// Decides which slices of a body to request next.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct SliceSchedule {
@@ -90,18 +90,18 @@ pub(crate) struct SliceSchedule {
     window: u64,
     limit: ConnectionLimit,
     stream: Option<Stream>,
-    /// Requests for ranges that wait for their response or receive it.
+    /// The number of range requests in progress.
     ranges: usize,
-    /// Whether the fill has given up on range requests to the origin.
+    /// Whether this download has given up on range requests to the origin.
     are_ranges_useless: bool,
     paused_until: Option<Instant>,
     refusals: u32,
     was_throttled: bool,
-    /// The end of the pause after the first 503. Only a later one shows that the requests are too many.
+    /// The end of the backoff after the first 503. Only a 503 after this time is treated as throttling.
     outage_until: Option<Instant>,
     /// Whether the origin has sent a slice.
     has_begun: bool,
-    /// The requests that have failed for each slice that is still missing.
+    /// The number of failed requests for each slice that is still missing.
     failures: BTreeMap<u64, u32>,
     /// Whether the schedule has changed by itself since [`Self::take_news`].
     has_news: bool,
@@ -129,7 +129,7 @@ impl SliceSchedule {
         }
     }
 
-    /// Notes that a response has the whole body.
+    /// Registers an origin response that carries the whole body.
     pub(crate) fn begin_stream(&mut self) {
         self.limit = ConnectionLimit::new(self.limit.ceiling(), true);
         self.stream = Some(Stream { next: 0, is_reserve: true });
@@ -165,12 +165,13 @@ impl SliceSchedule {
         self.has_news |= state == SliceState::Failed;
     }
 
-    /// Whether a slice was found or has failed, or an interest has moved, since the last call. The tasks that wait must then be woken.
+    /// Returns whether a slice was found or failed, or a reader's range advanced, since the last call. If so, the caller must wake the
+    /// waiting tasks.
     pub(crate) fn take_news(&mut self) -> bool {
         std::mem::take(&mut self.has_news)
     }
 
-    /// Learns the states of the slices ahead of the readers, and moves the interests of the background past those that need no request.
+    /// Looks up which slices ahead of the readers are stored, and advances background downloads past complete slices.
     pub(crate) fn survey(&mut self, is_stored: impl Fn(u64) -> bool) {
         let places = |schedule: &Self| {
             (
@@ -200,8 +201,8 @@ impl SliceSchedule {
         self.has_news |= places(self) != before;
     }
 
-    /// The slices to request now, each with the reader for which it is. At most `most_ahead` requests may run for slices at which no
-    /// client waits.
+    /// Returns the `(slice index, reader ID)` pairs to request now. `most_ahead` is the concurrency limit for prefetching slices that no
+    /// client is waiting for.
     pub(crate) fn next_requests(&mut self, now: Instant, most_ahead: usize) -> Vec<(u64, u64)> {
         let is_long_pause =
             self.paused_until.is_some_and(|until| until > now + self.longest_pause());
@@ -245,7 +246,7 @@ impl SliceSchedule {
         requests
     }
 
-    /// The longest pause that costs the readers less than the end of the ranges would.
+    /// Returns the longest `Retry-After` worth waiting for. Beyond it, readers are better served by giving up on range requests.
     fn longest_pause(&self) -> Duration {
         let Some(stream) = &self.stream else {
             return if self.has_begun { MAX_PAUSE_UNDER_WAY } else { MAX_IDLE_PAUSE };
@@ -269,7 +270,7 @@ impl SliceSchedule {
         self.ranges -= 1;
     }
 
-    /// Takes a slice for a response that begins with it. `false`: another one was first.
+    /// Reserves slice `index` for a response that is about to deliver it. Returns `false` if the slice is already arriving or complete.
     pub(crate) fn claim(&mut self, index: u64) -> bool {
         let is_free = !matches!(self.state(index), SliceState::Arriving | SliceState::Complete);
         if is_free {
@@ -281,7 +282,7 @@ impl SliceSchedule {
         is_free
     }
 
-    /// Notes that a request has brought no slice. To be called after [`Self::end_request`].
+    /// Records a failed slice request and decides whether to retry. Call it after [`Self::end_request`].
     pub(crate) fn fail(&mut self, index: u64, failure: SliceFailure, now: Instant) {
         let running = self.running();
         let is_retried = match failure {
@@ -328,7 +329,7 @@ impl SliceSchedule {
         *failures
     }
 
-    /// Decides for the stream between two slices, and claims the one that it takes.
+    /// Decides whether the whole-body response reads another slice, waits or ends. Marks a chosen slice as arriving.
     pub(crate) fn stream_turn(&mut self) -> StreamTurn {
         let Some(Stream { next, is_reserve }) = self.stream else { return StreamTurn::End };
         let is_overtaken = !self.is_streaming();
@@ -357,7 +358,7 @@ impl SliceSchedule {
         StreamTurn::Take(index)
     }
 
-    /// Whether there is a stream, and no range has brought its next slice.
+    /// Whether a whole-body response is open, and no range request has fetched its next slice.
     fn is_streaming(&self) -> bool {
         self.stream.as_ref().is_some_and(|stream| {
             !matches!(self.state(stream.next), SliceState::Arriving | SliceState::Complete)
@@ -369,7 +370,7 @@ impl SliceSchedule {
         self.ranges + usize::from(self.is_streaming() || self.is_stream_receiving())
     }
 
-    /// The number of requests that count against the node's limit. A stream that waits for a slow client does not.
+    /// The number of requests that count against the node's limit. A whole-body response that waits for a slow client does not.
     pub(crate) fn active(&self) -> usize {
         self.ranges + usize::from(self.is_stream_receiving())
     }
@@ -379,7 +380,7 @@ impl SliceSchedule {
         streamed.is_some_and(|streamed| self.state(streamed) == SliceState::Arriving)
     }
 
-    /// Lets the number of connections follow the speed. `slice_len` is in bytes.
+    /// Adapts the concurrency limit to the measured throughput. `slice_len` is in bytes.
     pub(crate) fn observe(
         &mut self,
         now: Instant,
@@ -395,7 +396,7 @@ impl SliceSchedule {
         self.limit.observe(now, FillProgress { received, left, responses });
     }
 
-    /// The number of requests that the origin has accepted, if it has refused more.
+    /// The number of concurrent requests that the origin tolerates. `None` if it has not throttled any.
     pub(crate) fn accepted(&self) -> Option<usize> {
         self.was_throttled.then(|| self.limit.ceiling())
     }
@@ -408,7 +409,7 @@ impl SliceSchedule {
         self.times.push(time);
     }
 
-    /// Whether a slice of which this share has arrived after this time would come sooner on a new connection.
+    /// Whether a slice is slow enough to retry on a new connection. `share` is the fraction (0 to 1) received after `elapsed`.
     pub(crate) fn is_straggler(&self, elapsed: Duration, share: f64) -> bool {
         let mut times = self.times.clone();
         times.sort_unstable();

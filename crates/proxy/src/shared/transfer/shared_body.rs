@@ -45,7 +45,7 @@ impl SharedBody {
         &self.own_key
     }
 
-    /// A reader of this range of the body; the end is left out if it is not known yet.
+    /// Creates a reader for `start..end`. Pass `None` for `end` if the length is unknown.
     pub(crate) fn reader(&self, start: u64, end: Option<u64>) -> Reader {
         self.arrival.reader(start, end)
     }
@@ -64,7 +64,7 @@ impl SharedBody {
         self.arrival.arrived()
     }
 
-    /// Whether this byte is so far from those that are here that a request of its own brings it sooner.
+    /// Whether offset `at` is so far beyond the received bytes that a separate request would be faster than waiting.
     pub(crate) fn is_far(&self, at: u64) -> bool {
         at > self.arrived().saturating_add(FAR_BYTES)
     }
@@ -79,12 +79,12 @@ impl SharedBody {
         self.arrival.outcome().is_some()
     }
 
-    /// Notes that the origin has sent wrong or too many bytes, before the readers learn that the body is broken.
+    /// Marks the body as invalid because the origin sent wrong or too many bytes. Call it before readers see the failure.
     pub(crate) fn refuse(&self) {
         self.is_refused.store(true, Ordering::Release);
     }
 
-    /// Whether the bytes so far are not worth completing from the origin.
+    /// Whether the body was marked invalid, so that readers must fail instead of resuming from the origin.
     pub(crate) fn is_refused(&self) -> bool {
         self.is_refused.load(Ordering::Acquire)
     }
@@ -104,7 +104,7 @@ impl SharedBody {
         self.arrival.is_stored().await
     }
 
-    /// The body in the cache, once it is there.
+    /// Waits until the body is stored, then opens it. Returns `None` if it was not stored or has been replaced.
     pub(crate) async fn object(&self) -> Option<Object> {
         if !self.is_stored().await {
             return None;

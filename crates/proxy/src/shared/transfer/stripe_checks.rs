@@ -8,30 +8,31 @@ use tokio::time::Instant;
 
 use crate::bounded_table::BoundedTable;
 
-/// The last 1,024 striped bodies with a digest that were read here, by version and by key. Forgetting one costs only another check.
+/// The digest check state of the last 1,024 striped bodies read on this member, indexed by key and by `(key, version)`. Losing an entry
+/// only causes another check.
 #[derive(Debug, Default)]
 pub(crate) struct StripeChecks(Mutex<BoundedTable<watch::Sender<CheckProgress>, 2048>>);
 
-/// The checks of one body.
+/// The state of the digest checks for one striped body.
 #[derive(Debug, Default)]
 pub(crate) struct CheckProgress {
-    /// The readers that hash the whole body anyway.
+    /// The number of readers that are hashing the whole body as they send it.
     pub(crate) whole_readers: usize,
-    /// The number of requests for a check, and of those that a finished one has covered.
+    /// The number of checks requested. `answered` counts the requests that a finished check has covered.
     pub(crate) asked: u64,
     pub(crate) answered: u64,
     /// Whether a task is running the requested checks.
     pub(crate) is_running: bool,
     pub(crate) stage: CheckStage,
-    /// Whether a reader has had a slice stored since the last check began.
+    /// Whether a reader has caused a slice to be stored since the last check began.
     pub(crate) has_new_slice: bool,
     /// Whether a slice has come from the origin since the whole body was last checked, and its reader has not verified it.
     pub(crate) has_unhashed_slice: bool,
-    /// Until then, only a new slice causes a check.
+    /// The end of the cooldown after a check. Until then, only a newly stored slice triggers another check.
     pub(crate) rests_until: Option<Instant>,
     /// The number of checks that have found wrong bytes.
     pub(crate) failures: u64,
-    /// The checksum of each slice, from bytes that had the digest: 512 KiB for each TiB that was hashed.
+    /// The checksum of each slice, from a read that matched the digest. Takes 512 KiB per TiB of body.
     pub(crate) right_sums: Option<Arc<[u32]>>,
 }
 
@@ -40,7 +41,7 @@ pub(crate) struct CheckProgress {
 pub(crate) enum CheckStage {
     #[default]
     Surveying,
-    /// A slice was missing at the last survey.
+    /// Waiting to poll the members again, because a slice was missing.
     Pausing,
     /// The body is complete, and another member may be the one to verify it.
     Waiting,
@@ -53,7 +54,7 @@ impl CheckProgress {
         self.is_running && (self.has_unhashed_slice || self.stage != CheckStage::Surveying)
     }
 
-    /// Asks a pausing task for its next survey. Returns whether there is one.
+    /// Makes a paused check task poll the members again now. Returns whether the task was paused.
     pub(crate) fn end_pause(&mut self) -> bool {
         let is_pausing = self.stage == CheckStage::Pausing;
         self.asked += u64::from(is_pausing);
@@ -74,7 +75,7 @@ impl StripeChecks {
         new
     }
 
-    /// The check of the body's version that was read last. The calls of other members name no version.
+    /// Returns the check state for the most recently read version of `key`. Used for calls from other members, which specify no version.
     pub(crate) fn latest(&self, key: &str) -> Option<watch::Sender<CheckProgress>> {
         self.0.lock().get(key).map(|(progress, _)| progress)
     }
