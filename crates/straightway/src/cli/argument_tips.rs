@@ -110,7 +110,6 @@ pub(super) fn for_name(typed: &str) -> Option<String> {
         _ if typed.contains(':') => "docker",
         1 => "huggingface",
         0 if typed.contains("==") => "pypi",
-        0 => return meant("docker", typed).map(|tip| format!("{tip} or pypi:{typed}")),
         _ => return None,
     };
     meant(kind, typed)
