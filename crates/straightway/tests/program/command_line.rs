@@ -337,7 +337,7 @@ fn input_without_a_length_is_stored_whole_and_invalid_header_values_are_refused(
         assert!(begun.elapsed() > Duration::from_millis(900), "rounded up, not expired at once");
         assert!(attempt < 30, "no two programs run within a second here");
     }
-    std::fs::write(setup.dir.path().join("token"), "one\ntwo").expect("written");
+    std::fs::write(setup.dir.path().join("token"), "# a comment\ntwo").expect("written");
     assert_eq!(setup.run(&["put", "body", "k", "--token-file", "token"]).status.code(), Some(2));
     assert_eq!(setup.run(&["put", "-"]).status.code(), Some(2), "no key");
     // A reader that closes the pipe early causes neither a failure nor a panic.
