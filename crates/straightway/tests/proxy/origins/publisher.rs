@@ -69,7 +69,9 @@ impl Publisher {
             }
         }
         let api = format!("/hub/api/models/{name}");
-        self.add(format!("{api}/revision/main"), description(name, &commit), []);
+        for revision in ["main", &commit] {
+            self.add(format!("{api}/revision/{revision}"), description(name, &commit), []);
+        }
         let first = format!("{api}/tree/{commit}?recursive=true&expand=false");
         let target =
             |page| if page == 0 { first.clone() } else { format!("{first}&cursor={page}") };

@@ -23,6 +23,10 @@ fn registry() -> Origin {
     let config = json!({ "mediaType": "application/vnd.oci.image.config.v1+json", "digest": digest("{}"), "size": 2 });
     let layer = json!({ "mediaType": "application/vnd.oci.image.layer.v1.tar", "digest": digest("layer"), "size": 5000 });
     Origin::answering(move |asked| {
+        // The images have no signatures.
+        if asked.target.contains("/manifests/sha256-") {
+            return Reply::status(404);
+        }
         let layers = if asked.target.contains("/team/large/") { json!([layer]) } else { json!([]) };
         let manifest = json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": layers }).to_string();
         let body = if asked.target.contains("/manifests/") { &manifest } else { "{}" };
