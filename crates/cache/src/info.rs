@@ -9,7 +9,7 @@ pub struct CacheInfo {
     pub direct: bool,
     /// Whether the file is mapped.
     pub mapped: bool,
-    /// Whether `sendfile` was found safe against rewriting, and is used.
+    /// Whether `sendfile` is used. True only if a startup test showed that rewriting the file does not change bytes queued on a socket.
     pub sendfile: bool,
     /// Bytes of the data area.
     pub capacity: u64,
@@ -40,21 +40,21 @@ pub struct SegmentInfo {
     pub regions: u32,
     /// The kind of objects in the segment.
     pub kind: SegmentKind,
-    /// Estimated bytes of live extents.
+    /// Estimated size in bytes of the segment's extents that the index still refers to.
     pub live_bytes: u64,
     /// Whether the segment is still being filled.
     pub open: bool,
 }
 
-/// The kind of objects in a segment: below 64 KiB or larger, new or kept because they were used.
+/// The kind of objects in a segment: small (below 64 KiB) or large, and newly stored or spared from eviction because they were used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SegmentKind {
-    /// Small objects that were not copied forward yet.
+    /// Newly stored small objects, which have not survived an eviction round yet.
     SmallNew,
-    /// Large objects that were not copied forward yet.
+    /// Newly stored large objects, which have not survived an eviction round yet.
     LargeNew,
-    /// Small objects that were used.
+    /// Small objects that were used, and were therefore copied here instead of being evicted.
     SmallKept,
-    /// Large objects that were used.
+    /// Large objects that were used, and were therefore copied here instead of being evicted.
     LargeKept,
 }

@@ -11,7 +11,7 @@ pub struct Version {
     pub(crate) seq: u64,
 }
 
-/// An object's description, as stored in front of its bytes.
+/// An object's metadata, as stored in its on-disk header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectMeta {
     /// The key the object is stored under.

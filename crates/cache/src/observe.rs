@@ -26,7 +26,7 @@ pub trait Observer: fmt::Debug + Send + Sync + 'static {
     fn stored(&self, key: &str, meta: &ObjectMeta);
     /// An object is gone.
     fn removed(&self, key: &str, why: Removal);
-    /// Objects were purged. Observers are not notified of each of them.
+    /// Called once per purge, not once per purged object.
     fn purged(&self, what: &Purge);
 }
 

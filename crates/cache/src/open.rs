@@ -63,7 +63,7 @@ pub(crate) struct UnstartedCache {
 /// Threads for reads and writes that block.
 const IO_THREADS: usize = 8;
 
-/// Opens a cache. Tests use `device` to put faults in front of the file. Blocks.
+/// Opens a cache. Tests use `device` to wrap the file for fault injection. Blocks.
 pub(crate) fn open(
     builder: CacheBuilder,
     device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
@@ -149,7 +149,7 @@ fn failed(builder: &CacheBuilder, what: &'static str) -> impl FnOnce(io::Error) 
     move |source| CacheError::Io { what, path: builder.path.clone(), source }
 }
 
-/// The superblock of an existing cache, with both copies in order. `None`: the device must be formatted.
+/// Reads an existing cache's superblock, and repairs a damaged or stale copy. Returns `None` if the device must be formatted.
 fn existing_superblock(
     device: &dyn Device,
     builder: &CacheBuilder,
@@ -301,7 +301,7 @@ fn is_all_zero(file: &dyn Device) -> io::Result<bool> {
     Ok(chunk.iter().all(|byte| *byte == 0))
 }
 
-/// Refuses a file with another block size than requested, or with more bytes.
+/// Checks the superblock against the settings. Fails if the block size differs, or if the existing cache is larger than the requested size.
 fn matching(found: Superblock, builder: &CacheBuilder) -> Result<Superblock, CacheError> {
     let differs = |what, value: u64, on_disk: u64| {
         let path = builder.path.display();

@@ -5,18 +5,18 @@ use std::time::Duration;
 /// The shortest time slice that Linux has. A thread that asks for it is served sooner when it wakes.
 const SHORT: Duration = Duration::from_micros(100);
 
-/// A time slice that is longer than [`SHORT`]: Linux takes the processor from a running thread at once only for one that asked for
-/// a shorter slice than it did. Otherwise the waking thread may wait for the next timer tick, up to 10 ms.
+/// The time slice for background threads. It exceeds [`SHORT`] because Linux lets a waking thread preempt immediately only if its slice is
+/// shorter than the running thread's. Otherwise the waking thread may wait up to 10 ms for a timer tick.
 const LONGER: Duration = Duration::from_millis(1);
 
 const _: () = assert!(LONGER.as_nanos() > SHORT.as_nanos());
 
-/// Nice levels by which disk threads yield. Beside a busy thread they keep a quarter of a processor. With much less, a node that is
-/// short of processor time would take its disk for stalled.
+/// How much the nice value of disk threads is raised. They still get a quarter of a CPU next to a busy thread. With much less, a
+/// CPU-starved node would mistake its disk for stalled.
 const NICER: i32 = 5;
 
-/// Asks the system to let the calling thread run soon after it wakes, and for a short time then. For threads that answer
-/// requests: those that read the disk for others wait until they are done.
+/// Requests a short time slice for the calling thread, so that the thread is scheduled soon after it wakes. Use this for request handlers,
+/// so that they preempt the disk threads.
 ///
 /// Linux 6.12 and later heed it; elsewhere it does nothing.
 ///
@@ -26,7 +26,7 @@ pub fn run_promptly() -> io::Result<()> {
     crate::sys::schedule::set_share(SHORT, 0)
 }
 
-/// Undoes [`run_promptly`] for a thread that has inherited it, so that threads that answer requests can take the processor from it.
+/// Undoes an inherited [`run_promptly`], so that request handlers can preempt the calling thread.
 #[doc(hidden)]
 pub fn run_in_long_slices() {
     if let Err(error) = crate::sys::schedule::set_share(LONGER, 0) {
@@ -34,8 +34,7 @@ pub fn run_in_long_slices() {
     }
 }
 
-/// Lets other threads run before the calling one, which reads and writes the disk: mapping and copying pages takes processor time
-/// that answers from memory would wait for.
+/// Lowers the priority of the calling disk thread, so that its page mapping and copying does not delay responses served from memory.
 pub(crate) fn run_after_others() {
     if let Err(error) = crate::sys::schedule::set_share(LONGER, NICER) {
         tracing::debug!(%error, "the priority of a disk thread could not be lowered");

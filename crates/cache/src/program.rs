@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::sys::residency::{lock, unlock};
 
-/// Limit on the locked bytes. A larger program is a debug build, or not mainly a cache.
+/// Maximum program size to lock in memory. A larger program is a debug build, or is not mainly a cache.
 const MOST_BYTES: usize = 64 << 20;
 
 /// Locks the code and constants of the calling program and its libraries in memory, and reads missing pages. Returns

@@ -76,7 +76,7 @@ impl<T> Sender<T> {
         self.send_as(item, true)
     }
 
-    /// As [`Self::send`], for an item that may wait for others ([`Receiver::gather`]) unless it `is_urgent`.
+    /// Like [`Self::send`], but unless `is_urgent`, the receiver may keep waiting in [`Receiver::gather`] to batch the item with others.
     pub(crate) fn send_as(&self, item: T, is_urgent: bool) -> Result<(), T> {
         let mut state = self.0.state.lock();
         while state.items.len() >= self.0.limit && !state.closed {
@@ -143,7 +143,7 @@ impl<T> Receiver<T> {
         self.take(self.0.state.lock())
     }
 
-    /// Waits for more items until this time, or until something urgent comes. To be called by the only receiver.
+    /// Waits for a batch to build up: until the deadline `until`, an urgent item, or [`ENOUGH`] items. Requires a single receiver.
     pub(crate) fn gather(&self, until: Instant) {
         let mut state = self.0.state.lock();
         state.gathering = true;

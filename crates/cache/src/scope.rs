@@ -16,7 +16,7 @@ pub enum Purge {
 }
 
 impl Purge {
-    /// The purge that a rule was created for.
+    /// Converts a stored purge rule's scope back to the public type.
     pub(crate) fn of(scope: &RuleScope) -> Self {
         match scope {
             RuleScope::Prefix(prefix) if prefix.is_empty() => Self::All,

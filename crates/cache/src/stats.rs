@@ -27,7 +27,7 @@ pub struct CacheStats {
     pub index_evictions: u64,
     /// Objects dropped because a reader found them expired.
     pub expired: u64,
-    /// Objects copied forward because they were in use when their region was reclaimed.
+    /// Objects that were copied to a new location instead of being evicted, because they had been used.
     pub reinsertions: u64,
     /// Objects dropped because their bytes did not match their checksum.
     pub checksum_failures: u64,
@@ -47,17 +47,17 @@ pub struct CacheStats {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ZeroCopyStats {
-    /// Reads answered by a slice of the mapping or of a frame.
+    /// Reads served without a copy, from the memory-mapped file or the RAM cache.
     pub mmap_reads: u64,
     /// Bytes of the reads in `mmap_reads`.
     pub mmap_bytes: u64,
-    /// Transfers by `sendfile`, or of frames by `vmsplice`.
+    /// Transfers by `sendfile`, or by `vmsplice` from the RAM cache.
     pub sendfile_transfers: u64,
     /// Bytes of the transfers in `sendfile_transfers`.
     pub sendfile_bytes: u64,
     /// Reads that did not use the mapping because the object is below the threshold.
     pub mmap_skipped: u64,
-    /// Transfers by `writev` out of the mapping or a frame.
+    /// Transfers by `writev` from the memory-mapped file or the RAM cache.
     pub writev_transfers: u64,
     /// Bytes of the transfers in `writev_transfers`.
     pub writev_bytes: u64,
@@ -69,7 +69,7 @@ pub struct ZeroCopyStats {
     pub bytes_copied: u64,
     /// Bytes handed to readers by any path.
     pub bytes_served: u64,
-    /// Windows that had to be read from the device before they were served.
+    /// Number of body ranges that had to be read from disk before they could be served.
     pub cold_reads: u64,
     /// Extents pinned at this moment.
     pub pins_held: u64,
@@ -89,7 +89,7 @@ pub(crate) struct CacheCounters {
     pub(crate) reinsertions: Counter,
     pub(crate) checksum_failures: Counter,
     pub(crate) io_errors: Counter,
-    /// Failed reads that have not shown whether their bytes are damaged.
+    /// Number of failed reads that could not be attributed to a bad sector, so the data may still be intact.
     pub(crate) inconclusive_reads: Counter,
     pub(crate) no_space: Counter,
     pub(crate) checkpoints: Counter,
@@ -98,7 +98,7 @@ pub(crate) struct CacheCounters {
 }
 
 impl CacheCounters {
-    /// The counters as statistics. Values that are measured elsewhere stay zero.
+    /// Copies the counters into a [`CacheStats`]. Fields that have no counter here are zero.
     pub(crate) fn snapshot(&self) -> CacheStats {
         CacheStats {
             hits: self.hits.read(),

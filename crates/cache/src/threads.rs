@@ -44,7 +44,7 @@ struct Running {
     collector: JoinHandle<()>,
     keys: JoinHandle<()>,
     missing_keys: JoinHandle<()>,
-    /// The thread that keeps the frames within their budget. `None`: frames were never on.
+    /// The thread that keeps the RAM cache within its memory budget. `None` if the RAM cache was never enabled.
     memory: Option<JoinHandle<()>>,
 }
 
@@ -89,7 +89,7 @@ impl CacheThreads {
         }
     }
 
-    /// Starts the thread that keeps the frames within their budget, unless it runs.
+    /// Starts the thread that keeps the RAM cache within its memory budget, unless it is already running.
     pub(crate) fn watch_memory(&self, engine: &Engine) -> io::Result<()> {
         if let Some(Running { memory: memory @ None, .. }) = &mut *self.running.lock() {
             *memory = Some(spawn("sw-memory", &engine.disk, |disk| {
@@ -141,7 +141,7 @@ fn signal(engine: &Engine) {
     engine.committer.journal.stop();
 }
 
-/// Starts a thread that gets one part of the engine.
+/// Spawns a named thread that runs `body` with a clone of `part`.
 fn spawn<Part: Send + Sync + 'static>(
     name: &str,
     part: &Arc<Part>,

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use crate::stats::ZeroCopyStats;
 
-/// Part of the cache file, in absolute bytes.
+/// A byte range of the cache file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileRange {
     /// First byte.
@@ -17,7 +17,7 @@ pub struct FileRange {
     pub len: u64,
 }
 
-/// The ways by which bytes leave the cache.
+/// The methods for sending cached bytes to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ReadPath {
     /// `pread` into a pooled buffer, then a plain write: one copy.
@@ -40,8 +40,8 @@ pub struct ZeroCopyConfig {
     pub mmap_threshold: usize,
     /// Whether `sendfile` may be used (default true).
     pub enable_sendfile: bool,
-    /// Whether the way is chosen for each size class from measured costs, starting with the threshold (default true).
-    /// From 256 KiB on, `sendfile` is used wherever it is allowed.
+    /// Whether to choose the [`ReadPath`] for each size class from measured costs, with `mmap_threshold` as the starting point (default
+    /// true). Bodies of 256 KiB or more always use `sendfile` where it is allowed.
     pub adaptive: bool,
 }
 
@@ -51,13 +51,13 @@ impl Default for ZeroCopyConfig {
     }
 }
 
-/// Chooses the way for each read, and counts reads and bytes. All methods are lock-free.
+/// Chooses the [`ReadPath`] for each read, and counts reads and bytes. All methods are lock-free.
 #[derive(Debug)]
 pub struct ZeroCopyManager {
     mmap_threshold: AtomicUsize,
     enable_sendfile: AtomicBool,
     adaptive: AtomicBool,
-    /// Whether there is a mapping whose pages are known to be verified.
+    /// Whether the file is memory-mapped and the cache can track which mapped pages are verified.
     mapped: bool,
     sendfile_safe: bool,
     classes: Vec<SizeClass>,
@@ -122,23 +122,23 @@ impl ZeroCopyManager {
         self.adaptive.store(config.adaptive, Ordering::Relaxed);
     }
 
-    /// The way for a body of `len` bytes.
+    /// Chooses how to send a body of `len` bytes.
     pub fn choose(&self, len: u64) -> ReadPath {
         self.choose_by(self.config(), len)
     }
 
-    /// As [`Self::choose`]. Whether the peer is on this machine makes no difference.
-    /// [`Object::way_to_send`](crate::Object::way_to_send) also heeds whether memory is short.
+    /// The same as [`Self::choose`]; `_local` is ignored. [`Object::way_to_send`](crate::Object::way_to_send) also takes memory pressure
+    /// into account.
     pub fn choose_for(&self, len: u64, _local: bool) -> ReadPath {
         self.choose(len)
     }
 
-    /// Whether `len` mapped bytes leave by `sendfile` if measured costs do not count.
+    /// Whether `sendfile` is safe, and the settings select it for `len` bytes. Ignores measured costs.
     pub(crate) fn prefers_sendfile(&self, len: u64) -> bool {
         self.sendfile_safe && self.prefers_reference(len)
     }
 
-    /// Whether the settings want `len` bytes to be sent by reference.
+    /// Whether the settings select zero-copy sending for `len` bytes: `enable_sendfile && len >= mmap_threshold`.
     pub(crate) fn prefers_reference(&self, len: u64) -> bool {
         let config = self.config();
         config.enable_sendfile && len >= config.mmap_threshold as u64
@@ -171,8 +171,8 @@ impl ZeroCopyManager {
         self.class(len).observe(path, cost_ns);
     }
 
-    /// As [`Self::observe`], for the copy of a `pread`. Adds the cost of writing the copy, which is about that of
-    /// writing from the mapping.
+    /// Like [`Self::observe`], for a `pread` that took `copy_ns`. Adds the cost of the socket write, estimated from the cost of
+    /// [`ReadPath::Mapped`].
     pub(crate) fn observe_copy(&self, len: u64, copy_ns: u64) {
         let class = self.class(len);
         let write_ns = class.cost_ns[ReadPath::Mapped as usize].load(Ordering::Relaxed);
@@ -239,18 +239,18 @@ impl ZeroCopyManager {
     }
 }
 
-/// From this length on, copying a body costs far more than the second system call of `sendfile`, so no other way is tried.
+/// Bodies of at least this length always use `sendfile` where allowed, because copying them costs far more than the extra system call.
 const LONG_BYTES: u64 = 256 * 1024;
 /// The number of size classes, which cover bodies of up to 2^47 bytes.
 const SIZE_CLASSES: usize = 48;
-/// Number of transfers by the first choice before another way is tried.
+/// Number of transfers that use the initial [`ReadPath`] before alternatives are tried.
 const WARM_UP: u64 = 64;
-/// One transfer in this many tries another way.
+/// One in this many transfers tries an alternative [`ReadPath`] to measure its cost.
 const EXPLORE_EVERY: u64 = 64;
-/// The moving average keeps 15/16 of its past.
+/// Each new sample has the weight `1 / 2^AVERAGE_SHIFT` (1/16) in the moving average.
 const AVERAGE_SHIFT: u32 = 4;
 
-/// Costs of the ways for bodies of one size class. A race between updates loses a sample, which is harmless.
+/// The measured cost of each [`ReadPath`] for one body size class. Concurrent updates may lose a sample, which is harmless.
 #[derive(Debug, Default)]
 struct SizeClass {
     choices: AtomicU64,

@@ -21,15 +21,15 @@ pub enum Answer {
     Part(Range<u64>),
     /// 206 with these parts of the body, as `multipart/byteranges`.
     Parts(Vec<Range<u64>>),
-    /// 416: the body has none of the bytes.
+    /// 416: no requested range overlaps the body.
     Unsatisfiable,
-    /// Forward the request as the client sent it, and store nothing of the answer. It has a condition that only the origin can
-    /// refuse (RFC 9111 §4.3.2).
+    /// Forward the request unchanged, and do not store the response. The request has a precondition that only the origin may reject (RFC
+    /// 9111 §4.3.2).
     Forward,
 }
 
 impl Stored {
-    /// Decides how to answer from this response, once it may be sent.
+    /// Applies the request's preconditions and ranges to this stored response. Call it after deciding that the response may be served.
     ///
     /// `complete_len` is the length of the whole body in bytes. If only parts are stored, use [`missing`](crate::missing) to find the bytes
     /// that must be fetched.

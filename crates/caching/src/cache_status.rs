@@ -10,11 +10,11 @@ pub const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 pub enum Forward {
     /// The operator has turned caching off for this request.
     Bypass,
-    /// The method requires it.
+    /// The request method requires forwarding.
     Method,
     /// Nothing is stored for the URI.
     UriMiss,
-    /// Responses are stored for the URI, but none fits the fields that they vary by.
+    /// Responses are stored for the URI, but none matches the request on the `Vary` headers.
     VaryMiss,
     /// No stored response can be used, and the cache does not know whether the URI or `Vary` is the
     /// reason.
@@ -82,8 +82,7 @@ impl CacheStatus {
         Self { kind, detail: None }
     }
 
-    /// Adds the status that the origin answered with. If it is absent, recipients assume the status
-    /// of the response. Ignored for a hit.
+    /// Sets `fwd-status`, the origin's status code. Without it, recipients assume the status sent to the client. Ignored for a hit.
     #[must_use]
     pub fn status(mut self, answered: StatusCode) -> Self {
         if let Kind::Forwarded { status, .. } = &mut self.kind {
@@ -92,7 +91,7 @@ impl CacheStatus {
         self
     }
 
-    /// Adds that the response was stored. Ignored for a hit.
+    /// Sets the `stored` parameter, which says that the response was cached. Ignored for a hit.
     #[must_use]
     pub fn stored(mut self) -> Self {
         if let Kind::Forwarded { stored, .. } = &mut self.kind {
@@ -101,7 +100,8 @@ impl CacheStatus {
         self
     }
 
-    /// Adds that the request waited for another one with the same URI, and whether it could use that response. Ignored for a hit.
+    /// Sets the `collapsed` parameter: this request waited for another request for the same URI. `usable` is whether that response could be
+    /// reused. Ignored for a hit.
     #[must_use]
     pub fn collapsed(mut self, usable: bool) -> Self {
         if let Kind::Forwarded { collapsed, .. } = &mut self.kind {
@@ -116,7 +116,7 @@ impl CacheStatus {
         Self { detail: Some(detail), ..self }
     }
 
-    /// The value of the field. Characters of the names that are not printable ASCII are left out.
+    /// Serialises the `Cache-Status` header value. Characters in `cache` and the detail that are not printable ASCII are omitted.
     ///
     /// The value of a hit changes once a second, so it can be used for all hits of an object until then.
     pub fn to_value(&self, cache: &str) -> HeaderValue {
@@ -154,7 +154,7 @@ impl CacheStatus {
 /// The largest number of a structured field (RFC 9651 §3.3.1).
 const MAX_INTEGER: i64 = 999_999_999_999_999;
 
-/// Appends a number, the nearest one that the field can hold.
+/// Appends `number` in decimal, clamped to the range of a structured field integer.
 fn push_number(to: &mut Vec<u8>, number: i64) {
     let number = number.clamp(-MAX_INTEGER, MAX_INTEGER);
     if number < 0 {

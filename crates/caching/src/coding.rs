@@ -5,8 +5,7 @@ use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, ETAG, HeaderMap};
 use crate::Stored;
 use crate::structured::members;
 
-/// Most codings in `Accept-Encoding` that are matched one by one. Longer lists are only compared as
-/// a whole.
+/// Maximum number of `Accept-Encoding` codings that are matched individually. Longer lists are only compared as a whole.
 const MAX_CODINGS: usize = 12;
 const IDENTITY: &[u8] = b"identity";
 
@@ -30,9 +29,9 @@ fn accepted<'a>(lines: impl Iterator<Item = &'a HeaderValue>) -> Option<Vec<&'a 
 }
 
 impl Stored {
-    /// Adapts this response to a request that accepts its coding and further ones. The origin may
-    /// prefer one of those, so the copy must be validated first, and then fits both requests.
-    /// `None` if the origin cannot confirm the response for this request.
+    /// Returns a copy of this response for a request that accepts its content coding plus additional codings. The copy must be revalidated
+    /// first, because the origin may prefer an additional coding; afterwards it matches both requests. Returns `None` if the response
+    /// cannot be revalidated for this request.
     pub fn for_more_codings(&self, request: &HeaderMap) -> Option<Self> {
         let mut offered = self.offered_codings()?;
         let wanted = accepted_codings(request)?;

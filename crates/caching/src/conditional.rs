@@ -50,7 +50,7 @@ pub(crate) struct Validators<'a> {
 }
 
 impl Validators<'_> {
-    /// Whether `If-Match` holds, or else `If-Unmodified-Since`.
+    /// Whether the `If-Match` precondition passes or, if that header is absent, `If-Unmodified-Since`.
     pub(crate) fn are_expected(&self, headers: &HeaderMap) -> bool {
         if headers.contains_key(IF_MATCH) {
             return self.are_listed(headers, &IF_MATCH, Comparison::Strong);
@@ -109,9 +109,10 @@ pub fn range_applies(if_range: &[u8], current: Current<'_>) -> bool {
     }
 }
 
-/// Whether `If-Range` holds exactly the date of the object's last change, and that second is over.
-/// Until then, a newer version could get the same date. The caller must check that no earlier
-/// version had it (§8.8.2.2).
+/// Whether the `If-Range` date equals the object's modification time, and that second has passed.
+///
+/// Within the same second, a newer version could get the same date. The caller must check that no earlier version had that date (RFC 9110
+/// §8.8.2.2).
 pub fn is_date_of(if_range: &[u8], current: Current<'_>, now_ms: u64) -> bool {
     let changed = changed(current);
     date::parse(if_range, changed) == Some(changed) && changed.unix_ms() / 1000 < now_ms / 1000

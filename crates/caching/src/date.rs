@@ -3,7 +3,7 @@ use crate::Timestamp;
 
 /// An HTTP date of this length is in the preferred form, IMF-fixdate.
 const FIXDATE_BYTES: usize = 29;
-/// Days from the first of March of the year 0, with which the calendar's cycle of 400 years begins, to the Unix epoch.
+/// Days from 0000-03-01, the start of a 400-year calendar cycle, to the Unix epoch.
 const DAYS_TO_EPOCH: u64 = 719_468;
 const DAYS_IN_400_YEARS: u64 = 146_097;
 const SECONDS_A_DAY: u64 = 86_400;
@@ -140,7 +140,7 @@ fn asctime(text: &[u8]) -> Option<u64> {
     seconds_since_epoch(year, month, day, second)
 }
 
-/// The part of a date that is not parsed yet. Each method takes its part from the beginning.
+/// The unparsed remainder of a date. Each method consumes a prefix.
 struct Input<'a>(&'a [u8]);
 
 impl Input<'_> {

@@ -21,8 +21,7 @@ static HOP_BY_HOP: [HeaderName; 6] = [
     UPGRADE,
 ];
 
-/// The fields that `Connection` cannot remove. They are for all recipients, and a message without
-/// them would mean something else.
+/// Headers that are preserved even if `Connection` lists them, because removing them would change the message's meaning.
 static END_TO_END: [HeaderName; 5] = [HOST, CONTENT_LENGTH, CACHE_CONTROL, AUTHORIZATION, VARY];
 
 /// The fields that concern only this proxy and the next server (RFC 9111 §3.1).
@@ -33,7 +32,7 @@ static OF_PROXY: [HeaderName; 3] =
 static OF_BODY: [HeaderName; 5] =
     [CONTENT_LENGTH, CONTENT_TYPE, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE];
 
-/// Removes the fields that end with a connection: `Connection`, the fields that it names, `Transfer-Encoding` and others.
+/// Removes the hop-by-hop headers: `Connection`, the headers that it lists, `Transfer-Encoding` and others.
 ///
 /// Call it for requests and responses before they are sent on. Stored responses do not have these fields.
 ///
@@ -89,14 +88,14 @@ pub(crate) fn add_date(headers: &mut HeaderMap, received: Timestamp) {
 }
 
 impl Stored {
-    /// The fields to send with the stored response: all stored ones, with its age now (RFC 9111 §4).
+    /// Returns the headers to send with this response: the stored headers, with `Age` computed for `now` (RFC 9111 §4).
     pub fn headers_at(&self, now: Timestamp) -> HeaderMap {
         let mut headers = self.headers().clone();
         headers.insert(AGE, self.freshness().age(now).min(LONGEST).as_secs().into());
         headers
     }
 
-    /// The fields to send with a 304 that is made from the stored response: those that describe no body (RFC 9110 §15.4.5).
+    /// Returns the headers for a 304 based on this response, omitting those that describe the body (RFC 9110 §15.4.5).
     pub fn not_modified_headers_at(&self, now: Timestamp) -> HeaderMap {
         let mut headers = self.headers_at(now);
         for name in &OF_BODY {

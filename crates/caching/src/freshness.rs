@@ -34,7 +34,7 @@ const MAX_GUESS_FOR_ERRORS: Duration = Duration::from_mins(1);
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Freshness {
-    /// When the request was sent that fetched or last validated the response.
+    /// When the cache sent the request that fetched or last validated the response.
     pub(crate) requested: Timestamp,
     /// The age in seconds that upstream caches had counted when the response was requested. The
     /// durations below are in seconds too.
@@ -144,7 +144,7 @@ impl Freshness {
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LifetimeSource {
-    /// A field of [`Policy::targeted`].
+    /// A targeted header such as `CDN-Cache-Control`; see [`Policy::targeted`].
     Targeted,
     /// The directive `s-maxage`.
     SMaxAge,
@@ -159,7 +159,7 @@ pub enum LifetimeSource {
 }
 
 impl Policy {
-    /// Where a response with this head gets its lifetime.
+    /// Determines what sets the freshness lifetime of a response with this status and these headers.
     #[doc(hidden)]
     pub fn lifetime_source(&self, status: StatusCode, headers: &HeaderMap) -> LifetimeSource {
         let directives = ResponseDirectives::of(headers, &self.targeted);
@@ -194,7 +194,7 @@ fn age_value(headers: &HeaderMap) -> Duration {
     Duration::from_secs(seconds.unwrap_or_default()).min(LONGEST)
 }
 
-/// The lifetime that the response names (RFC 9111 §4.2.1).
+/// Returns the freshness lifetime given by `s-maxage`, `max-age` or `Expires`, if any (RFC 9111 §4.2.1).
 fn explicit_lifetime(
     headers: &HeaderMap,
     directives: &ResponseDirectives,
@@ -210,7 +210,7 @@ fn explicit_lifetime(
     })
 }
 
-/// The lifetime of a response that names none (RFC 9111 §4.2.2).
+/// Computes the configured or heuristic lifetime for a response without an explicit lifetime (RFC 9111 §4.2.2).
 fn implicit_lifetime(
     policy: &Policy,
     status: StatusCode,
@@ -231,7 +231,7 @@ fn implicit_lifetime(
     })
 }
 
-/// The lifetime that the operator has set for responses that name none.
+/// Returns the configured default lifetime for `status`, if any. It applies to responses without an explicit lifetime.
 pub(crate) fn chosen_lifetime(policy: &Policy, status: StatusCode) -> Option<Duration> {
     match status {
         StatusCode::NOT_FOUND | StatusCode::GONE => policy.not_found_lifetime,
@@ -240,7 +240,7 @@ pub(crate) fn chosen_lifetime(policy: &Policy, status: StatusCode) -> Option<Dur
     }
 }
 
-/// The date in a field, if it has exactly one line and that is a date.
+/// Parses the header `name` as an HTTP date. Returns `None` if the header is absent, repeated or malformed.
 pub(crate) fn date_of(headers: &HeaderMap, name: &HeaderName, now: Timestamp) -> Option<Timestamp> {
     let mut lines = headers.get_all(name).iter().map(HeaderValue::as_bytes);
     let line = lines.next()?;

@@ -10,11 +10,11 @@ use crate::{RequestHead, ResponseHead};
 const SAFE: [&str; 8] =
     ["GET", "HEAD", "OPTIONS", "TRACE", "QUERY", "PROPFIND", "REPORT", "SEARCH"];
 
-/// Most lines that are followed in each of `Location` and `Content-Location`. A valid response has
-/// at most one of each.
+/// Maximum number of `Location` values, and of `Content-Location` values, whose URIs are invalidated. A valid response has at most one of
+/// each.
 const MAX_LOCATIONS: usize = 8;
 
-/// The URIs whose stored responses the origin's answer to a request invalidates, with all their variants.
+/// Returns the URIs to invalidate, with all their variants, after the origin has sent `response` for `request`.
 ///
 /// These are the target and, within the same origin, the URIs in `Location` and `Content-Location`. Remove the responses, or
 /// replace their heads by [`Stored::invalidated`](crate::Stored::invalidated). A response that is being fetched meanwhile must not

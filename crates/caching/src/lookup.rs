@@ -17,9 +17,9 @@ pub enum Lookup<'a, V = Stored> {
     /// Validate this stored response, then send the result: [`Stored::make_conditional`] makes the request, and
     /// [`Policy::reconcile`] takes the answer.
     Validate(&'a V, Forward),
-    /// Ask the origin. Nothing that is stored fits, or the method forbids using it.
+    /// Forward the request to the origin, because no stored response matches or the method cannot be served from a cache.
     Forward(Forward),
-    /// Answer 504: the client wants a stored response or none (RFC 9111 §5.2.1.7).
+    /// Respond with 504, because the request has `only-if-cached` and no stored response is usable (RFC 9111 §5.2.1.7).
     Unavailable,
 }
 
@@ -105,9 +105,8 @@ impl Policy {
         Lookup::Validate(variant, Forward::Stale)
     }
 
-    /// Whether a client may force the validation of a fresh response. Each validation costs the
-    /// origin a request, so their rate is limited. Without a validator, it would cost the whole
-    /// body.
+    /// Whether a client may force revalidation of a fresh response. Revalidations are rate-limited, because each costs an origin request,
+    /// and without a validator a full download.
     fn grants_validation(
         &self,
         request: &RequestDirectives,
@@ -152,7 +151,7 @@ impl Policy {
     }
 }
 
-/// Whether a response that has been stale for this time may be used. A limit of zero allows none, even in the very first moment.
+/// Whether `stale_for` is within `limit`. A zero limit forbids stale responses altogether, even if `stale_for` is zero.
 fn allows(limit: Duration, stale_for: Duration) -> bool {
     !limit.is_zero() && stale_for <= limit
 }

@@ -41,7 +41,7 @@ pub(crate) struct PresentFields {
 }
 
 impl<'a> RequestHead<'a> {
-    /// The head with these parts.
+    /// Creates a request head from its method, target URI and headers.
     ///
     /// `target` is the target URI (RFC 9110 §7.1). Only the storing of `POST` responses and invalidation look at it. If it has no
     /// scheme and host, no absolute URI in a response is taken for one of the same origin.
@@ -60,9 +60,8 @@ impl<'a> RequestHead<'a> {
         Self { method, target, headers, sent: headers, has }
     }
 
-    /// Sets the header fields that are sent to the origin, for a cache that changes the client's.
-    /// The rules for `Vary` and credentials use `sent`. Directives, conditions and ranges still
-    /// come from the client's fields.
+    /// Sets the headers actually sent to the origin, for a cache that rewrites the client's headers. `Vary` and credential checks use
+    /// `sent`. Directives, preconditions and ranges still come from the client's headers.
     #[must_use]
     pub fn sent_as(self, sent: &'a HeaderMap) -> Self {
         Self { sent, ..self }

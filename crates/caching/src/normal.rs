@@ -8,11 +8,11 @@ use http::header::{ACCEPT, ACCEPT_ENCODING, ACCEPT_LANGUAGE};
 
 use crate::structured::{members, split};
 
-/// Most members of a list whose order is ignored. Longer lists are compared in their order, so that
-/// a request cannot make the comparison slow.
+/// Maximum length of a list that is compared regardless of order. Longer lists are compared in order, so that a request cannot make the
+/// comparison slow.
 const MAX_UNORDERED: usize = 16;
 
-/// The differences between values that a field's definition makes insignificant.
+/// The normalisation rules for a header: which differences between two values to ignore.
 #[derive(Debug, Clone, Copy)]
 struct Rules {
     /// Whether the field negotiates content. If so, space around `;` and `=`, case, the weight 1
@@ -70,7 +70,7 @@ fn fill<'a>(list: &mut [&'a [u8]], members: &mut impl Iterator<Item = &'a [u8]>)
     len
 }
 
-/// Appends the normal form of a value, with a line for each member: no field value can hold the byte that ends a line.
+/// Appends the normalised `value` to `to`, one list member per line. This is unambiguous, because header values cannot contain newlines.
 pub(crate) fn write(name: &HeaderName, value: &[u8], to: &mut Vec<u8>) {
     let rules = Rules::of(name);
     let members = rules.members(value);
@@ -95,9 +95,8 @@ fn is_same_member(left: &[u8], right: &[u8], negotiates: bool) -> bool {
     }
 }
 
-/// The normal form of a list member in a content negotiation field: without the space around `;`
-/// and `=` and the weight 1, and with names in lower case. Values of parameters stay, because some
-/// types distinguish case there.
+/// Normalises one list member of an `Accept*` header: removes spaces around `;` and `=`, drops `q=1`, and lowercases names. Parameter
+/// values keep their case, because it matters for some media types.
 fn normal_form(member: &[u8]) -> impl Iterator<Item = u8> {
     split(without_default_weight(member), b';').enumerate().flat_map(move |(index, part)| {
         let semicolon = (index > 0).then_some(b';');

@@ -25,7 +25,7 @@ pub struct ContentRange {
 }
 
 impl ContentRange {
-    /// A range of a representation. `None`: it is empty, or reaches beyond the end.
+    /// Creates a content range. Returns `None` if `bytes` is empty or extends past `complete_len`.
     pub fn new(bytes: Range<u64>, complete_len: u64) -> Option<Self> {
         let valid = bytes.start < bytes.end && bytes.end <= complete_len;
         valid.then_some(Self { start: bytes.start, end: bytes.end, complete_len })
@@ -57,7 +57,7 @@ impl ContentRange {
         self.bytes() == (0..self.complete_len)
     }
 
-    /// The range that a 206 with one part declares. `None`: it is invalid, or does not agree with `Content-Length`.
+    /// Parses the `Content-Range` of a single-part 206. Returns `None` if the header is invalid or contradicts `Content-Length`.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
         let mut lines = headers.get_all(CONTENT_RANGE).iter();
         let range = Self::parse(lines.next()?.as_bytes())?;

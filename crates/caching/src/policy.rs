@@ -29,15 +29,17 @@ pub struct Policy {
     /// Fields that replace `Cache-Control` and `Expires` for this cache, the most important one first (RFC 9213 §2.2).
     /// Default: `CDN-Cache-Control`.
     pub targeted: Vec<HeaderName>,
-    /// Lifetime of a response that names none, in percent of the time since it was last modified (RFC 9111 §4.2.2). Default: 10.
+    /// The heuristic lifetime for responses without an explicit lifetime, as a percentage of the time since `Last-Modified` (RFC 9111
+    /// §4.2.2). Default: 10.
     pub heuristic_percent: u32,
     /// Longest lifetime that follows from `heuristic_percent`. Default: one day.
     pub heuristic_max: Duration,
-    /// Lifetime of a successful response or redirect that names none, instead of the heuristic one. Default: none.
+    /// The lifetime for successful responses and redirects without an explicit lifetime. Default: `None`, which uses the heuristic.
     pub default_lifetime: Option<Duration>,
-    /// Lifetime of a 404 or 410 that names none, instead of the heuristic one, which is a minute at most for errors. Default: none.
+    /// The lifetime for 404 and 410 responses without an explicit lifetime. Default: `None`, which uses the heuristic (at most one minute
+    /// for errors).
     pub not_found_lifetime: Option<Duration>,
-    /// Longest lifetime of a 5xx response, whatever it says itself. Default: 10 seconds.
+    /// Maximum lifetime of a 5xx response, regardless of its headers. Default: 10 seconds.
     pub error_lifetime_max: Duration,
     /// How long a stale response may be used while it is validated, unless the response sets its
     /// own limit (RFC 5861 §3). A change applies to responses that are stored or updated after it.
@@ -47,8 +49,8 @@ pub struct Policy {
     /// 503 or 504, unless the response sets its own limit (RFC 9111 §4.2.4). A change applies to
     /// all stored responses at once. Default: one hour.
     pub stale_if_error: Duration,
-    /// A client can have a fresh response validated if its last validation is at least this long ago. The limit keeps clients
-    /// from sending all their requests to the origin. Default: one second. [`Duration::MAX`] ignores such wishes.
+    /// Minimum time since a fresh response's last validation before a client may force another. This stops clients from sending every
+    /// request to the origin. Default: one second. [`Duration::MAX`] disables client-forced validation.
     pub client_validation_interval: Duration,
     /// Whether the cache keeps `Set-Cookie`. Default: false, so that one client's cookie
     /// is not given to others.

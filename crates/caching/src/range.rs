@@ -5,10 +5,10 @@
 //! (§15.3.7.2), and ranges that merge into one are answered as a single part.
 use std::ops::Range;
 
-/// Most ranges that one request may name.
+/// Maximum number of ranges in one request. With more ranges, the whole object is sent.
 pub const MAX_RANGES: usize = 64;
 
-/// Gaps up to this many bytes cost less to send than the framing of another part.
+/// Ranges separated by at most this many bytes are merged, because sending the gap costs less than another multipart header.
 const MERGE_GAP: u64 = 80;
 
 /// The response to a `Range` header.
@@ -24,7 +24,7 @@ pub enum Decision {
     Unsatisfiable,
 }
 
-/// Decides on a `Range` header's value for an object of `len` bytes.
+/// Evaluates a `Range` header value against an object of `len` bytes.
 ///
 /// A header that cannot be parsed is ignored, as §14.2 demands.
 ///
@@ -124,7 +124,7 @@ fn position(digits: &[u8]) -> Option<Position> {
     Some(Position::At(value))
 }
 
-/// Adds a range, merged with those it overlaps or nearly touches; the merged range takes the place of the earliest of them.
+/// Adds `new` to `ranges`, merging it with any overlapping or nearby ranges. The result takes the list position of the first merged range.
 fn merge(ranges: &mut Vec<Range<u64>>, mut new: Range<u64>) {
     let mut place = None;
     let mut at = 0;

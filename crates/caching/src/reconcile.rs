@@ -17,21 +17,22 @@ pub enum Outcome<'a, V = Stored> {
     /// The stored response is still right: replace its head by [`Stored::updated`], and send it. If it was chosen by
     /// [`offer_variants`](crate::offer_variants), add the new head as a variant with the same body instead.
     Unchanged(&'a V),
-    /// The response carries missing bytes of a stored one, and may be stored: store them, replace the head by [`Stored::updated`].
+    /// The response carries missing bytes of this partially stored response. Store the bytes, and replace the head with
+    /// [`Stored::updated`].
     Extended(&'a V, ContentRange),
     /// The origin failed, and this stored response may be sent instead. Keep it as it is.
     Stale(&'a V),
-    /// Send the response. Store it if [`Policy::store`] allows, in place of the stored ones that fit the request. If it does not,
-    /// [invalidate](Stored::invalidated) the one that was to be validated, since the origin no longer sends it.
+    /// Send the new response. If [`Policy::store`] allows, store it in place of the stored responses that match the request. Otherwise
+    /// [invalidate](Stored::invalidated) the response that was being validated, which the origin no longer serves.
     Replaced,
     /// Send the response, and [invalidate](Stored::invalidated) the stored one, which has changed at the origin.
     Outdated(&'a V),
     /// Send the response, and keep everything that is stored as it is. This includes a 206 that may not be stored, if it carries
     /// exactly the range that the client asked for with `If-Range`.
     Unrelated,
-    /// Send the client's request again without the cache's conditions and range, as if nothing were stored. The origin confirmed a
-    /// response that is not here, or updates have made the stored head too long, or the response carries only some of the bytes
-    /// that the client needs and may not be stored with the others.
+    /// Retry the client's request without the preconditions and range that the cache added. This happens if the origin confirmed a response
+    /// that is not stored, if updates made the stored head too long, or if a partial response neither satisfies the client nor may be
+    /// stored.
     Repeat,
 }
 
@@ -206,7 +207,7 @@ fn is_of_client<V: AsRef<Stored>>(
     tag.is_some_and(|tag| client_tags.any(|client_tag| client_tag.matches(&tag, Comparison::Weak)))
 }
 
-/// Whether a status tells about this request or the state of the server, not about the resource.
+/// Whether `status` describes this particular request or the server's state, rather than the resource.
 fn concerns_the_request(status: StatusCode) -> bool {
     status.is_server_error()
         || matches!(

@@ -11,14 +11,14 @@ use crate::{Stored, Times, Timestamp};
 
 const VERSION: u8 = 1;
 const FIXED_BYTES: usize = 64;
-/// A marker for a time, number of seconds or value that is absent. None of them can be this large.
+/// The sentinel that encodes an absent timestamp. Absent durations and header values likewise use a number too large to be real.
 const NO_TIME: u64 = u64::MAX;
 const NONE: u32 = u32::MAX;
 
 const MUST_VALIDATE: u8 = 1;
 const NEVER_STALE: u8 = 2;
 const IMMUTABLE: u8 = 4;
-/// Flag: the response fits only the request that it was made for.
+/// The flag for `Vary: *` or an equivalent: the response matches no other request.
 const VARIES_BY_ALL: u8 = 8;
 const STRONG_DATE: u8 = 16;
 const CREDENTIALS: u8 = 32;
@@ -26,7 +26,7 @@ const HTTP: u8 = 64;
 const HTTPS: u8 = 128;
 
 impl Stored {
-    /// The head as bytes, to be kept beside the body. They take about as much space as the fields of the response.
+    /// Serialises the head for storage next to the body. The result is about the size of the response headers.
     pub fn to_bytes(&self) -> Vec<u8> {
         let times = self.times();
         let freshness = self.freshness();
@@ -67,7 +67,8 @@ impl Stored {
         bytes
     }
 
-    /// Reads the bytes that [`to_bytes`](Self::to_bytes) wrote. `None`: they are no whole head, or a later version wrote them.
+    /// Deserialises the output of [`to_bytes`](Self::to_bytes). Returns `None` if the input is truncated or invalid, or has a newer format
+    /// version.
     ///
     /// Other damage goes unnoticed, such as a flipped bit in a value. So the caller must keep a checksum with the bytes and verify
     /// it first.
@@ -155,8 +156,7 @@ fn read_field(bytes: &mut Bytes) -> Option<(HeaderName, Option<HeaderValue>)> {
     Some((name, Some(HeaderValue::from_maybe_shared(bytes.split_to(len)).ok()?)))
 }
 
-/// Parses a field name. The usual names are compared as a whole, which costs a fifth of parsing
-/// them byte by byte.
+/// Parses a header name. Common names take a fast path that is about five times cheaper than general parsing.
 fn read_name(name: &[u8]) -> Option<HeaderName> {
     Some(match name {
         _ if name == b"accept-ranges" => header::ACCEPT_RANGES,

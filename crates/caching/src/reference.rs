@@ -12,7 +12,8 @@ pub(crate) fn resolve_same_origin(target: &Uri, reference: &[u8]) -> Option<Uri>
     with_path(target, path_and_query(&resolved))
 }
 
-/// Resolves a reference to any origin, and drops its fragment. Only dot segments and spaces are changed, so signatures stay valid.
+/// Resolves a URI reference against `target`, allowing any origin, and drops the fragment. Otherwise only removes dot segments and
+/// percent-encodes spaces, so signed URLs stay valid.
 #[doc(hidden)]
 pub fn resolve_reference(target: &Uri, reference: &[u8]) -> Option<Uri> {
     let text = std::str::from_utf8(reference).ok()?.trim();

@@ -13,8 +13,8 @@ pub enum NotStored {
     /// The request was neither `GET` nor a `POST` whose response answers later `GET` requests (RFC 9110 §9.3.3).
     #[error("the request method does not allow storing the response")]
     Method,
-    /// The status is 1xx or 304, which are no responses of their own, or 412 or 416, which answer a condition or range of this
-    /// request, or 428, 429, 431 or 511, which must not be stored (RFC 6585 §3 to §6).
+    /// The status code is never cached. 1xx and 304 are not complete responses, 412 and 416 apply only to this request, and RFC 6585 §3 to
+    /// §6 forbids storing 428, 429, 431 and 511.
     #[error("a response with this status code is valid only for this request")]
     Status,
     /// The response has `must-understand`, and the status code is not known (RFC 9111 §5.2.2.3).
@@ -32,8 +32,8 @@ pub enum NotStored {
     /// The request has `Authorization`, and the response does not allow others to share it (RFC 9111 §3.5).
     #[error("the request has Authorization; public in the response would allow storing")]
     Authorization,
-    /// `Vary` holds `*`, so no other request fits (RFC 9111 §4.1). A text that is not a name counts as `*`, and so do more than 32
-    /// names.
+    /// The response has `Vary: *`, so it matches no other request (RFC 9111 §4.1). An invalid header name in `Vary`, or more than 32 names,
+    /// counts as `*`.
     #[error("the response varies by more than header fields")]
     Varies,
     /// Nothing in the response allows storing, and the status code does not imply it.
@@ -56,7 +56,7 @@ pub enum NotStored {
     Stream,
 }
 
-/// The reason for which the request or directives of the response forbid this cache to store any part of the response.
+/// Returns why the request or the response's directives forbid storing any of the response, or `None` if they do not.
 pub(crate) fn forbidden_for(
     request: &RequestHead<'_>,
     status: StatusCode,
@@ -75,7 +75,7 @@ pub(crate) fn forbidden_for(
     }
 }
 
-/// The reason for which directives of the response forbid this cache to store it.
+/// Returns why the response's directives forbid storing it, or `None` if they do not.
 pub(crate) fn forbidden(status: StatusCode, directives: &ResponseDirectives) -> Option<NotStored> {
     if directives.must_understand && !is_understood(status) {
         Some(NotStored::NotUnderstood)

@@ -5,14 +5,14 @@ use http::{HeaderName, HeaderValue};
 use crate::normal;
 use crate::structured::members;
 
-/// Most fields that a response may vary by. Longer lists count as `*`.
+/// Maximum number of header names in `Vary`. A longer list counts as `*`.
 const MAX_NAMES: usize = 32;
 
-/// The fields that `Vary` names, each with the value that the request had. `None`: the response fits no other request, because
-/// `Vary` holds `*` or a text that is not a name.
+/// The headers listed in `Vary`, each with its value in the original request. `None` if `Vary` contains `*` or an invalid name, so that the
+/// response matches no other request.
 pub(crate) type SelectingFields = Option<Box<[(HeaderName, Option<HeaderValue>)]>>;
 
-/// The selecting fields of a request.
+/// Extracts the request's values for the headers listed in the response's `Vary`.
 pub(crate) fn selecting(request: &HeaderMap, response: &HeaderMap) -> SelectingFields {
     let with_value = |name: HeaderName| {
         let value = value_of(request, &name);
@@ -21,7 +21,7 @@ pub(crate) fn selecting(request: &HeaderMap, response: &HeaderMap) -> SelectingF
     Some(names(response)?.into_iter().map(with_value).collect())
 }
 
-/// The names in `Vary`, each once. `None`: the response fits no other request.
+/// Returns the distinct header names in `Vary`, or `None` if `Vary` is `*` or counts as `*`.
 fn names(response: &HeaderMap) -> Option<Vec<HeaderName>> {
     let mut names = Vec::new();
     let listed = response.get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
@@ -56,8 +56,7 @@ fn value_of(request: &HeaderMap, name: &HeaderName) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&lines.collect::<Vec<_>>().join(&b", "[..])).ok()
 }
 
-/// Whether a request has the stored value of a selecting field. A field that was absent must be
-/// absent.
+/// Whether the request's header `name` matches the stored `value`. If `value` is `None`, the header must be absent.
 pub(crate) fn is_equal(
     name: &HeaderName,
     value: Option<&HeaderValue>,

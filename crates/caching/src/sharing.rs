@@ -4,18 +4,20 @@ use http::header::COOKIE;
 
 use crate::{Policy, RequestHead, Stored, Timestamp};
 
-/// How a response comes to a request that did not cause it.
+/// The situation in which a response fetched for one request is reused for another.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Occasion<'a> {
-    /// The request came after the head of the response. [`Policy::look_up`] or [`Policy::may_serve_on_error`] has allowed its age.
+    /// The request arrived after the response head. [`Policy::look_up`] or [`Policy::may_serve_on_error`] has already accepted the
+    /// response's age.
     Later,
     /// The request waited while this other request fetched or validated the response.
     Waited(RequestHead<'a>),
 }
 
 impl Policy {
-    /// Whether a response may answer a request that did not cause it. Ask this on every way by which a response can reach a client.
+    /// Whether `stored`, which was fetched for another request, may be sent in response to `request`. Call this on every code path that
+    /// reuses a response.
     ///
     /// The response must fit the request by `Vary` and by the scheme that the origin was told. Beyond that:
     ///
@@ -84,8 +86,8 @@ impl RequestHead<'_> {
         self.credentials().chain(other.credentials()).all(is_equal)
     }
 
-    /// Whether the origin gets this field from the client. A value that the cache sets for all
-    /// clients does not count, because it identifies no client.
+    /// Whether the client's header `name` is forwarded to the origin unchanged. A value that the cache sets for all clients does not count,
+    /// because it identifies no client.
     pub(crate) fn passes_on(&self, name: &HeaderName) -> bool {
         self.headers().contains_key(name)
             && self.headers().get_all(name) == self.sent().get_all(name)

@@ -34,8 +34,8 @@ pub struct Stored {
 }
 
 impl Stored {
-    /// Makes the head from its fields and derives its lifetime by this policy. [`from_bytes`](Self::from_bytes) keeps the lifetime
-    /// that was derived when the response was stored.
+    /// Rebuilds a stored head from its status and headers, computing the lifetime with `policy`. In contrast,
+    /// [`from_bytes`](Self::from_bytes) keeps the originally computed lifetime.
     ///
     /// `request` are the fields of the request, as for a [`RequestHead`]. Only those that `Vary` names are
     /// kept.
@@ -88,7 +88,7 @@ impl Stored {
         }
     }
 
-    /// Notes for which request the origin made or confirmed the response.
+    /// Records whether the request that fetched or validated this response had credentials and used HTTPS.
     pub(crate) fn caused_by(self, request: &RequestHead<'_>) -> Self {
         Self {
             had_credentials: request.has_credentials(),
@@ -97,7 +97,7 @@ impl Stored {
         }
     }
 
-    /// The status code. A part of a representation is stored with the status 200 of the whole (RFC 9111 §3.3).
+    /// The status code. A partial (206) response is stored with status 200 (RFC 9111 §3.3).
     pub fn status(&self) -> StatusCode {
         self.status
     }
@@ -108,7 +108,7 @@ impl Stored {
         &self.headers
     }
 
-    /// The fields of the request that `Vary` names. A request to validate the response in the background begins with them.
+    /// The original request's values for the headers listed in `Vary`. Use them as the base of a background revalidation request.
     pub fn selecting(&self) -> HeaderMap {
         let fields = self.selecting.iter().flatten();
         fields.filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect()
@@ -168,7 +168,7 @@ impl Stored {
     }
 }
 
-/// Lets the rules take collections of `Stored`, of `Arc<Stored>` or of the caller's own records.
+/// Lets the caching functions accept slices of `Stored`, `Arc<Stored>` or a caller's wrapper type.
 impl AsRef<Stored> for Stored {
     fn as_ref(&self) -> &Stored {
         self

@@ -18,7 +18,7 @@ use crate::{ContentRange, Policy, RequestHead, ResponseHead, Stored, Times, Time
 pub enum Storable {
     /// The body is the whole representation.
     Whole(Stored),
-    /// The body is only this part of the representation. The head is that of the whole, with its length.
+    /// The body is only this range of the representation. The head describes the full representation, including its length.
     Part(Stored, ContentRange),
 }
 
@@ -115,7 +115,8 @@ impl Policy {
     }
 }
 
-/// Whether the response to a `POST` answers a later `GET` of the same target (RFC 9110 §9.3.3). It must also name its lifetime.
+/// Whether a `POST` response may be reused for a later `GET` of the same URI (RFC 9110 §9.3.3). The caller must also check for an explicit
+/// lifetime.
 fn answers_get(request: &RequestHead<'_>, response: &ResponseHead<'_>) -> bool {
     let location = response.headers.get(CONTENT_LOCATION);
     let location =

@@ -106,8 +106,7 @@ pub fn dictionary(text: &[u8]) -> Option<Vec<(&[u8], Value<'_>)>> {
     Some(members)
 }
 
-/// Most members of a dictionary. RFC 9651 §3.2 requires support for this number. A limit keeps the
-/// search for equal keys short.
+/// Maximum number of dictionary members, which bounds the search for duplicate keys. RFC 9651 §3.2 requires support for this many.
 const MAX_MEMBERS: usize = 1024;
 
 /// The text that is not parsed yet.

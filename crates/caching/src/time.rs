@@ -34,7 +34,7 @@ impl Timestamp {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 
-    /// The time between two times, whichever is later.
+    /// The absolute difference between two timestamps.
     pub(crate) const fn distance(self, other: Self) -> Duration {
         Duration::from_millis(self.0.abs_diff(other.0))
     }
@@ -51,8 +51,7 @@ impl From<SystemTime> for Timestamp {
 /// The times that belong to a stored response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Times {
-    /// When the request was sent that fetched or last validated the response. The age counts from
-    /// this time.
+    /// When the cache sent the request that fetched or last validated the response. The response's age counts from this time.
     pub requested: Timestamp,
     /// When the head of the full response arrived. A validation does not change this time.
     pub received: Timestamp,

@@ -11,12 +11,12 @@ use crate::{Policy, RequestHead, ResponseHead, Stored, Times, Timestamp, vary};
 /// `Content-Range` describes only the new message.
 static NEVER_UPDATED: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_ENCODING, CONTENT_RANGE];
 
-/// Most header lines of the stored and the newer head together. Without a limit, an origin that
-/// adds other names each time could make a head grow forever.
+/// Maximum combined number of header lines in a stored head and its update. Otherwise an origin that sends new header names each time could
+/// grow the head forever.
 const MAX_LINES: usize = 512;
 
 impl Stored {
-    /// Whether the head can take all fields of a newer one.
+    /// Whether the stored headers and `newer` together stay within [`MAX_LINES`].
     pub(crate) fn has_room_for(&self, newer: &HeaderMap) -> bool {
         self.headers().len() + newer.len() <= MAX_LINES
     }

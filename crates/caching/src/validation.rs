@@ -37,8 +37,8 @@ impl Stored {
         }
     }
 
-    /// Makes the fields of a request ask for a part of this response, of which other parts are stored. If the representation has
-    /// changed, the origin answers with all of the new one.
+    /// Sets `Range` and `If-Range` in `headers` to fetch the missing `bytes` of this partially stored response. If the representation has
+    /// changed, the origin sends the new one in full.
     ///
     /// `false`: the range is empty, or the response has no strong `ETag`, so parts cannot be combined (RFC 9111 §3.4). The fields
     /// are unchanged then.
@@ -58,7 +58,7 @@ impl Stored {
     }
 }
 
-/// Most tags that are added to a request, so that servers do not refuse it as too long.
+/// Maximum number of entity tags added to `If-None-Match`, so that servers do not reject the request as too long.
 const MAX_OFFERED: usize = 32;
 
 /// Adds the tags of the first 32 variants to `If-None-Match`, when none of them fits the request. The origin can then choose one
@@ -97,7 +97,7 @@ pub fn offer_variants<V: AsRef<Stored>>(variants: &[V], headers: &mut HeaderMap)
     }
 }
 
-/// Whether the origin may choose a stored response for a request that it does not fit.
+/// Whether the `ETag` of `stored` may be offered in `If-None-Match` for a request that does not match its `Vary` headers.
 ///
 /// Not for another `Accept-Encoding`: some servers give two codings the same strong tag, and others would confirm an uncompressed
 /// response for every client.

@@ -15,12 +15,12 @@ enum Fit {
     /// The response is in the language that the client prefers to all others, or in the coding that
     /// the client would get.
     Negotiated,
-    /// All selecting fields are equal.
+    /// All request headers listed in `Vary` match the stored values.
     Equal,
 }
 
-/// The selecting fields after an update. They stay if the response fits the request anyway; otherwise the response belongs to the
-/// request that it was confirmed for.
+/// Returns the `Vary` request headers to store after a revalidation. Keeps the stored values if `Vary` is unchanged and the response
+/// already matches `request`; otherwise takes the values from `request`.
 pub(crate) fn updated_selecting(
     policy: &Policy,
     stored: &Stored,
@@ -31,8 +31,10 @@ pub(crate) fn updated_selecting(
     if stays { stored.selecting.clone() } else { selecting(request, updated) }
 }
 
-/// A name for the variant that fits a request, given the fields of a response with their `Vary`. `None`: the response fits only
-/// the request that it was made for. `request` are the fields of a [`RequestHead`](crate::RequestHead).
+/// Computes the secondary cache key from the `request` headers that the response's `Vary` lists.
+///
+/// Returns `None` if the response can match no other request, as with `Vary: *`. Pass the headers of a [`RequestHead`](crate::RequestHead)
+/// as `request`.
 ///
 /// Two requests have the same key exactly if all selecting fields are equal. So a store with many variants of one URI can find one
 /// by its key, and a new response replaces the older one with its key. A lookup by key does not find the responses that
@@ -66,7 +68,8 @@ pub fn variant_key(request: &HeaderMap, response: &HeaderMap) -> Option<Vec<u8>>
     Some(key)
 }
 
-/// The fields of a request, with the language that it prefers to all others as its only one. `None`: it prefers none.
+/// Returns a copy of the request headers with `Accept-Language` reduced to the most preferred language. `None` if no single language ranks
+/// highest.
 ///
 /// A store that finds variants by their [`variant_key`] keeps a response with a `Content-Language` under the key for that language
 /// as well. Then it also finds the responses that [`Policy::match_language`] allows.
@@ -157,7 +160,7 @@ fn is_preferred_language(response: &HeaderMap, request: &HeaderMap) -> bool {
     }
 }
 
-/// The language with the highest weight, if no other has the same.
+/// Returns the `Accept-Language` entry with the highest weight, or `None` if there is no entry or a tie.
 fn preferred_language(request: &HeaderMap) -> Option<&[u8]> {
     let lines = request.get_all(ACCEPT_LANGUAGE).iter().flat_map(|line| members(line.as_bytes()));
     let mut best = None;

@@ -36,8 +36,8 @@ pub(crate) trait IoEngine: Send + Sync + 'static {
     /// The backend's name, as `--io` spells it.
     fn name(&self) -> &'static str;
 
-    /// Writes buffers one behind the other. Address and length of each are multiples of 4096. `keep` is dropped once
-    /// the device is done, even if the caller stops waiting for it.
+    /// Writes the buffers consecutively. Each buffer's address and length must be a multiple of 4096. The guard `keep` is dropped when the
+    /// write completes, even if the caller stops waiting.
     fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: IoGuard) -> Completion<()>;
 
     /// Fills a buffer with exactly `len` bytes.

@@ -19,19 +19,18 @@ pub(crate) struct BlockingPool {
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// Limit on the waiting jobs. The callers' own limits (parts for each writer, windows for each reader) keep their
-/// number far below it.
+/// Maximum number of queued jobs. The queue stays far shorter in practice, because each writer and reader limits its own concurrent jobs.
 const MAX_QUEUED: usize = 64 * 1024;
 /// Hints (prefetching) are dropped when this many jobs wait already.
 const MAX_QUEUED_FOR_HINTS: usize = 64;
 
 impl BlockingPool {
-    /// A pool whose threads let others run first.
+    /// Creates a pool of low-priority threads.
     pub(crate) fn new(threads: usize) -> io::Result<Self> {
         Self::with_start(threads, run_after_others)
     }
 
-    /// A pool whose threads call `start` before their first job.
+    /// Creates a pool whose threads call `start` before their first job.
     pub(crate) fn with_start(threads: usize, start: fn()) -> io::Result<Self> {
         let (sender, receiver) = queue::bounded::<Job>(MAX_QUEUED);
         let receiver = Arc::new(receiver);
@@ -58,14 +57,14 @@ impl BlockingPool {
         async move { waiting.await.ok() }
     }
 
-    /// Runs a job if the pool has time for it.
+    /// Queues an optional job, or drops the job if [`MAX_QUEUED_FOR_HINTS`] jobs are already waiting.
     pub(crate) fn try_run(&self, job: impl FnOnce() + Send + 'static) {
         if self.sender.as_ref().is_some_and(|sender| sender.len() < MAX_QUEUED_FOR_HINTS) {
             self.submit(Box::new(job));
         }
     }
 
-    /// Queues a job. A full queue drops it, which notifies its caller.
+    /// Queues a job. If the queue is full, the job is dropped, which closes its result channel.
     fn submit(&self, job: Job) {
         if let Some(sender) = &self.sender {
             drop(sender.try_send(job));

@@ -9,7 +9,7 @@ use straightway_buffer::PooledBuffer;
 use crate::device::{CacheFile, Device};
 use crate::zero_copy::FileRange;
 
-/// The result of the probe, which rewrites space while it is being read.
+/// The result of the startup test that overwrites a file range while the range is being read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RewriteSafety {
     /// Whether reads return bytes that were written with `O_DIRECT`.
@@ -22,8 +22,8 @@ pub(crate) struct RewriteSafety {
 /// a failed test means that all objects are served by copying.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Sends the scratch area by `sendfile`, rewrites it, and then reads the socket. It must return the old bytes, because
-/// new ones would belong to another object. `sendfile` is allowed on this file only then.
+/// Tests whether overwriting the file changes bytes that `sendfile` has already queued. Sends the scratch area to a socket, overwrites the
+/// area, and reads the socket. `sendfile` is safe only if the old bytes arrive; otherwise a client could receive another object's data.
 pub(crate) fn rewrite_hazard(
     file: &CacheFile,
     buffer: &mut PooledBuffer,
@@ -66,7 +66,7 @@ fn queue_by_sendfile(file: &CacheFile, range: FileRange) -> io::Result<(TcpStrea
     Ok((receiver, sent))
 }
 
-/// A connection over loopback: a sender that does not wait, and its receiver.
+/// Opens a loopback connection. Returns the non-blocking sender and the receiver.
 pub(crate) fn socket_pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let sender = TcpStream::connect(listener.local_addr()?)?;

@@ -20,7 +20,7 @@ const STOP: Token = Token(0);
 /// Limit on the events that one system call returns.
 const MOST_EVENTS: usize = 256;
 
-/// A thread that waits for room in sockets. Dropping it ends the thread.
+/// A thread that waits for sockets to become writable. Dropping the `Reactor` stops the thread.
 #[derive(Debug)]
 pub(crate) struct Reactor {
     registry: Registry,
@@ -59,7 +59,7 @@ impl Reactor {
         })
     }
 
-    /// Waits until the socket has room or has failed. Cancel-safe.
+    /// Waits until the socket is writable or has failed. Cancel-safe.
     pub(crate) async fn writable(&self, socket: BorrowedFd<'_>) -> io::Result<()> {
         let ended = || io::Error::other("the thread that waits for sockets has ended");
         let token = self.new_token();

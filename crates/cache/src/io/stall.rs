@@ -3,7 +3,7 @@ use std::cell::Cell;
 
 use crate::sys::residency::{thread_reads, tick_ms};
 
-/// The reads that a thread had caused by a timer tick.
+/// A sample of a thread's disk read counter, with the timer tick in which the sample was taken.
 #[derive(Debug, Clone, Copy)]
 struct Seen {
     tick_ms: u64,
@@ -22,7 +22,8 @@ impl Seen {
     }
 }
 
-/// Makes a call. Also returns whether it lasted past a timer tick while its thread caused a read from a device.
+/// Runs `call`. Returns its result, and `true` if the call waited for the disk: a timer tick passed, and the thread's disk read counter
+/// rose.
 ///
 /// Waits within one tick (1 to 10 ms) are missed. In return, the counters are read at most twice a tick and not for each call.
 pub(crate) fn watched<T>(call: impl FnOnce() -> T) -> (T, bool) {
@@ -37,7 +38,7 @@ pub(crate) fn watched<T>(call: impl FnOnce() -> T) -> (T, bool) {
     (result, stalled)
 }
 
-/// Leaves out the reads that this thread has caused until now, because they were intended.
+/// Resamples this thread's disk read counter, so that the intentional reads made so far are not reported as a stall.
 pub(crate) fn forget() {
     Seen::now(tick_ms());
 }

@@ -26,7 +26,7 @@ pub(crate) struct UringEngine {
 struct Request {
     operation: Operation,
     done: Finish,
-    /// Counts the operation as unfinished. `None` until the kernel has it.
+    /// A guard that counts the operation as in flight. `None` until the operation is submitted to the kernel.
     watched: Option<WatchedOperation>,
 }
 
@@ -36,9 +36,9 @@ enum Finish {
     Read(CompletionSender<PooledBuffer>),
 }
 
-/// Operations in the kernel at once.
+/// Maximum number of operations in flight in the kernel.
 const DEPTH: u32 = 128;
-/// Limit on the requests that wait for a free operation. Each writer and reader has only a few.
+/// Maximum number of requests waiting to be submitted. Each writer and reader has only a few.
 const MAX_WAITING: usize = 64 * 1024;
 
 impl UringEngine {
@@ -161,7 +161,7 @@ fn start(
     }
 }
 
-/// Handles a completion. Starts the rest of a short operation again, and answers the caller of a whole one.
+/// Handles a completion. Resubmits the remainder after a short read or write, and otherwise sends the result to the caller.
 fn go_on(
     ring: &mut Ring,
     file: &CacheFile,

@@ -21,7 +21,7 @@ pub(crate) trait BlobStore: Sync {
 pub(crate) trait ObjectLookup: Sync {
     fn hash(&self, key: &str) -> u64;
 
-    /// Whether the index has an object. It must have it before the object is passed to [`super::KeyIndex::add`].
+    /// Whether the cache's hash index contains the object. Must be true before the object is passed to [`super::KeyIndex::add`].
     fn exists(&self, hash: u64) -> bool;
 
     /// The approximate number of objects.

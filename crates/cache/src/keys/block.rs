@@ -23,15 +23,15 @@ const TWO_BYTES_FROM: usize = 0x80;
 // Every name fits into a block of its own.
 const _: () = assert!(HEAD_BYTES + 2 + 2 + MAX_NAME_BYTES <= BLOCK);
 
-/// Where a block lies: the number of its blob, and its position there.
+/// Encodes a block's address as `(blob << 8) | block`. Each block stores its address, so that a misdirected read is detected.
 pub(super) fn place(blob: u64, block: usize) -> u64 {
     (blob << 8) | block as u64
 }
 
-/// Blocks that are being filled with sorted names.
+/// A builder that packs sorted names (keys and tag entries) into blocks.
 #[derive(Debug, Default)]
 pub(super) struct NameBlocks {
-    /// Full blocks, then the one that is being filled, without its zeros.
+    /// The full blocks, followed by the current block, which is not zero-padded yet.
     bytes: Vec<u8>,
     last: Vec<u8>,
 }
@@ -83,8 +83,8 @@ impl NameBlocks {
         self.bytes.resize(start + BLOCK, 0);
     }
 
-    /// Finishes these blocks and the `tables` that describe them, seals both as the content of `blob`, and returns the
-    /// bytes.
+    /// Finishes these data blocks, appends the lookup blocks in `tables`, and writes each block's header and checksum. Returns the bytes to
+    /// store as `blob`.
     pub(super) fn seal(&mut self, tables: &mut Self, blob: u64) -> &[u8] {
         let counts = [self.count(), tables.count()].map(|n| u8::try_from(n).unwrap_or(u8::MAX));
         self.end_block();
@@ -116,7 +116,8 @@ pub(super) struct BlockCounts {
     pub(super) tables: usize,
 }
 
-/// Checks a block that was read from `place`. Returns its counts, and a reader of its names.
+/// Verifies a block's checksum, and that its stored address equals `place`. Returns the block counts from its header and a reader for its
+/// entries.
 pub(super) fn open(block: &[u8], place: u64) -> io::Result<(BlockCounts, NameReader)> {
     let (counts, used) = parse_head(block, place).map_err(damaged)?;
     Ok((counts, NameReader { at: HEAD_BYTES, end: used }))

@@ -6,7 +6,7 @@ use super::index::KeyIndex;
 use super::state::KeyIndexState;
 
 impl KeyIndex {
-    /// Waits until names are missing. For the thread that collects them. `None`: it is time to stop.
+    /// Blocks the rebuild thread until the key index is missing entries, and then starts a rebuild. Returns `None` on shutdown.
     pub(crate) fn wait_until_missing(&self) -> Option<NameCollection<'_>> {
         let mut state = self.state.lock();
         loop {
@@ -21,7 +21,8 @@ impl KeyIndex {
     }
 }
 
-/// One pass that adds missing names to the key index. It waits for the thread that writes runs, so that memory stays bounded.
+/// One rebuild pass, which adds missing names (keys and tag entries) to the key index. The pass waits for the writer thread, so that memory
+/// use stays bounded.
 #[derive(Debug)]
 pub(crate) struct NameCollection<'a> {
     keys: &'a KeyIndex,
@@ -34,13 +35,13 @@ impl<'a> NameCollection<'a> {
         Self { keys, since, losses }
     }
 
-    /// The first object whose names are missing.
+    /// The sequence number of the first object that may be missing from the key index.
     #[cfg(test)]
     pub(crate) fn since(&self) -> MissingSince {
         self.since
     }
 
-    /// Adds an object's names; `false`: it is time to stop.
+    /// Adds an object's key and tags to the key index. Returns `false` on shutdown.
     #[must_use]
     pub(crate) fn add<'t>(
         &self,
@@ -55,8 +56,8 @@ impl<'a> NameCollection<'a> {
         !state.is_stopped
     }
 
-    /// Ends a collection of all missing names, and allows scans. `false`: names were lost meanwhile, so another
-    /// collection is needed.
+    /// Marks the key index as complete, which enables scans. Returns `false` on shutdown, or if more entries were lost during this pass, so
+    /// that another pass is needed.
     pub(crate) fn finish(self) -> bool {
         let mut state = self.wait_for_room();
         if state.losses != self.losses || state.is_stopped {

@@ -7,7 +7,7 @@ use super::blobs::BlobStore;
 use super::block::{self, BLOCK, NameReader, place};
 use super::run::{SortedRun, blob_of};
 
-/// Limit on the blocks that a cursor reads at once. It begins with one.
+/// Maximum number of blocks that a cursor fetches in one read. The first read fetches one block.
 const MAX_READ_BLOCKS: usize = 16;
 
 /// A position in a run.
@@ -18,7 +18,7 @@ pub(super) struct RunCursor<'a> {
     /// The data block after the current one.
     next_block: usize,
     buffer: Vec<u8>,
-    /// The blocks of the part that the buffer holds.
+    /// The numbers of the blocks in `buffer`, relative to the current part of the run.
     read: Range<usize>,
     /// Where the current block lies in the buffer.
     start: usize,
@@ -28,7 +28,7 @@ pub(super) struct RunCursor<'a> {
 }
 
 impl<'a> RunCursor<'a> {
-    /// A cursor at the first name that is not below `from`.
+    /// Creates a cursor positioned at the first name `>= from`.
     pub(super) fn new(
         blobs: &'a dyn BlobStore,
         run: Arc<SortedRun>,
@@ -59,7 +59,7 @@ impl<'a> RunCursor<'a> {
         &self.run
     }
 
-    /// The current name. `None`: the end.
+    /// The entry under the cursor, or `None` after the last entry.
     pub(super) fn name(&self) -> Option<&[u8]> {
         (!self.at_end).then_some(&self.name)
     }

@@ -5,24 +5,24 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Names that a cursor copies at first, because most searches end there.
+/// Number of names in a cursor's first batch. It is small, because most searches need no more.
 const FIRST_COPIED_NAMES: usize = 2;
-/// Limit on the names that a cursor copies at once. The committer waits for the lock during that time.
+/// Maximum number of names that a cursor copies in one batch. Copying holds a lock that blocks commits.
 const MAX_COPIED_NAMES: usize = 128;
-/// Memory for a name beside its bytes: an allocation's overhead, and its place in the set.
+/// Estimated memory overhead per name: the allocator's bookkeeping and the entry in the set.
 const NAME_OVERHEAD_BYTES: usize = 48;
 
-/// The first object whose names may be missing. Objects are numbered as they are stored
+/// The first object that may be missing from the key index. Objects are numbered in store order
 /// ([`KeyIndex::stored`](super::KeyIndex::stored)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MissingSince {
-    /// The names of any object may be missing.
+    /// Any object may be missing from the key index.
     Ever,
-    /// Only the names of objects that were stored after this many others may be missing.
+    /// `Stored(n)`: the first `n` stored objects are in the key index, and later objects may be missing.
     Stored(u64),
 }
 
-/// A set of names that is not written yet.
+/// The key index's memtable: a sorted set of names (keys and tag entries) that are not on disk yet.
 #[derive(Debug)]
 pub(super) struct FreshNames {
     names: Mutex<Names>,
@@ -36,18 +36,17 @@ struct Names {
 }
 
 impl FreshNames {
-    /// A set for the objects that are stored after the first `since` ones.
+    /// Creates an empty set for the objects with sequence number `since` or higher.
     pub(super) fn new(since: MissingSince) -> Arc<Self> {
         Arc::new(Self { names: Mutex::new(Names { set: BTreeSet::new(), bytes: 0, since }) })
     }
 
-    /// The first object whose names may be in this set.
+    /// The sequence number of the oldest object that may have entries in this set.
     pub(super) fn since(&self) -> MissingSince {
         self.names.lock().since
     }
 
-    /// Adds names of the object `since`, or of a later one. Returns the number of all names in the set, and their size
-    /// in bytes.
+    /// Inserts the names of an object whose sequence number is `since` or higher. Returns the set's new length and its size in bytes.
     pub(super) fn add(
         &self,
         added: impl Iterator<Item = Box<[u8]>>,
@@ -68,14 +67,14 @@ impl FreshNames {
         self.names.lock().set.is_empty()
     }
 
-    /// Copies some names from a bound on.
+    /// Copies up to `count` names in order, starting at `from`.
     fn copy(&self, from: Bound<&[u8]>, count: usize) -> VecDeque<Box<[u8]>> {
         let names = self.names.lock();
         names.set.range::<[u8], _>((from, Bound::Unbounded)).take(count).cloned().collect()
     }
 }
 
-/// A position in a set; names that are added behind it are seen.
+/// A cursor over a [`FreshNames`] set. It copies names in batches, so it also sees names that are inserted after its current batch.
 #[derive(Debug)]
 pub(super) struct FreshCursor {
     fresh: Arc<FreshNames>,
@@ -86,13 +85,13 @@ pub(super) struct FreshCursor {
 }
 
 impl FreshCursor {
-    /// A cursor at the first name that is not below `from`.
+    /// Creates a cursor positioned at the first name `>= from`.
     pub(super) fn new(fresh: Arc<FreshNames>, from: &[u8]) -> Self {
         let names = fresh.copy(Bound::Included(from), FIRST_COPIED_NAMES);
         Self { fresh, names, copied: FIRST_COPIED_NAMES }
     }
 
-    /// The current name. `None`: the end.
+    /// The entry under the cursor, or `None` after the last entry.
     pub(super) fn name(&self) -> Option<&[u8]> {
         self.names.front().map(|name| &**name)
     }

@@ -11,13 +11,14 @@ use super::merge::UnreadableRun;
 use super::state::KeyIndexState;
 use super::{name, plan};
 
-/// Memory that the names of one set take at most.
+/// Maximum size in bytes of one in-memory set of names (keys and tag entries).
 const MAX_FRESH_BYTES: usize = 6 << 20;
 
-/// Counts of stored objects begin above this number. Lower ones are from versions whose runs may lack names without saying so.
+/// The lowest valid value of the stored-object counter. A lower value comes from an older release, whose key index may be silently
+/// incomplete.
 const FIRST_COUNT: u64 = 1 << 62;
 
-/// The names of all objects, in order.
+/// A sorted index of the keys and tags of all objects, for listing and purging by prefix or tag.
 #[derive(Debug)]
 pub(crate) struct KeyIndex {
     pub(super) state: Mutex<KeyIndexState>,
@@ -90,7 +91,7 @@ impl KeyIndex {
         }
     }
 
-    /// Objects stored so far, in this and all earlier starts.
+    /// A counter that increases with each stored object. It continues across clean restarts, and starts at a random value otherwise.
     pub(crate) fn stored(&self) -> u64 {
         self.state.lock().stored
     }
@@ -117,7 +118,7 @@ impl KeyIndex {
         }
     }
 
-    /// Refuses all scans from now on.
+    /// Marks the key index as permanently incomplete, so that all later scans are refused.
     #[cfg(test)]
     pub(crate) fn lose_for_good(&self) {
         self.change(|state| {
@@ -126,12 +127,12 @@ impl KeyIndex {
         });
     }
 
-    /// Ends [`Self::run`] and all collections.
+    /// Stops [`Self::run`] and any rebuild of the key index.
     pub(crate) fn stop(&self) {
         self.change(|state| state.is_stopped = true);
     }
 
-    /// Waits for something to do, at most this long; `false`: it is time to stop.
+    /// Waits for work, with `at_most` as the optional timeout. Returns `false` on shutdown.
     pub(super) fn pause(&self, at_most: Option<Duration>) -> bool {
         let mut state = self.state.lock();
         while !state.is_pending && !state.is_stopped {
@@ -157,7 +158,7 @@ impl KeyIndex {
         result
     }
 
-    /// Removes an unreadable run from use, and has its names collected again. Returns the error.
+    /// Retires an unreadable sorted run and schedules a rebuild of the key index. Returns the read error.
     pub(super) fn give_up(&self, unreadable: UnreadableRun) -> io::Error {
         let UnreadableRun { run, error } = unreadable;
         self.change(|state| {

@@ -17,7 +17,7 @@ const MAGIC: [u8; 8] = *b"SwKeyRun";
 const HEAD_BYTES: usize = 8 + 8 + 4 + 4 + 4;
 const RUN_BYTES: usize = 4 + 4 + 8 + 8;
 const RETIRED_BYTES: usize = 4 + 4;
-/// Retired runs whose blobs may wait for their removal.
+/// Maximum number of retired (obsolete but not yet deleted) runs in the stored list.
 pub(super) const MAX_RETIRED: usize = 2 * MAX_RUNS;
 
 const _: () =
@@ -34,7 +34,7 @@ pub(super) struct ListedRun {
 /// The stored list of runs, from which a restart loads the key index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RunList {
-    /// The first object whose names are missing in the runs.
+    /// The sequence number of the first object that the listed runs may be missing.
     pub(super) since: MissingSince,
     /// The number of the next run. All listed runs have lower ones.
     pub(super) next_run: u32,
@@ -44,7 +44,7 @@ pub(super) struct RunList {
 }
 
 impl RunList {
-    /// Writes both copies.
+    /// Writes the list twice, so that one damaged copy can be tolerated.
     pub(super) fn write(&self, blobs: &dyn BlobStore) -> io::Result<()> {
         let block = self.encode();
         (0..2).try_for_each(|copy| blobs.write(blob_of(0, copy), &block))

@@ -46,7 +46,7 @@ pub(super) struct MergeCursor<'a> {
 }
 
 impl<'a> MergeCursor<'a> {
-    /// A walk from the first name that is not below `from`.
+    /// Creates a cursor positioned at the first name `>= from`.
     pub(super) fn new(
         blobs: &'a dyn BlobStore,
         runs: &[Arc<SortedRun>],
@@ -65,7 +65,7 @@ impl<'a> MergeCursor<'a> {
         Ok(Self { sources })
     }
 
-    /// Puts the next name into `name`. `false`: the end.
+    /// Copies the next name into `name`. Returns `false` if no names are left.
     pub(super) fn next(&mut self, name: &mut Vec<u8>) -> Result<bool, UnreadableRun> {
         // There are about ten sources. To compare all of them is as fast as to keep them sorted.
         let Some(least) = self.sources.iter().filter_map(Source::name).min() else {

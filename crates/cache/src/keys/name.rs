@@ -11,7 +11,7 @@ use crate::meta::MAX_KEY_BYTES;
 
 const NUL: u8 = 0;
 const HASH_BYTES: usize = 8;
-/// The lowest name of a key. The names of tags are lower.
+/// The lower bound of all key entries in the key index. Tag entries start with NUL, so they sort before this bound.
 pub(super) const FIRST_KEY: &[u8] = &[NUL + 1];
 /// Longest name in bytes.
 pub(super) const MAX_NAME_BYTES: usize = {
@@ -24,7 +24,7 @@ pub(super) fn is_internal(key: &str) -> bool {
     key.as_bytes().first() == Some(&NUL)
 }
 
-/// The common beginning of the names of all objects with this tag. `None`: no purge can name such a tag.
+/// Builds `NUL tag NUL`, the prefix of all key index entries for `tag`. Returns `None` if the tag is empty or contains NUL.
 pub(super) fn tag_prefix(tag: &str) -> Option<Vec<u8>> {
     if tag.is_empty() || tag.as_bytes().contains(&NUL) {
         return None;
@@ -36,7 +36,7 @@ pub(super) fn tag_prefix(tag: &str) -> Option<Vec<u8>> {
     Some(prefix)
 }
 
-/// The name for a tag of the object whose key has this hash.
+/// Builds the key index entry `NUL tag NUL hash`, where `hash` is the tagged object's key hash. Returns `None` for an invalid tag.
 pub(super) fn of_tag(tag: &str, hash: u64) -> Option<Vec<u8>> {
     let mut name = tag_prefix(tag)?;
     name.extend_from_slice(&hash.to_be_bytes());
@@ -47,7 +47,7 @@ pub(super) fn of_tag(tag: &str, hash: u64) -> Option<Vec<u8>> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ParsedName<'a> {
     Key(&'a str),
-    /// The hash of the key of an object that has the tag.
+    /// A tag entry, with the tagged object's key hash.
     Tagged(u64),
 }
 

@@ -1,19 +1,19 @@
 //! Chooses the runs to merge next.
 use super::run::RunSize;
 
-/// Limit on the names in memory before they become a run.
+/// Maximum number of names (keys and tag entries) held in memory before they are written to disk as a sorted run.
 pub(super) const MAX_FRESH_NAMES: usize = 1 << 16;
 /// Runs of similar size that are merged into one.
 const MERGED_RUNS: usize = 8;
-/// Runs that may exist at once. Merging keeps them far below this: seven for each power of eight.
+/// Maximum number of sorted runs. Merging keeps the count far lower: about seven runs per size class.
 pub(super) const MAX_RUNS: usize = 96;
-/// Number of dead and repeated keys that do not justify a merge.
+/// Number of deleted or duplicate keys that are always tolerated, so that a small index is not merged over and over.
 const TOLERATED_NAMES: u64 = 4 * MAX_FRESH_NAMES as u64;
-/// Limit on the names of an object: its key and its tags.
+/// Maximum number of key index entries per object: one for the key and one per tag.
 const NAMES_PER_OBJECT: u64 = 1 + crate::format::extent::MAX_TAGS as u64;
 
-/// Positions of the runs to merge into one. `fruitless`: the number of names that the last merge of all runs left, if it
-/// dropped hardly any; 0 otherwise.
+/// Chooses the runs to merge next, as indices into `sizes`. Returns `None` if no merge is due. If the last full merge removed almost
+/// nothing, `fruitless` is the number of entries it left (otherwise 0), and the next full merge waits for 50% more.
 pub(super) fn next_merge(sizes: &[RunSize], objects: u64, fruitless: u64) -> Option<Vec<usize>> {
     let (keys, names) =
         sizes.iter().fold((0, 0), |(keys, names), size| (keys + size.keys, names + size.names()));
@@ -29,15 +29,14 @@ pub(super) fn next_merge(sizes: &[RunSize], objects: u64, fruitless: u64) -> Opt
     })
 }
 
-/// The size class of a run. Runs of one class differ by less than a factor of eight; a full set in memory lies in the
-/// middle of a class.
+/// Returns a run's size class. Each class spans a factor of eight, and a newly written full set falls in the middle of a class.
 fn class(size: RunSize) -> u32 {
     let smallest = MAX_FRESH_NAMES as u64 / 2;
     (size.names() / smallest).checked_ilog(MERGED_RUNS as u64).map_or(0, |class| class + 1)
 }
 
-/// Whether a merged run has so many tags that most of them must be those of replaced objects. Merging keeps them,
-/// because only the record of an object says which tags it has.
+/// Whether a merged run is so large that most of its tag entries must belong to replaced objects. A merge cannot drop such entries, because
+/// only an object's header lists its current tags.
 pub(super) fn has_stale_tags(size: RunSize, objects: u64) -> bool {
     size.names() > 2 * NAMES_PER_OBJECT * objects + TOLERATED_NAMES
 }

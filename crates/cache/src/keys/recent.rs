@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 use super::blobs::BlobStore;
 use super::block::BLOCK;
 
-/// Limit on the remembered reads. It is enough for the table and the data block at each of a few places.
+/// Maximum number of cached reads. Enough for a few searches, each of which reads one table and one data block.
 const MAX_READS: usize = 8;
-/// Longer reads are not remembered.
+/// Maximum size of a read that is cached.
 const MAX_READ_BYTES: usize = 4 * BLOCK;
 
 /// A small cache of the blocks that searches have read from a run. Commands search for thousands of neighbouring keys,

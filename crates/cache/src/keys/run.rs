@@ -14,10 +14,10 @@ use super::name::ParsedName;
 use super::recent::RecentReads;
 
 const MAX_PART_BLOCKS: usize = MAX_BLOB_BYTES / BLOCK;
-/// Limit on the parts of a run, which then has 16 TiB.
+/// Maximum number of parts in a sorted run. At 1 MiB per part, this allows 16 TiB.
 const MAX_PARTS: usize = 1 << 24;
 
-/// The blob that holds a part.
+/// Returns the number of the blob that stores part `part` of the sorted run `run`.
 pub(super) fn blob_of(run: u32, part: usize) -> u64 {
     (u64::from(run) << 24) | part as u64
 }
@@ -45,7 +45,7 @@ pub(super) struct SortedRun {
     pub(super) recent: RecentReads,
 }
 
-/// A part of a run.
+/// The in-memory summary of one part (a blob of at most 1 MiB) of a sorted run.
 #[derive(Debug)]
 pub(super) struct RunPart {
     pub(super) first: Box<[u8]>,
@@ -73,7 +73,7 @@ impl SortedRun {
         Ok(Self { number, parts: found, size, recent: RecentReads::default() })
     }
 
-    /// The part and the data block with the first name that is not below `from`, or the block before it.
+    /// Finds the `(part, data block)` at which to start scanning for `from`. The first name `>= from` is in that block or the next.
     pub(super) fn search(&self, blobs: &dyn BlobStore, from: &[u8]) -> io::Result<(usize, usize)> {
         let number = self.parts.partition_point(|part| *part.first <= *from).saturating_sub(1);
         let Some(part) = self.parts.get(number) else { return Ok((0, 0)) };
@@ -153,7 +153,7 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Writes the rest. `None`: the run has no names.
+    /// Writes the buffered names and returns the finished run, or `None` if the run is empty.
     pub(super) fn finish(&mut self, blobs: &dyn BlobStore) -> io::Result<Option<SortedRun>> {
         if self.data.count() > 0 {
             self.write_part(blobs)?;
@@ -172,7 +172,7 @@ impl RunWriter {
     }
 }
 
-/// The shortest name that is greater than `before` and not greater than `name`.
+/// Returns the shortest prefix `p` of `name` with `before < p <= name`.
 fn separator<'a>(before: &[u8], name: &'a [u8]) -> &'a [u8] {
     let shared = before.iter().zip(name).take_while(|(a, b)| a == b).count();
     &name[..name.len().min(shared + 1)]

@@ -7,7 +7,7 @@ use super::merge::MergeCursor;
 use super::name::{self, ParsedName};
 
 impl KeyIndex {
-    /// The keys that begin with `prefix` and come after `after`. `None`: names are missing.
+    /// Scans the keys that start with `prefix` and sort after `after`. Returns `None` if the key index is incomplete.
     ///
     /// Reads from the device, so call it on a thread that may block.
     pub(crate) fn with_prefix<'a>(
@@ -22,7 +22,7 @@ impl KeyIndex {
         Some(KeyScan::new(self, self.merge(blobs, from)?, prefix))
     }
 
-    /// The hashes of the keys of all objects with a tag. `None`: names are missing, or no purge can name such a tag.
+    /// Scans the key hashes of all objects with `tag`. Returns `None` if the key index is incomplete or the tag is invalid.
     ///
     /// Reads from the device, so call it on a thread that may block.
     pub(crate) fn with_tag<'a>(
@@ -49,7 +49,7 @@ impl KeyIndex {
     }
 }
 
-/// Names with a common beginning, in order.
+/// An ordered scan of the key index entries with a given prefix.
 struct NameScan<'a> {
     keys: &'a KeyIndex,
     merge: MergeCursor<'a>,
@@ -59,7 +59,7 @@ struct NameScan<'a> {
 }
 
 impl NameScan<'_> {
-    /// The next name; after an error or the end there is none.
+    /// Returns the next entry. Returns `None` at the end, and on every call after an error.
     fn next(&mut self) -> Option<io::Result<ParsedName<'_>>> {
         if self.at_end {
             return None;
@@ -77,7 +77,7 @@ impl NameScan<'_> {
     }
 }
 
-/// Keys with a common prefix, in order. Those of removed objects may be among them, so that each has to be looked up.
+/// An ordered scan of the keys with a given prefix. It may yield keys of removed objects, so the caller must look up each key.
 ///
 /// An error means that keys are missing; the thread that collects keys has been notified.
 pub(crate) struct KeyScan<'a>(NameScan<'a>);

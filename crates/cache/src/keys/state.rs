@@ -10,10 +10,11 @@ use super::fresh::{FreshNames, MissingSince};
 use super::list::{ListedRun, MAX_RETIRED, RunList};
 use super::run::{SortedRun, blob_of};
 
-/// Full sets that may wait to be written. If more are filled meanwhile, their names are dropped and collected again.
+/// Maximum number of full in-memory sets waiting to be written. Further full sets are dropped, and their entries are rebuilt later from the
+/// object headers.
 const MAX_FULL: usize = 2;
-/// Limit on the runs that were begun after the last list was written: one by a merge, and one from each full set when
-/// the cache is closed.
+/// Upper bound on the runs that may be on disk without being in the stored run list: one from a merge, plus one per in-memory set written
+/// at shutdown.
 const UNLISTED_RUNS: u32 = 8;
 
 #[derive(Debug)]
@@ -29,13 +30,13 @@ pub(super) struct KeyIndexState {
     /// The run that a merge is writing. It is listed as retired, because after a crash it is of no use.
     pub(super) merging: Option<RetiredRun>,
     next_run: u32,
-    /// The first object whose names are neither in the runs nor in the sets.
+    /// The first object that may be missing from both the on-disk runs and the in-memory sets. `None` if the key index is complete.
     pub(super) missing: Option<MissingSince>,
-    /// Counts events that caused names to be missing: a collection that began before one is incomplete.
+    /// Number of times that index entries were lost. If this changes during a rebuild, the rebuild is incomplete.
     pub(super) losses: u64,
-    /// Whether the stored list differs from the runs.
+    /// Whether the run list on disk is out of date and must be rewritten.
     pub(super) is_unlisted: bool,
-    /// Whether the list of the last start has been read.
+    /// Whether the run list has been loaded from disk since startup.
     pub(super) is_loaded: bool,
     /// Whether there is work for the thread.
     pub(super) is_pending: bool,
@@ -69,7 +70,8 @@ impl KeyIndexState {
         }
     }
 
-    /// Takes over the runs of the last start. They are complete if they end with the count that the cache was opened with.
+    /// Installs the runs loaded at startup. Marks the index as incomplete unless the runs cover exactly `stored` objects, the count at
+    /// startup.
     pub(super) fn load(&mut self, loaded: LoadedRuns, stored: u64) {
         if loaded.since != MissingSince::Stored(stored) {
             // Counts from before a crash cannot be compared with those after it.
@@ -100,7 +102,7 @@ impl KeyIndexState {
         self.is_pending = true;
     }
 
-    /// Records that names are missing.
+    /// Records that the objects from `since` on may be missing from the key index, which triggers a rebuild.
     pub(super) fn lose(&mut self, since: MissingSince) {
         self.missing = Some(self.missing.map_or(since, |missing| missing.min(since)));
         self.losses += 1;
@@ -146,7 +148,8 @@ impl RetiredRun {
         Self { number: run.number, parts: count(run.parts.len()), readers: Arc::downgrade(run) }
     }
 
-    /// An entry for the run that a merge will write, with an upper bound on its parts.
+    /// Creates the cleanup entry for a merge's output run, so that the output can be deleted after a crash. The part count is an upper
+    /// bound.
     pub(super) fn of_merge(number: u32, inputs: &[Arc<SortedRun>]) -> Self {
         let parts: usize = inputs.iter().map(|run| run.parts.len()).sum();
         // Its blocks may be only half as full as those of the inputs.
@@ -157,14 +160,14 @@ impl RetiredRun {
         Self { number, parts, readers: Weak::new() }
     }
 
-    /// Removes the blobs; one that does not exist was removed earlier.
+    /// Deletes the run's blobs, ignoring blobs that are already gone.
     pub(super) fn remove(&self, blobs: &dyn BlobStore) -> io::Result<()> {
         (0..self.parts as usize)
             .try_for_each(|part| blobs.remove(blob_of(self.number, part)).map(|_| ()))
     }
 }
 
-/// The runs that an earlier start left.
+/// The sorted runs found on disk at startup.
 #[derive(Debug)]
 pub(super) struct LoadedRuns {
     since: MissingSince,
@@ -174,8 +177,8 @@ pub(super) struct LoadedRuns {
 }
 
 impl LoadedRuns {
-    /// Reads the list and the beginning of each part. Runs that are damaged there are retired, and all names then count
-    /// as missing.
+    /// Loads the run list and the first block of each part of each run. A damaged run is retired, and the whole key index must then be
+    /// rebuilt.
     pub(super) fn read(blobs: &dyn BlobStore) -> Self {
         let list = RunList::read(blobs).unwrap_or_else(|error| {
             tracing::warn!(%error, "the list of key runs is damaged; the keys are collected again");

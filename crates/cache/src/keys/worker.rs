@@ -66,7 +66,7 @@ pub(super) struct KeyIndexWorker<'a> {
     /// Whether a merge dropped the names of removed objects. Those removals must be made durable before the next list is written,
     /// because a crash could otherwise bring back an object that no run names.
     is_unsettled: bool,
-    /// The names that the last merge of all runs left, if it dropped hardly any. See [`next_merge`].
+    /// Number of entries left by the last full merge, if that merge removed almost nothing; otherwise 0. See [`next_merge`].
     fruitless: u64,
 }
 
@@ -80,7 +80,7 @@ struct Merging<'a> {
 }
 
 impl<'a> KeyIndexWorker<'a> {
-    /// Reads the list of runs that the last start left.
+    /// Creates the worker, and loads the run list from disk.
     pub(super) fn start(
         keys: &'a KeyIndex,
         blobs: &'a dyn BlobStore,

@@ -11,7 +11,7 @@ use crate::read::Object;
 use crate::read::ReadSide;
 use crate::read::pin::PinGuard;
 
-/// Walks over the objects in an order of their own; objects stored or removed meanwhile may or may not be seen.
+/// An iterator over the stored objects. Objects stored or removed during the iteration may or may not be returned.
 ///
 /// The order is that of the keys' hashes, so a walk continues after changes to the index and after a restart.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct ObjectIter {
     reads: Arc<ReadSide>,
     /// The first hash that was not visited yet. `None`: the end was reached.
     from: Option<u64>,
-    /// The entries of a shard from the hash `from` on, the next one last.
+    /// The unvisited entries of the current index shard, in descending hash order, so that the next entry is last.
     entries: Vec<(u64, Location)>,
     /// Whether `entries` has all remaining objects, and not only those of a shard.
     listed: bool,
@@ -27,15 +27,14 @@ pub struct ObjectIter {
     read_to: Option<u64>,
 }
 
-/// The low bits of a hash that a cursor leaves out. A cursor is a hash without its last bits, so that programs whose
-/// numbers are floating point can pass it on. The chance that two keys of a cache share all other bits is one in
-/// billions.
+/// Number of low hash bits that a cursor omits: `cursor = hash >> CURSOR_SHIFT`. The remaining 53 bits fit in a double, so any client can
+/// pass a cursor on. The chance that two keys of a cache share these 53 bits is one in billions.
 const CURSOR_SHIFT: u32 = 11;
-/// Limit on the objects that are listed before a walk begins.
+/// Maximum number of matching objects to collect up front from the key index. With more matches, the iterator scans all objects instead.
 const MOST_LISTED: u64 = 50_000;
-/// Descriptions that are read together. They lie all over the file, so one read at a time would cost the latency of the device for each.
+/// Number of object headers to read in one batch. Headers are scattered over the file, so single reads would each pay the device latency.
 const READ_AHEAD: usize = 128;
-/// The cursor of a walk that is over.
+/// The cursor value of a finished iteration.
 const END: u64 = 1 << (64 - CURSOR_SHIFT);
 
 impl ObjectIter {
@@ -44,12 +43,13 @@ impl ObjectIter {
         Self { reads, from, entries: Vec::new(), listed: false, read_to: None }
     }
 
-    /// A walk over the objects whose keys begin with `prefix`, and perhaps others. Blocks.
+    /// Creates an iterator over the objects whose keys start with `prefix`. It may also yield other objects, so the caller must filter.
+    /// Blocks.
     pub(crate) fn with_prefix(listing: &Arc<ListContext>, prefix: &str, cursor: u64) -> Self {
         Self::within(listing, &RuleScope::Prefix(prefix.into()), cursor)
     }
 
-    /// A walk over the objects that a scope covers, and perhaps others. Blocks.
+    /// Creates an iterator over the objects that match `scope`. It may also yield other objects, so the caller must filter. Blocks.
     pub(crate) fn within(listing: &Arc<ListContext>, scope: &RuleScope, cursor: u64) -> Self {
         let mut walk = Self::new(listing.reads.clone(), cursor);
         // If many objects match, a walk over all objects finds them soon enough.
@@ -84,7 +84,8 @@ impl ObjectIter {
         self.peek().map(|(hash, _)| hash)
     }
 
-    /// Looks at the next entry. Returns its object if lists show it, and whether the walk has moved on.
+    /// Examines the next index entry. Returns the object's metadata if the object is visible in listings, and whether the iterator
+    /// advanced.
     pub(crate) async fn step(&mut self) -> (Option<Result<ObjectMeta, CacheError>>, bool) {
         let Some((hash, location)) = self.peek() else { return (None, false) };
         if self.read_to < Some(hash) && unknown(&self.reads, location).is_some() {
@@ -120,14 +121,14 @@ impl ObjectIter {
         }
     }
 
-    /// The next object, pinned, for the threads of the cache.
+    /// Pins and returns the next object. Blocks, so it is meant for the cache's background threads.
     pub(crate) fn next_pinned_blocking(&mut self) -> Option<Result<Object, CacheError>> {
         let (hash, location) = self.peek()?;
         self.pass(hash);
         Some(Object::pin_blocking(&self.reads, hash, location).map(Object::holding))
     }
 
-    /// The next entry. Only [`Self::pass`] moves on.
+    /// Returns the next index entry without advancing. Call [`Self::pass`] to advance.
     fn peek(&mut self) -> Option<(u64, Location)> {
         let index = &self.reads.catalog.index;
         if self.listed {
@@ -166,7 +167,7 @@ impl ObjectIter {
         self.from = hash.checked_add(1);
     }
 
-    /// Brings the descriptions of the next entries into memory. Errors are left to the read of each single one.
+    /// Prefetches the headers of the next entries. Errors are ignored here, and surface when each entry is read.
     async fn read_ahead(&mut self) {
         let next = self.entries[self.entries.len().saturating_sub(READ_AHEAD)..].to_vec();
         self.read_to = next.first().map(|(hash, _)| *hash);
@@ -192,7 +193,8 @@ fn pin(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'
     Some((Version { unit: location.unit(), seq }, PinGuard::new(reads, leader)))
 }
 
-/// Pins an extent if its description is not in memory.
+/// Pins the extent at `location` if its header still has to be read from disk. Returns `None` if the header is cached or the extent is
+/// gone.
 fn unknown(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'_>)> {
     pin(reads, location).filter(|(version, _)| reads.catalog.descriptions.peek(*version).is_none())
 }

@@ -7,7 +7,7 @@ use crate::list::ListContext;
 use crate::list::names::KeyIndexBackend;
 use crate::list::walk::{VisitedHeader, walk, walk_over};
 
-/// Headers that are read in one pass over the file. Their entries take 8 MiB.
+/// Maximum number of headers read in one pass over the file. The index entries for one pass take 8 MiB.
 const READ_TOGETHER: usize = 512 * 1024;
 
 /// Visits the objects under some prefixes with their sizes, for [`crate::RawDiskCache::measure`].
@@ -71,7 +71,8 @@ fn scan(
     read(listing, &mut unread, &mut visit)
 }
 
-/// Visits these entries with their headers, and empties the list.
+/// Reads the header of each entry, passes its key, size and attributes to `visit`, and clears `entries`. Returns `false` if some headers
+/// could not be read.
 fn read(
     listing: &ListContext,
     entries: &mut Vec<(u64, Location)>,

@@ -13,7 +13,7 @@ use crate::state::catalog::Catalog;
 
 use crate::write::WriteSide;
 
-/// The sorted keys, with the parts of the cache that store their runs and find missing names.
+/// The state needed to list objects: the sorted key index, and the cache components that store and rebuild that index.
 #[derive(Debug)]
 pub(crate) struct ListContext {
     pub(crate) keys: Arc<KeyIndex>,

@@ -47,12 +47,12 @@ impl ObjectLookup for KeyIndexBackend<'_> {
     }
 }
 
-/// The thread that writes and merges runs. Returns after the keys are stopped.
+/// Runs the thread that writes and merges the key index's sorted runs. Returns when the key index is stopped.
 pub(crate) fn run(listing: &Arc<ListContext>) {
     listing.keys.run(&KeyIndexBackend(listing), &KeyIndexBackend(listing));
 }
 
-/// The thread that finds missing names. Returns after the keys are stopped.
+/// Runs the thread that rebuilds missing key index entries from the object headers. Returns when the key index is stopped.
 pub(crate) fn collect(listing: &Arc<ListContext>) {
     while let Some(collection) = listing.keys.wait_until_missing() {
         let add = |header: &VisitedHeader<'_>| {
@@ -64,7 +64,8 @@ pub(crate) fn collect(listing: &Arc<ListContext>) {
     }
 }
 
-/// At most `at_most` keys of objects that begin with `prefix` and come after `after`, in order. `None`: names are missing. Blocks.
+/// Returns up to `at_most` keys, in order, that start with `prefix` and sort after `after`. Returns `None` if the key index is incomplete.
+/// Blocks.
 pub(crate) fn sorted(
     listing: &Arc<ListContext>,
     prefix: &str,
@@ -85,8 +86,8 @@ pub(crate) fn sorted(
     Some(keys)
 }
 
-/// The hashes of all keys that a scope covers, and perhaps of others. `None`: names are missing, or there are more than
-/// `at_most` hashes. Blocks.
+/// Returns the key hashes of all objects that match `scope`, possibly with false positives. Returns `None` if the key index is incomplete,
+/// the prefix is empty, or there are more than `at_most` hashes. Blocks.
 pub(crate) fn covered(
     listing: &Arc<ListContext>,
     scope: &RuleScope,

@@ -12,18 +12,18 @@ use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::read::{Object, ReadSide};
 use crate::state::disk::Disk;
 
-/// Entries that are sorted together, by their place in the file. They take 32 MiB.
+/// Number of index entries that are sorted by file offset in one batch. A batch takes 32 MiB.
 const SORTED_TOGETHER: usize = 2 << 20;
-/// Entries that are looked at ahead, to read their headers together.
+/// Number of index entries whose headers are prefetched together.
 const AHEAD: usize = 64;
 /// If headers lie closer together than this on average, the bytes between them are read too.
 const DENSE_BYTES: u64 = 16 * 1024;
 /// Bytes that are read at a time where headers lie close together.
 const DENSE_READ_BYTES: usize = 256 * 1024;
 
-/// An object whose header cannot be read is dropped. After this many in a row the disk is at fault, and the walk ends.
+/// Maximum number of consecutive unreadable headers. Each one drops its object, so at this limit the scan assumes a failing disk and stops.
 const MAX_LOST: u32 = 8;
-/// The pause after a failed walk. It keeps the next walk from failing, or dropping further objects, at once.
+/// Delay after a failed header scan, so that a retry does not immediately fail again or drop more objects.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The fields of an object's header that a walk passes to its visitor.
@@ -89,7 +89,7 @@ pub(crate) fn walk_over(
     true
 }
 
-/// Visits an object that was moved since it was listed, or has a long header.
+/// Pins an object and passes its header to `visit`. This is the slow path, for objects that have moved or whose header exceeds one block.
 fn visit_pinned(
     reads: &Arc<ReadSide>,
     hash: u64,
@@ -128,7 +128,7 @@ struct Window<'a> {
 }
 
 impl Window<'_> {
-    /// Whether these headers lie close together. If not, the disk begins to read all of them at once.
+    /// Returns `true` if the headers of `entries` are close enough together for sequential reads. Otherwise starts to prefetch each header.
     fn look_ahead(&self, entries: &[(u64, Location)]) -> bool {
         let offsets = || entries.iter().map(|(_, location)| location.unit() * UNIT_BYTES);
         let span = offsets().next_back().unwrap_or(0) - offsets().next().unwrap_or(0);
@@ -139,8 +139,8 @@ impl Window<'_> {
         is_dense
     }
 
-    /// Calls `visit` with the header of an entry, and returns its result. `None`: the first block at this place is not
-    /// the whole header of this entry.
+    /// Calls `visit` with an entry's header, and returns the result. Returns `None` if the block at `location` does not hold that entry's
+    /// complete header.
     fn visit(
         &mut self,
         hash: u64,

@@ -13,60 +13,64 @@ use super::decide::{self, LONGEST_PAUSE};
 use super::hidden::{BALLAST_PAUSE, HiddenLimit};
 use super::system::{MemoryReading, SystemMemory};
 
-/// The least limit on frames, in bytes, at which the budget's thread may sleep. Under a lower limit, frames may never
-/// be asked for, and so would not wake the thread that raises it.
+/// The monitoring thread may sleep indefinitely only if frames (the RAM cache) may use at least this many bytes. With a lower limit, no
+/// frame might ever be requested, so nothing would wake the thread to raise the limit.
 const USEFUL_BYTES: u64 = 64 << 20;
-/// The memory is read again after frames have claimed this much. The pause between readings allows only for other processes.
+/// Available memory is measured again after frames (the RAM cache) have grown by this many bytes. The regular interval only accounts for
+/// growth of other processes.
 const GROWTH_STEP_BYTES: u64 = 32 << 20;
-/// The pause after a reading has failed.
+/// Delay before retrying a failed measurement of the available memory.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// A byte of a small object costs about this many times as much to read from the disk as a byte of a frame.
+/// How many times more a disk read costs per byte for a small object than for a 2 MiB frame. Used to split memory between the page cache
+/// and frames (the RAM cache).
 const SMALL_READ_WEIGHT: u64 = 32;
 
-/// Decides how much memory frames may take. Shared by the frames, which ask before they take memory, and the thread
-/// that sets their limit.
+/// Decides how much memory frames (the RAM cache) may use. The frame cache asks before it allocates, and a monitoring thread updates the
+/// limit.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBudget {
     system: OnceLock<SystemMemory>,
     state: Mutex<State>,
     woken: Condvar,
-    /// Bytes that are left to the page cache besides the headroom. Misses of small objects raise them, and new frames lower them.
+    /// Bytes reserved for the OS page cache, on top of the free headroom. Grows when small objects miss the page cache, and shrinks when
+    /// frames (the RAM cache) are allocated.
     for_page_cache: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct State {
-    /// The configured limit on the memory of frames, in bytes.
+    /// The configured memory limit for frames (the RAM cache), in bytes.
     setting: u64,
-    /// The estimate from the last reading. `None`: the memory was not read yet.
+    /// The estimate from the last measurement of available memory. `None` before the first measurement.
     estimate: Option<Estimate>,
-    /// Bytes of the frames that were taken since the last reading.
+    /// Bytes allocated for frames (the RAM cache) since available memory was last measured.
     claimed: u64,
     /// The guard against a cgroup limit that the process cannot read. `None`: all limits can be read.
     hidden: Option<HiddenLimit>,
     /// The last [`MemoryReading::is_at_limit`].
     is_at_limit: bool,
-    /// Whether the last reading found no frames, and none was asked for since. The ceiling is then not kept up to date.
+    /// Whether frames (the RAM cache) were unused at the last memory measurement and have not been requested since. The memory limit is not
+    /// updated while this is true.
     is_idle: bool,
     is_woken: bool,
     is_stopped: bool,
 }
 
-/// The memory that the readable limits leave for frames, in bytes.
+/// The memory available to frames (the RAM cache) under the machine's and the visible cgroups' limits, in bytes.
 #[derive(Debug, Clone, Copy)]
 struct Estimate {
     ceiling: u64,
-    /// The bytes that frames may claim without another reading.
+    /// Bytes that may be allocated before available memory must be measured again.
     slack: u64,
 }
 
-/// The limit for frames that follows from a reading of the available memory.
+/// The memory limit for frames (the RAM cache), derived from one measurement of available memory.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FrameAllowance {
     /// The limit of the frames, in bytes.
     pub(crate) limit: u64,
-    /// The time until the next reading. `None`: until a frame is asked for.
+    /// Delay until the next memory measurement. `None` means to wait until a frame is requested.
     pub(crate) pause: Option<Duration>,
 }
 
@@ -81,12 +85,12 @@ impl MemoryBudget {
         self.wake(&mut state);
     }
 
-    /// The configured limit on the memory of frames, in bytes.
+    /// The configured memory limit for frames (the RAM cache), in bytes.
     pub(crate) fn setting(&self) -> u64 {
         self.state.lock().setting
     }
 
-    /// Reads how much memory is available. `resident` returns the bytes that frames take.
+    /// Measures available memory, and returns the new limit for frames (the RAM cache). `resident` returns their current size in bytes.
     pub(crate) fn review(&self, resident: impl Fn() -> u64) -> FrameAllowance {
         let before = resident();
         let reading = self.system().read();
@@ -110,8 +114,8 @@ impl MemoryBudget {
         FrameAllowance { limit, pause }
     }
 
-    /// Asks for a frame of `bytes`, while all take `resident` bytes. Returns the most that they may take, or `None` if memory is so short
-    /// that no frame may even be replaced. Usually no system call, or one if the limit is hidden.
+    /// Requests `bytes` more memory for frames (the RAM cache), which currently use `resident` bytes. Returns the limit on their total
+    /// size, or `None` if memory is too low even to replace a frame. Usually makes no system call, or one if a cgroup limit is unreadable.
     pub(crate) fn claim(&self, resident: u64, bytes: u64) -> Option<u64> {
         let mut state = self.state.lock();
         let is_full = |state: &State| state.hidden.as_ref().is_some_and(HiddenLimit::is_full);
@@ -147,7 +151,8 @@ impl MemoryBudget {
         self.for_page_cache.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Lowers the ceiling if the ballast does not fit, unless a limit that can be read is the reason.
+    /// Probes for an unreadable cgroup limit by refilling the ballast (reclaimable probe memory). Lowers the memory limit if the ballast
+    /// does not fit, unless a visible cgroup limit is the cause.
     fn measure(&self, state: &mut State, resident: u64) {
         let Some(hidden) = state.hidden.as_mut().filter(|_| !state.is_at_limit) else { return };
         let missing = hidden.restore_ballast();
@@ -180,7 +185,7 @@ impl MemoryBudget {
         decide::pause(slack).min(if is_hidden { BALLAST_PAUSE } else { LONGEST_PAUSE })
     }
 
-    /// Waits until the next reading is due. `false`: the cache is closed.
+    /// Waits until the next memory measurement is due. Returns `false` on shutdown.
     pub(crate) fn wait(&self, pause: Option<Duration>) -> bool {
         let mut state = self.state.lock();
         let sleeps = |state: &mut State| !state.is_woken && !state.is_stopped;
@@ -192,7 +197,7 @@ impl MemoryBudget {
         !state.is_stopped
     }
 
-    /// Ends [`Self::wait`] for good.
+    /// Makes the current and all later calls of [`Self::wait`] return `false`.
     pub(crate) fn stop(&self) {
         self.state.lock().is_stopped = true;
         self.woken.notify_all();

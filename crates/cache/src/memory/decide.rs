@@ -3,39 +3,39 @@ use std::time::Duration;
 
 use super::system::MemoryRoom;
 
-/// A cache of up to this size has no frames by default, so that a node without settings stays small.
+/// Up to this cache size, frames (the RAM cache) are disabled by default, so that an unconfigured node uses little memory.
 const SMALL_CACHE_BYTES: u64 = 1 << 30;
 /// How fast another process is assumed to take memory: 4 GiB/s.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const LEAST_HEADROOM_BYTES: u64 = 64 << 20;
-/// Limit on the memory that is left free for other processes. It lasts for the longest pause between readings. More
-/// would only deny frames to a large and busy machine.
+/// Maximum memory left free for other processes. This covers their assumed growth over the longest interval between measurements; more
+/// would only shrink the RAM cache on a large, busy machine.
 const MOST_HEADROOM_BYTES: u64 = 4 << 30;
 
-/// The memory for the frames of `size` bytes of cache where none is given. A cgroup's limit is meant for this process, whereas a machine
-/// may be shared.
+/// Returns the default memory limit for frames (the RAM cache), given a disk cache of `size` bytes. Uses most of a cgroup limit, which is
+/// meant for this process, but only half of a machine's memory, which may be shared.
 pub(crate) fn default_setting(size: u64, machine: u64, group_limit: Option<u64>) -> u64 {
     let max_bytes = group_limit.map_or(machine / 2, |limit| limit.saturating_sub(headroom(limit)));
     if size > SMALL_CACHE_BYTES { size.min(max_bytes) } else { 0 }
 }
 
-/// The most bytes that frames may take, so that the machine and each cgroup keep their headroom. Frames take `resident`
-/// bytes now.
+/// Returns the maximum size of frames (the RAM cache) that leaves the machine and each cgroup their free headroom. `resident` is the
+/// current size in bytes.
 pub(super) fn ceiling(resident: u64, rooms: &[MemoryRoom]) -> u64 {
     let of = |room| resident.saturating_add(available(room)).saturating_sub(headroom(room.limit));
     rooms.iter().map(of).min().unwrap_or(u64::MAX)
 }
 
-/// The bytes that may be taken unnoticed before the next reading. The machine and each cgroup then still have half of
-/// their headroom.
+/// Returns how many bytes can be allocated before the machine or a cgroup is down to half of its free headroom.
 pub(super) fn slack(rooms: &[MemoryRoom]) -> u64 {
     let of = |room| available(room).saturating_sub(headroom(room.limit) / 2);
     rooms.iter().map(of).min().unwrap_or(u64::MAX)
 }
 
-/// The time until the next reading: before a growing process can have taken the slack.
+/// Returns the delay until the next memory measurement: the time that a fast-growing process needs to allocate `slack` bytes, within fixed
+/// bounds.
 pub(super) fn pause(slack: u64) -> Duration {
     Duration::from_millis(slack / GROWTH_BYTES_PER_MS).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
 }

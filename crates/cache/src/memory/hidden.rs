@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 use crate::sys::ballast::Ballast;
 
 const BALLAST_BYTES: usize = 64 << 20;
-/// The time between two looks at the ballast, and the time that frames get to shrink before the next one is tried.
+/// Interval between checks of the ballast (reclaimable probe memory). Also the time that the RAM cache gets to shrink before the ballast is
+/// refilled.
 pub(super) const BALLAST_PAUSE: Duration = Duration::from_millis(100);
-/// The least useful memory for frames, in bytes. Fewer frames are not worth the ballasts that they cost.
+/// Minimum useful size of frames (the RAM cache), in bytes. A smaller size is not worth the cost of probing for the memory limit.
 const LEAST_BYTES: u64 = 16 << 20;
-/// The time in which frames grow from nothing to their largest size so far.
+/// After a cutback, the limit on frames (the RAM cache) grows at a rate that would go from zero to their peak size in this many seconds.
 const REGROWTH_SECONDS: u64 = 256;
 const LEAST_GROWTH_BYTES_PER_SECOND: u64 = 2 << 20;
 
@@ -26,18 +27,19 @@ pub(super) struct HiddenLimit {
     cutback: Option<Cutback>,
 }
 
-/// The reduction of the frames when the cgroup was last found full.
+/// The reduction of the RAM cache's limit that was made when the cgroup was last found full.
 #[derive(Debug, Clone, Copy)]
 struct Cutback {
     at: Instant,
-    /// Bytes that were left to the frames.
+    /// The RAM cache's limit right after the reduction, in bytes.
     left: u64,
-    /// The most bytes that frames have had while the cgroup was full.
+    /// The largest size of the RAM cache at which the cgroup was found full, in bytes.
     peak: u64,
 }
 
 impl Cutback {
-    /// The cutback after `missing` bytes of a ballast have not fitted beside `resident` bytes of frames.
+    /// Computes the reduced limit as `resident - missing - resident / 4`. `resident` is the RAM cache's size, and `missing` is the part of
+    /// the ballast (reclaimable probe memory) that did not fit.
     fn new(last: Option<Self>, resident: u64, missing: u64, at: Instant) -> Self {
         let peak = last.map_or(resident, |last| last.peak.max(resident));
         Self { at, left: resident.saturating_sub(missing + resident / 4), peak }
@@ -51,7 +53,7 @@ impl Cutback {
 }
 
 impl HiddenLimit {
-    /// The most bytes that frames may take.
+    /// The current memory limit for frames (the RAM cache), in bytes. `u64::MAX` if the cgroup was never found full.
     pub(super) fn ceiling(&self) -> u64 {
         self.cutback.map_or(u64::MAX, |cutback| cutback.ceiling(Instant::now()))
     }
@@ -62,12 +64,14 @@ impl HiddenLimit {
             || self.ceiling() == 0
     }
 
-    /// Whether the whole ballast is there, so that the group has that much to spare. Takes a system call.
+    /// Whether the ballast (reclaimable probe memory) is fully resident, which shows that the cgroup has that much to spare. Makes a system
+    /// call.
     pub(super) fn has_ballast(&mut self) -> bool {
         self.ballast.as_mut().is_some_and(|ballast| ballast.resident().ok() == Some(BALLAST_BYTES))
     }
 
-    /// Replaces a ballast that is not whole, unless the group is known to be full. Returns the bytes of it that do not fit.
+    /// Refills the ballast (reclaimable probe memory) if the kernel has reclaimed some of it, unless the cgroup is known to be full.
+    /// Returns the number of bytes that did not fit.
     pub(super) fn restore_ballast(&mut self) -> u64 {
         if self.is_full() || self.has_ballast() {
             return 0;
@@ -78,7 +82,8 @@ impl HiddenLimit {
         if missing() == 0 { 0 } else { missing() }
     }
 
-    /// Lowers the ceiling, because `missing` bytes of the ballast do not fit beside `resident` bytes of frames.
+    /// Lowers the RAM cache's limit, because `missing` bytes of the ballast (reclaimable probe memory) did not fit while the RAM cache used
+    /// `resident` bytes.
     pub(super) fn cut_back(&mut self, resident: u64, missing: u64) {
         let cutback = Cutback::new(self.cutback, resident, missing, Instant::now());
         if self.cutback.replace(cutback).is_none() {
@@ -89,12 +94,12 @@ impl HiddenLimit {
         }
     }
 
-    /// Gives the ballast back, while there are no frames.
+    /// Frees the ballast (reclaimable probe memory), which is not needed while the RAM cache is empty.
     pub(super) fn rest(&mut self) {
         self.ballast = None;
     }
 
-    /// Fills the ballast anew, and returns the bytes of it that fit into the cgroup.
+    /// Refills the ballast (reclaimable probe memory), and returns how many of its bytes stayed resident.
     fn renew(&mut self) -> io::Result<usize> {
         let ballast = match &mut self.ballast {
             Some(ballast) => ballast,

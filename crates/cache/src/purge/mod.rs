@@ -30,7 +30,7 @@ use crate::scope::Purge;
 use crate::state::overdue::PurgeTarget;
 use crate::state::rules::{MAX_RULES, PurgeTally};
 
-/// The parts of the cache that purges and their sweep use.
+/// The cache components used by purges and by the background sweep that removes purged objects.
 #[derive(Debug)]
 pub(crate) struct PurgeContext {
     pub(crate) catalog: Arc<Catalog>,
@@ -50,7 +50,7 @@ pub struct Purged {
 
 /// How long a purge waits for the sweep to count the objects.
 const COUNT_WAIT: Duration = Duration::from_secs(5);
-/// How long a purge waits for the rules of earlier ones to be dropped if there are too many.
+/// How long a purge waits for a free slot when the table of purge rules is full.
 const ROOM_WAIT: Duration = Duration::from_secs(10);
 
 /// Purges objects and counts them, for [`crate::RawDiskCache::purge`].
@@ -92,7 +92,7 @@ fn checked(text: &str) -> Result<Box<str>, CacheError> {
     Ok(text.into())
 }
 
-/// Makes a rule durable and applies it. Waits while there are too many rules.
+/// Persists and applies a purge rule for `scope`. Waits while the rule table is full.
 async fn commit(
     purging: &Arc<PurgeContext>,
     scope: RuleScope,

@@ -5,7 +5,8 @@ use crate::error::CacheError;
 use crate::state::overdue::PurgeTarget;
 use crate::state::rules::MAX_RULES;
 
-/// A removal or a purge under way. It becomes overdue if an error or a cancellation drops this guard before [`Self::decided`].
+/// A guard for a removal or purge in progress. If an error or cancellation drops the guard before [`Self::decided`], the purge becomes
+/// overdue: its objects are hidden, and the purge is retried with each commit.
 pub(super) struct PurgeAttempt<'a> {
     purging: &'a PurgeContext,
     target: Option<PurgeTarget>,
@@ -21,7 +22,7 @@ impl<'a> PurgeAttempt<'a> {
         Self { purging, target: Some(target), covers_uploads: true }
     }
 
-    /// Ends the attempt, after the committer has applied it or has found that its precondition does not hold.
+    /// Disarms the guard. Call it once the removal or purge has been applied, or its precondition has failed.
     pub(super) fn decided(mut self) {
         self.target = None;
     }
@@ -42,7 +43,7 @@ impl Drop for PurgeAttempt<'_> {
     }
 }
 
-/// Runs batches of the committer until no purge is overdue, or until a batch has not lowered their number.
+/// Retries the overdue (failed or cancelled) purges by forcing commits until none is left. Fails if a commit makes no progress.
 pub(crate) async fn settle(purging: &PurgeContext) -> Result<(), CacheError> {
     let rules = &purging.catalog.rules;
     let mut left = rules.count_overdue();
@@ -57,7 +58,8 @@ pub(crate) async fn settle(purging: &PurgeContext) -> Result<(), CacheError> {
     Ok(())
 }
 
-/// Returns once no overdue purge covers an object that is about to be written.
+/// Completes any overdue (failed or cancelled) purges that match `key` or `tags`, so that they cannot remove the object that is about to be
+/// written.
 pub(crate) async fn settle_for(
     purging: &PurgeContext,
     key: &str,

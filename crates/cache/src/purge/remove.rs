@@ -44,7 +44,7 @@ pub(crate) async fn remove_if(
     Ok(live && committed.previous.is_some())
 }
 
-/// Removes the object of a key and ends its uploads. Returns whether lists showed an object.
+/// Removes the object for `key`, and makes the key's running uploads fail. Returns whether an object visible in listings existed.
 pub(super) async fn purge_key(purging: &PurgeContext, key: String) -> Result<bool, CacheError> {
     check_key(&key)?;
     let hash = purging.catalog.hash(&key);

@@ -3,7 +3,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use crate::format::rule::{PurgeRule, RuleScope};
 
-/// The newest generation that purges each prefix and each tag.
+/// A lookup table from each purged prefix and tag to the sequence number (generation) of its latest purge.
 #[derive(Debug, Default)]
 pub(super) struct ScopeIndex<'a> {
     prefixes: HashMap<&'a str, u64>,

@@ -17,7 +17,7 @@ use crate::state::rules::{LiveRule, PurgeRules};
 
 /// Removals that are handed to the committer together.
 const SWEEP_BATCH: usize = 256;
-/// While there is room for more rules, the sweep rests this many times as long as its last walk took.
+/// Throttles full scans for purged objects: the pause after a scan is its duration times this factor, unless the rule table is filling up.
 const REST_FACTOR: u32 = 100;
 
 /// The sweep's thread: returns after [`PurgeRules::stop`].
@@ -38,8 +38,8 @@ pub(crate) fn run(purging: &Arc<PurgeContext>) {
     }
 }
 
-/// Removes and counts the objects of new rules. `false`: some rules need a walk for that, because the sorted keys
-/// are incomplete or name too many objects.
+/// Removes and counts the objects of new purge rules, using the key index. Returns `false` if a rule needs a full scan instead, because the
+/// key index is incomplete or has too many matches.
 fn count_by_names(purging: &Arc<PurgeContext>) -> bool {
     let index = &purging.catalog.index;
     let mut is_counted = true;
@@ -65,7 +65,7 @@ fn count_by_names(purging: &Arc<PurgeContext>) -> bool {
     is_counted
 }
 
-/// Removes all objects that the present rules cover, and ends the rules that can cover no further object.
+/// Scans all objects and removes those that match a purge rule. Then marks as finished the rules that no running upload predates.
 fn remove_by_walk(purging: &Arc<PurgeContext>) {
     let rules = &purging.catalog.rules;
     let provable = rules.provable();
@@ -106,7 +106,7 @@ impl<'a> RemovalBatch<'a> {
         Self { purging, found: Vec::new(), failed: false }
     }
 
-    /// Queues an object for removal if a rule covers it. `false`: it is time to stop.
+    /// Queues an object for removal if it matches a purge rule. Returns `false` on shutdown.
     fn add(&mut self, hash: u64, location: Location) -> bool {
         self.judge(hash, location);
         if self.found.len() >= SWEEP_BATCH {
@@ -127,13 +127,13 @@ impl<'a> RemovalBatch<'a> {
         }
     }
 
-    /// Commits the last batch. Returns whether all objects that were added and are purged have left the index.
+    /// Commits the last batch. Returns `true` if every purged object passed to [`Self::add`] was removed from the index.
     fn finish(mut self) -> bool {
         self.commit();
         !self.failed
     }
 
-    /// Removes the found objects in order with all other changes. One that was moved meanwhile is found again.
+    /// Commits the queued removals, in order with all other index changes. An object that has moved in the meantime is looked up again.
     fn commit(&mut self) {
         let PurgeContext { catalog, committer, .. } = &**self.purging;
         // Each removed large object leaves parts to be removed.

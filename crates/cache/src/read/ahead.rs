@@ -8,12 +8,12 @@ use super::object::Object;
 use crate::error::CacheError;
 use crate::state::description::WINDOW_BYTES;
 
-/// Windows in a run.
+/// Number of windows (1 MiB body ranges) that one read-ahead job reads.
 const RUN_WINDOWS: u64 = 4;
 
 impl Object {
-    /// Starts to read the next runs of `rest`, which the caller is going to send, and returns at once. The result is where they end.
-    /// Pass it as `until` to the next call, and 0 to the first one.
+    /// Starts prefetching the beginning of `rest`, the body range that the caller has yet to send. Does not wait. Returns the offset at
+    /// which the prefetch ends; pass that as `until` to the next call, and 0 to the first.
     ///
     /// Runs that were verified before are skipped unless `is_cold`, because asking for their pages takes a system call.
     #[doc(hidden)]
@@ -33,7 +33,7 @@ impl Object {
         until
     }
 
-    /// Reads and verifies the runs of a range, except those for which `is_done`.
+    /// Reads and verifies `range` in batches of a few MiB, skipping each batch for which `is_done` returns `true`.
     pub(super) async fn prepare_runs(
         &self,
         mut range: Range<u64>,

@@ -1,10 +1,11 @@
 //! [`BadSectors`]: limits the kept objects that failed reads may drop.
 
-/// With more bad sectors than this in a period, a whole area of the disk fails, and it may come back.
+/// Maximum number of read errors per period that are treated as bad sectors. More errors suggest a wider disk failure, which may be
+/// temporary.
 const MAX_BAD_SECTORS: u32 = 16;
 const PERIOD_MS: u64 = 3_600_000;
 
-/// The bad sectors that reads have found on one disk in a period, which begins with the first of them.
+/// Counts the bad sectors found on one disk in the current period. A period starts at its first bad sector.
 #[derive(Debug, Default)]
 pub(super) struct BadSectors {
     count: u32,

@@ -51,15 +51,15 @@ impl Object {
         at..end
     }
 
-    /// A range inside one [`Self::window_at`] as a slice of the mapping, which pins the object. `None`: there is no
-    /// mapping, or the range is longer. As for [`Self::bytes`], reading it reads the file.
+    /// Returns `range` as a slice of the memory-mapped file. The slice pins the object. Returns `None` if the file is not mapped, or if
+    /// `range` is not contiguous in the file; a range within one [`Self::window_at`] always is. The caveats of [`Self::bytes`] apply.
     pub fn slice(&self, range: Range<u64>) -> Option<Bytes> {
         self.lend();
         self.slices()?.slice(range)
     }
 
-    /// The body in the mapping, for callers that need several slices: only this call allocates. `None`: there is no
-    /// mapping.
+    /// Returns a view of the memory-mapped body, from which slices can be taken without further allocations. `None` if the file is not
+    /// mapped.
     pub fn slices(&self) -> Option<Slices> {
         let file = self.0.reads.disk.mapped_file()?.whole()?;
         Some(Slices { object: self.clone(), file: self.pinning(file) })
@@ -100,8 +100,8 @@ impl Object {
         }
     }
 
-    /// Reads a part of the cache file into memory, on a thread that may block. If the part belongs to this object, or to
-    /// a slice from [`Self::bytes`] or [`Self::slice`] of another one, it is verified again.
+    /// Reads the file range `part` into memory on a blocking thread. Verifies the range again if it belongs to this object, or to another
+    /// object that has handed out a slice through [`Self::bytes`] or [`Self::slice`].
     ///
     /// # Errors
     /// As for [`Self::prepare`].
@@ -142,8 +142,8 @@ impl Object {
         if self.len() <= self.reads().verify_ahead { self.verify().await } else { Ok(()) }
     }
 
-    /// Verifies the windows that were not verified since the cache was opened. Returns at once the second time, even if
-    /// the system has dropped the pages. Senders check [`Self::is_in_memory`].
+    /// Verifies the checksums of all body ranges not yet verified since the cache was opened. A second call returns immediately even if the
+    /// OS has evicted the pages, so senders must check [`Self::is_in_memory`].
     pub(crate) async fn verify(&self) -> Result<(), CacheError> {
         match self.divided() {
             Some(divided) if self.is_framed() => self.verify_framed(divided).await,
@@ -172,7 +172,7 @@ impl Object {
         Ok(self.copied(buffer, Reason::SmallRead))
     }
 
-    /// Fills a buffer of the range's length, verified.
+    /// Copies `range` of the body into `buffer`, which must have the same length, and verifies the bytes. Blocks.
     pub(crate) fn fill_blocking(
         &self,
         buffer: &mut [u8],
@@ -227,8 +227,8 @@ impl Object {
         extent.read_blocking(&extent.0.range_at(place).ok_or(CacheError::Closed)?)
     }
 
-    /// Verifies the whole body, in memory or not, on a thread that may block. Ends early when `go_on` returns `false`;
-    /// it is called with the bytes of each window.
+    /// Verifies the whole body, reading from disk if needed. Calls `go_on` with the byte count after each step of up to 1 MiB, and stops
+    /// early if it returns `false`. Blocks.
     pub(crate) fn verify_blocking(
         &self,
         go_on: &mut dyn FnMut(u64) -> bool,

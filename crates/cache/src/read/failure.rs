@@ -7,7 +7,7 @@ use crate::error::CacheError;
 use crate::format::units::BLOCK;
 use crate::read::side::ReadSide;
 
-/// The operation in a [`CacheError::Io`] whose bytes are lost for good.
+/// The `what` text that marks a [`CacheError::Io`] as a bad sector, meaning that the data is permanently lost.
 const READING_BAD_SECTOR: &str = "reading a bad sector";
 
 impl ReadSide {
@@ -39,7 +39,8 @@ impl ReadSide {
         Err(CacheError::Io { what, path: self.disk.path.clone(), source })
     }
 
-    /// Whether an error of a read drops the object. An extent whose key is not known may belong to any keep.
+    /// Whether a read error should remove the object from the cache. Corruption and bad sectors always do. Other I/O errors do only if no
+    /// keep (eviction exemption) covers `key`. If `key` is `None`, any keep is assumed to cover it.
     pub(super) fn drops_object(&self, error: &CacheError, key: Option<&str>) -> bool {
         match (error, key) {
             (CacheError::Corrupt { .. } | CacheError::Io { what: READING_BAD_SECTOR, .. }, _) => {

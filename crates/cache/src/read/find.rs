@@ -15,7 +15,7 @@ use crate::read::side::ReadSide;
 use crate::state::description::Description;
 
 impl Object {
-    /// Gives the object a mark of use, and notes the hit in its segments.
+    /// Records a hit for the eviction policy: increments the object's use counter, and updates the last-hit time of its segments.
     pub(super) fn note_use(&self) {
         let PinnedExtent { reads, description, location, leader, since, hold, .. } = &*self.0;
         reads.catalog.index.touch(description.hash, *location);
@@ -30,7 +30,8 @@ impl Object {
         }
     }
 
-    /// Turns damage into a miss if opening the object would have done so on its first read.
+    /// Converts a corruption or I/O error into a miss (`Ok(None)`) if the object is small enough to be verified when opened, where the same
+    /// error would also be a miss.
     pub(crate) fn or_miss<T>(&self, read: Result<T, CacheError>) -> Result<Option<T>, CacheError> {
         match read {
             Err(CacheError::Corrupt { .. } | CacheError::Io { .. })
@@ -44,8 +45,8 @@ impl Object {
 }
 
 impl ReadSide {
-    /// Finds and pins the live object of a key, or with `expired` also an expired one that its writer keeps. Does not
-    /// count, verify or mark the object as used.
+    /// Finds and pins the object for `key`. If `expired` is true, also finds an expired object stored with `keep_when_expired`. Does not
+    /// update statistics, verify the body or mark the object as used.
     async fn find(
         self: &Arc<Self>,
         key: &str,
@@ -89,12 +90,12 @@ impl ReadSide {
         Ok(self.find(key, true).await?.is_some())
     }
 
-    /// Whether lists show an object with this key.
+    /// Whether `key` has an object that is visible in listings.
     pub(crate) async fn is_listed(self: &Arc<Self>, key: &str) -> Result<bool, CacheError> {
         Ok(self.listed(key).await?.is_some())
     }
 
-    /// The description of a key's object, if lists show it.
+    /// Returns the metadata of the object for `key`, or `None` if no such object is visible in listings.
     pub(crate) async fn listed(
         self: &Arc<Self>,
         key: &str,
@@ -103,7 +104,7 @@ impl ReadSide {
         Ok(found.filter(|description| description.is_listed(self.catalog.clock.now_ms())))
     }
 
-    /// The object of a key at a location, with its parts pinned unless some are missing.
+    /// Opens the object for `key` at `location`. Also pins the parts of a large body, unless some parts are missing.
     async fn find_at(
         self: &Arc<Self>,
         key: &str,
@@ -141,7 +142,7 @@ impl ReadSide {
         Ok(self.find(key, false).await?.map(|object| object.description().clone()))
     }
 
-    /// Whether a key has a live object, which then counts as used.
+    /// Marks the unexpired object for `key` as used. Returns `false` if there is no such object.
     pub(crate) async fn touch(self: &Arc<Self>, key: &str) -> Result<bool, CacheError> {
         let Some(object) = self.find(key, false).await? else { return Ok(false) };
         object.note_use();

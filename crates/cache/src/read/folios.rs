@@ -9,15 +9,15 @@ use super::side::ReadSide;
 use crate::format::units::FOLIO_BYTES;
 use crate::zero_copy::FileRange;
 
-/// From this length on, a body is read in whole folios, although they also hold bytes of its neighbours.
+/// Minimum body length for reading in whole folios (2 MiB page cache units), even though that also reads neighbouring objects.
 pub(super) const LONG_BODY_BYTES: u64 = FOLIO_BYTES / 4;
-/// Shorter bodies are read in folios if the previous cold one lay within this distance, because clients that ask for objects in the
-/// order of storing will want the neighbours too. Concurrent clients keep that order only roughly.
+/// A short body is read in whole folios (2 MiB page cache units) if the previous disk read was within this distance. Clients that read in
+/// store order will want the neighbours too, and concurrent clients follow that order only roughly.
 const NEAR_BYTES: u64 = 4 * FOLIO_BYTES;
 
 impl ReadSide {
-    /// Reads the folios of a part whose header is not known yet, if that pays. Blocks. It comes before the read of the header, because
-    /// one small page keeps the system from making a folio there.
+    /// Prefetches a body part as folios (2 MiB page cache units) if the body is long or close to the previous disk read. Call this before
+    /// reading the part's header, because one cached small page prevents a folio there. Blocks.
     pub(super) fn read_folios_of_part(&self, extent: FileRange, body_len: u64) {
         let previous = self.last_cold_part.swap(extent.offset, Ordering::Relaxed);
         let is_near = (1..=NEAR_BYTES).contains(&previous.abs_diff(extent.offset));
@@ -26,8 +26,8 @@ impl ReadSide {
         }
     }
 
-    /// Reads the folios that a pinned range of the file touches, where that is allowed. Blocks. Returns whether the whole range is
-    /// known to be in memory then.
+    /// Reads a pinned file range as folios (2 MiB page cache units) where possible. Returns `true` if the whole range is then known to be
+    /// in memory. Blocks.
     pub(super) fn read_folios(&self, range: FileRange) -> bool {
         let Some(file) = self.disk.mapped_file().filter(|_| !self.is_memory_short()) else {
             return false;

@@ -16,8 +16,8 @@ use crate::read::side::ReadSide;
 use crate::read::window::index;
 use crate::state::progress::{WriteProgress, WrittenPart};
 
-/// A large body that is still being written. Readers get the bytes that are on the device or in a frame, whether the object is ever
-/// stored or not.
+/// A reader for a large body that is still being written. It returns the bytes that have reached the disk or the RAM cache, even if the
+/// object is never committed.
 ///
 /// Bytes appear in steps of about 1 MiB. A body below 64 KiB is stored in one piece and is not shown here: reading it ends with
 /// [`CacheError::Closed`] when the writer is done.
@@ -37,7 +37,7 @@ pub struct PinnedParts {
 }
 
 impl PinnedParts {
-    /// Whether a store needs the space and these pins are overdue. Drop them then.
+    /// Whether the caller should drop these pins, because they have been held too long and writers are waiting for space.
     pub fn is_revoked(&self) -> bool {
         self.reads.catalog.is_short_of_space() && self.since.elapsed() > OVERDUE
     }
@@ -56,8 +56,8 @@ impl Following {
         Self { reads, progress }
     }
 
-    /// The bytes from `at` on, up to the end of their part; waits for them. `None`: the body ends there. They are a slice of
-    /// the mapping where there is one, and a copy otherwise. Both are verified.
+    /// Waits for the body's bytes at offset `at`, and returns them up to the end of their part (about 1 MiB). Returns `None` at the end of
+    /// the body. The bytes are verified, and are a slice of the memory-mapped file if possible, or else a copy.
     ///
     /// # Errors
     /// [`CacheError::Closed`] if the writer gave up, or has ended and the bytes were evicted. [`CacheError::Corrupt`] or
@@ -74,8 +74,8 @@ impl Following {
         }
     }
 
-    /// As [`Self::read`], but never mapped, and at most `max_len` bytes: for bytes that this program itself reads, such as to encrypt
-    /// them, and for a socket that must not wait for the disk.
+    /// Like [`Self::read`], but returns at most `max_len` bytes, and never memory-mapped ones. Use it when the process itself reads the
+    /// bytes (for example, to encrypt them), or when a socket write must not wait for the disk.
     ///
     /// # Errors
     /// As for [`Self::read`].
@@ -95,7 +95,7 @@ impl Following {
         self.open(part).await?.read(range, Reason::SmallRead).await.map(Some)
     }
 
-    /// The bytes from `at` on, if they are still in the frame that received them.
+    /// Returns up to `max_len` bytes at offset `at`, if they are still in the RAM cache.
     fn in_frame(&self, at: u64, max_len: usize) -> Option<Bytes> {
         let frames = self.reads.disk.frames();
         let window = frames
@@ -127,7 +127,7 @@ impl Following {
         PinnedParts { reads: self.reads.clone(), leaders, since: Instant::now() }
     }
 
-    /// A part as an object, so that it is read and verified like any other.
+    /// Opens a written body part as an [`Object`], so that the usual read and verification code applies.
     async fn open(&self, part: WrittenPart) -> Result<Object, CacheError> {
         let (location, seq, pin) = self.pin(part).ok_or(CacheError::Closed)?;
         let version = Version { unit: location.unit(), seq };

@@ -14,7 +14,7 @@ use crate::frames::{FRAME_WINDOW, FrameCache, LoadTicket, WindowKey, WindowSourc
 use crate::sys::arena::FrameBytes;
 use crate::zero_copy::ReadPath;
 
-/// A window of an object's body.
+/// A range of a body, up to 2 MiB long, that is cached in RAM as one unit.
 #[derive(Debug, Clone)]
 struct BodyWindow {
     divided: DividedBody,
@@ -28,7 +28,7 @@ impl BodyWindow {
         index(self.range.end - self.range.start)
     }
 
-    /// Cuts the first bytes of a range of the body out of the window's `bytes`.
+    /// Returns the start of the body range `range`, up to the end of this window. `bytes` is the window's content.
     fn part_of(&self, bytes: &FrameBytes, range: &Range<u64>) -> Option<FrameBytes> {
         let end = range.end.min(self.range.end);
         bytes.slice(index(range.start - self.range.start)..index(end - self.range.start))
@@ -36,13 +36,13 @@ impl BodyWindow {
 }
 
 impl Object {
-    /// Whether the body is read through frames, so that [`Self::next_bytes`] costs less than a [slice](Self::slice) of the mapping.
+    /// Whether the body is read through the RAM cache. If so, [`Self::next_bytes`] is cheaper than a memory-mapped [slice](Self::slice).
     #[doc(hidden)]
     pub fn is_framed(&self) -> bool {
         self.framed().is_some()
     }
 
-    /// The first bytes of a range, if they can be had from a frame at once.
+    /// Returns a prefix of `range` from the RAM cache, or `None` if that is not possible without waiting.
     #[doc(hidden)]
     pub fn next_bytes_now(&self, range: &Range<u64>) -> Option<Bytes> {
         self.check(range).ok().filter(|()| !range.is_empty())?;
@@ -50,8 +50,8 @@ impl Object {
         self.lend_frame(&window, &window.part_of(&self.frames().peek(window.key)?, range)?)
     }
 
-    /// As [`Self::next_bytes_now`], for a check of new bytes. The read does not count as a use, so they displace no
-    /// frames that clients have read.
+    /// Like [`Self::next_bytes_now`], but does not count as a use. Use it to check newly stored bytes without displacing data that clients
+    /// have read from the RAM cache.
     #[doc(hidden)]
     pub fn peek_bytes(&self, range: &Range<u64>) -> Option<Bytes> {
         self.check(range).ok().filter(|()| !range.is_empty())?;
@@ -59,8 +59,8 @@ impl Object {
         self.frames().lend(&window.part_of(&self.frames().peek(window.key)?, range)?)
     }
 
-    /// The first bytes of a range, verified. They lie in a frame, which user code may read and which pins no space on the disk. Where
-    /// none can be lent, they are a short copy.
+    /// Returns a verified prefix of `range`. The bytes come from the RAM cache, so they are safe to read and pin no disk space. If the RAM
+    /// cache cannot supply them, returns a short copy instead.
     ///
     /// # Errors
     /// As for [`Self::prepare`].
@@ -85,12 +85,12 @@ impl Object {
         Ok(self.hand_out(copy))
     }
 
-    /// How the body is divided, if it is read through frames.
+    /// Returns the body's part layout if the body is read through the RAM cache, and `None` otherwise.
     pub(super) fn framed(&self) -> Option<DividedBody> {
         self.divided().filter(|_| self.frames().is_on() && self.hold().is_some())
     }
 
-    /// As [`Self::read`]. Bytes for a cipher need no copy if they lie in one frame.
+    /// Implements [`Self::read`] through the RAM cache. A read for encryption avoids the copy if `range` is within one 2 MiB frame.
     pub(super) async fn read_framed(
         &self,
         divided: DividedBody,
@@ -122,7 +122,7 @@ impl Object {
         Ok(copy.map_or_else(Bytes::new, |copy| self.hand_out(copy)))
     }
 
-    /// Starts to read the next windows of `rest`, as [`Self::read_ahead`].
+    /// Implements [`Self::read_ahead`] for bodies that are read through the RAM cache.
     pub(super) fn read_windows_ahead(
         &self,
         divided: DividedBody,
@@ -145,7 +145,7 @@ impl Object {
         at.min(rest.end)
     }
 
-    /// Verifies the windows that are not in memory, unless that was done since the cache was opened.
+    /// Verifies the body ranges that are not in the RAM cache, unless the body was already verified since the cache was opened.
     pub(super) async fn verify_framed(&self, divided: DividedBody) -> Result<(), CacheError> {
         let whole = 0..self.len();
         let mut ahead = 0;
@@ -172,7 +172,8 @@ impl Object {
         self.frames().lend(bytes).inspect(|bytes| self.frames().note_read(window.key, bytes.len()))
     }
 
-    /// The first bytes of a range that begins in a window. `None`: they have to be read through the page cache.
+    /// Returns the prefix of `range` that is within `window`, loading the window into the RAM cache if needed. `None` means that the caller
+    /// must read through the page cache instead.
     async fn in_frame(
         &self,
         window: &BodyWindow,
@@ -187,7 +188,7 @@ impl Object {
         Ok(whole.and_then(|whole| window.part_of(&whole, range)))
     }
 
-    /// Reads a window, or waits for the read that is under way.
+    /// Loads `window` from disk into the RAM cache, or waits for a load that is already running.
     async fn load(&self, window: BodyWindow) -> Result<Option<FrameBytes>, CacheError> {
         let ticket = match self.frames().begin_load(window.key) {
             Ok(ticket) => Some(ticket),
@@ -219,14 +220,14 @@ impl Object {
         Ok(Some(space.filled()))
     }
 
-    /// The window that contains the byte `at` of the body.
+    /// Returns the [`BodyWindow`] that contains body offset `at`.
     fn window(&self, divided: DividedBody, at: u64) -> BodyWindow {
         let number = at / FRAME_WINDOW;
         let range = number * FRAME_WINDOW..((number + 1) * FRAME_WINDOW).min(self.len());
         BodyWindow { divided, key: WindowKey { body: divided.body, number }, range }
     }
 
-    /// The bytes of a window, if all of them are in memory.
+    /// Returns the content of `window`, if all of it is in the RAM cache.
     fn whole(&self, window: &BodyWindow) -> Option<FrameBytes> {
         self.frames().peek(window.key)?.slice(0..window.len())
     }

@@ -25,8 +25,8 @@ impl ReadSide {
         (inside && genuine).then(|| Arc::new(Description::from_view(&view, offset, version.unit)))
     }
 
-    /// A few bytes of the file, if they are in the page cache. That is much cheaper than waking another thread.
-    /// `None` also after an error, which the read that may wait then reports.
+    /// Reads `len` bytes at `offset` if they are in the page cache, which is much cheaper than waking an I/O thread. Returns `None`
+    /// otherwise, and also on an I/O error, which the caller's fallback read then reports.
     pub(super) fn read_if_in_memory(
         &self,
         offset: u64,
@@ -47,7 +47,7 @@ impl ReadSide {
         Ok(None)
     }
 
-    /// Reads the description of an extent from the device. `None`: the place has no header of this version.
+    /// Reads and parses an extent's header from disk. Returns `None` if there is no valid header for `version` at its offset.
     pub(crate) async fn load(
         self: &Arc<Self>,
         version: Version,
@@ -78,7 +78,7 @@ impl ReadSide {
         Ok(description.map(|description| self.catalog.descriptions.share(description)))
     }
 
-    /// Repeats a failed read on a thread that can examine the disk.
+    /// Retries a failed header read on a blocking thread, which can also test whether the whole disk is failing.
     async fn load_again(
         self: &Arc<Self>,
         version: Version,

@@ -27,7 +27,7 @@ impl Drop for PartPins {
 }
 
 impl ReadSide {
-    /// Pins all parts of a divided object. `None`: a part is missing.
+    /// Pins all parts of a large body. Returns `None` if a part is missing, or if the body is not stored in parts.
     pub(crate) fn hold(self: &Arc<Self>, description: &Description) -> Option<PartPins> {
         let divided = description.annex.divided?;
         let known = description.places.lock().clone();

@@ -23,7 +23,7 @@ impl Object {
             && len < reads.zero_copy.config().mmap_threshold as u64
     }
 
-    /// The way to send `len` bytes of the body. Whether the peer is on this machine makes no difference.
+    /// Chooses the [`ReadPath`] for sending `len` bytes of the body. `_local` is ignored.
     ///
     /// As [`ZeroCopyManager::choose`](crate::ZeroCopyManager::choose), except that measured costs do not count while memory is
     /// short. The system may drop a page at any time while `writev` copies from the mapping, and the sender then waits for the disk.
@@ -108,7 +108,7 @@ impl Object {
         Ok(self.copied(buffer, reason))
     }
 
-    /// A range of the copy that an earlier reader made.
+    /// Returns `range` from the heap cache of small bodies, or `None` if the body is not cached there.
     fn kept(&self, range: &Range<u64>) -> Option<Bytes> {
         let body = self.0.reads.kept.find(self.version())?;
         let start = usize::try_from(range.start).ok()?;
@@ -123,7 +123,7 @@ impl Object {
         self.0.warm(range)
     }
 
-    /// Fills a buffer of the range's length, verified, on a thread that may block.
+    /// Copies `range` of the body into `buffer`, which must have the same length, and verifies the bytes. Blocks.
     pub(crate) fn fill_inline_blocking(
         &self,
         buffer: &mut [u8],
@@ -138,7 +138,8 @@ impl Object {
         self.fill_from_disk(buffer, range)
     }
 
-    /// As [`Self::fill_inline_blocking`], for a few bytes that no further read follows. Verifies only their chunks, and not their window.
+    /// Like [`Self::fill_inline_blocking`], for a short isolated read. Verifies only the 64 KiB chunks that `range` touches, instead of the
+    /// surrounding 1 MiB.
     pub(crate) fn fill_sparsely_blocking(
         &self,
         buffer: &mut [u8],
@@ -147,8 +148,8 @@ impl Object {
         self.0.copy(buffer, range, WaitPolicy::ForDisk).map(drop)
     }
 
-    /// Fills a buffer with verified bytes, and may wait for the disk. Reads whole windows, because the next read is
-    /// likely to follow this one.
+    /// Fills `buffer` with verified bytes, and may wait for the disk. Reads whole windows (1 MiB body ranges), because the next read is
+    /// likely to be sequential.
     fn fill_from_disk(&self, buffer: &mut [u8], range: &Range<u64>) -> Result<(), CacheError> {
         // Without the page map no window ever counts as warm, and the copy is compared with the checksums anyway.
         if self.0.reads.tracks_pages()
@@ -160,8 +161,8 @@ impl Object {
         self.0.copy(buffer, range, WaitPolicy::ForDisk).map(drop)
     }
 
-    /// Verifies the whole body, in memory or not, on a thread that may block. Ends early when `go_on` returns `false`; it is called
-    /// with the bytes of each window.
+    /// Verifies the whole body, reading from disk if needed. Calls `go_on` with the byte count after each step of up to 1 MiB, and stops
+    /// early if it returns `false`. Blocks.
     pub(crate) fn verify_inline_blocking(
         &self,
         go_on: &mut dyn FnMut(u64) -> bool,

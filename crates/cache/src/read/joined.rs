@@ -11,15 +11,17 @@ use parking_lot::{Mutex, RwLock};
 use crate::sys::joined::JoinedMapping;
 use crate::zero_copy::FileRange;
 
-/// A place in a joined mapping is expressed as its address plus this offset, which is beyond the end of any file.
+/// Tags a [`FileRange`] as a memory range: `offset = BEYOND_FILES + address`. Used for joined mappings (contiguous views of multi-part
+/// bodies). No real file offset is this large.
 const BEYOND_FILES: u64 = 1 << 62;
 
-/// Limit on the parts in mappings that are kept for the next reader.
+/// Maximum total number of parts in the joined mappings (contiguous views of multi-part bodies) that are cached for later readers.
 const KEPT_PARTS: usize = 8 * 1024;
-/// Limit on the parts in joined mappings.
+/// Maximum total number of parts in all joined mappings (contiguous views of multi-part bodies). Each part uses one of the process's
+/// limited memory mappings.
 const MAX_PARTS: usize = 32 * 1024;
 
-/// The joined mappings by address, to find the places in the file for a slice.
+/// The joined mappings (contiguous views of multi-part bodies), indexed by address, so that a slice can be traced back to its file range.
 #[derive(Debug, Default)]
 pub(crate) struct JoinedMaps {
     count: AtomicUsize,
@@ -51,7 +53,7 @@ impl JoinedMaps {
         self.count.store(maps.len(), Ordering::Release);
     }
 
-    /// Where a slice lies, as a range that [`Self::resolve`] understands.
+    /// Encodes the address of `slice` as a range for [`Self::resolve`]. Returns `None` if the slice is in none of these mappings.
     pub(crate) fn locate(&self, slice: &[u8]) -> Option<FileRange> {
         let address = slice.as_ptr() as usize;
         let (joined, at) = self.find(address)?;
@@ -59,7 +61,8 @@ impl JoinedMaps {
         inside.then(|| FileRange { offset: BEYOND_FILES + address as u64, len: slice.len() as u64 })
     }
 
-    /// The place in the file of the first bytes of a range. A range of the file is returned unchanged.
+    /// Translates a range from [`Self::locate`] to the file range of its first contiguous piece. An ordinary file range is returned
+    /// unchanged.
     pub(crate) fn resolve(&self, range: FileRange) -> Option<FileRange> {
         let Some(address) = range.offset.checked_sub(BEYOND_FILES) else { return Some(range) };
         let (joined, at) = self.find(usize::try_from(address).ok()?)?;

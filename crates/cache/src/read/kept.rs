@@ -13,14 +13,14 @@ use quick_cache::sync::Cache;
 
 use crate::meta::Version;
 
-/// Longest body that is copied.
+/// Maximum length of a body in the [`SmallBodyCache`].
 pub(crate) const KEPT_BODY_BYTES: u64 = 16 * 1024;
-/// Memory that the copies may take.
+/// Memory limit of the [`SmallBodyCache`], in bytes.
 const KEPT_BYTES: u64 = 16 << 20;
-/// Memory for a copy beside its bytes: a slot of the map and the allocation's overhead.
+/// Estimated memory overhead per cached body: the map entry and the allocator's bookkeeping.
 const OVERHEAD_BYTES: u64 = 96;
 
-/// Copies of small bodies on the heap. The least used ones make room for others. Takes no memory until the first one.
+/// A heap cache of small bodies, which evicts the least used. Allocates nothing until the first insertion.
 #[derive(Debug, Default)]
 pub(crate) struct SmallBodyCache(OnceLock<Cache<Version, Bytes, ByLength>>);
 

@@ -6,7 +6,7 @@ use super::pin::PinGuard;
 use crate::read::side::ReadSide;
 use crate::state::description::Description;
 
-/// An object that was open before. It holds the description of the object and no pin, so the object may be gone by now.
+/// A handle for reopening an object quickly. It holds the object's metadata but no pin, so the object may have been removed since.
 #[derive(Debug, Clone)]
 pub struct Known(pub(crate) Arc<Description>);
 

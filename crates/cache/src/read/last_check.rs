@@ -23,13 +23,13 @@ thread_local! {
 }
 
 impl ReadSide {
-    /// Notes that a range was found in verified pages a moment ago.
+    /// Records that this thread has just found `range` in memory and verified, so that [`Self::may_send`] can skip a second check.
     pub(super) fn note_sendable(&self, range: FileRange) {
         let cache = std::ptr::from_ref(self).addr();
         LAST.set(Some(PassedCheck { cache, range, ended: Instant::now() }));
     }
 
-    /// As [`Self::is_sendable`], directly before the range is sent.
+    /// Like [`Self::is_sendable`], but reuses this thread's result if it has just checked the same range. Call it right before sending.
     pub(crate) fn may_send(&self, range: FileRange) -> bool {
         let is_this = |check: PassedCheck| {
             (check.cache, check.range) == (std::ptr::from_ref(self).addr(), range)

@@ -10,7 +10,8 @@ use super::side::ReadSide;
 use crate::zero_copy::FileRange;
 
 impl ReadSide {
-    /// The object whose body has this range of the file: the `likely` one, or a lent one.
+    /// Finds the open object whose body contains the file range `range`. Tries `likely` first, then the objects registered by
+    /// [`Object::lend`].
     pub(crate) fn owner_of(&self, likely: Option<&Object>, range: FileRange) -> Option<Object> {
         if let Some(object) = likely.filter(|object| object.owns(range)) {
             return Some(object.clone());
@@ -24,7 +25,8 @@ impl ReadSide {
 }
 
 impl Object {
-    /// Lets the cache find this object by the address of a slice, as long as the slice exists.
+    /// Registers this object, so that the cache can find it from the address of one of its slices. The cache needs that to verify the slice
+    /// again if the OS evicts its pages.
     #[doc(hidden)]
     pub fn lend(&self) {
         if self.0.lent.swap(true, Ordering::Relaxed) {

@@ -28,12 +28,12 @@ pub(super) struct PinnedExtent {
     pub(super) description: Arc<Description>,
     pub(super) location: Location,
     pub(super) leader: u32,
-    /// Whether some of the object's bytes were found damaged or unreadable, or its pin was found overdue.
+    /// Whether readers must stop, because the object is damaged or unreadable, or was pinned too long while writers needed space.
     pub(super) revoked: AtomicBool,
     /// Whether [`Object::lend`] was called.
     pub(super) lent: AtomicBool,
     pub(super) since: Instant,
-    /// Keeps the parts of a divided body where they are.
+    /// Pins that stop the parts of a large body from being overwritten.
     pub(super) hold: Option<PartPins>,
 }
 
@@ -76,8 +76,8 @@ impl Object {
         &self.description().annex.attributes
     }
 
-    /// Whether a store needs the space and this pin is overdue, or the object is damaged. End the response then: the
-    /// answer stays `true`.
+    /// Whether the caller must abort its response and drop this object. True if the object is damaged, or has been pinned too long while
+    /// writers wait for space. Once true, it stays true.
     pub fn is_revoked(&self) -> bool {
         if self.0.reads.catalog.is_short_of_space()
             && self.0.since.elapsed() > OVERDUE
@@ -89,7 +89,8 @@ impl Object {
         self.0.revoked.load(Ordering::Relaxed)
     }
 
-    /// Whether the body is kept and pins only segments of kept objects, so that a store gains nothing from its release.
+    /// Whether a keep (eviction exemption) covers this object, and all of its parts are in segments for kept objects. Unpinning such an
+    /// object would free no space.
     fn lies_among_kept(&self) -> bool {
         let catalog = &self.0.reads.catalog;
         let hold = self.hold().filter(|_| catalog.kept_until(&self.meta().key).is_some());
@@ -107,7 +108,7 @@ impl Object {
         self.0.reads.catalog.drop_found(&self.0.description, self.0.location, why);
     }
 
-    /// Mapped bytes that pin this object.
+    /// Wraps a memory-mapped slice in [`Bytes`] that keep this object pinned.
     pub(crate) fn pinning(&self, slice: impl AsRef<[u8]> + Send + 'static) -> Bytes {
         Bytes::from_owner(MappedBody { slice, _pinned: self.0.clone() })
     }
@@ -145,13 +146,13 @@ impl Object {
         Ok(guard.into_object(description, location, None))
     }
 
-    /// Pins the object of a hash, at `location` or where it was moved since. `None`: there is no readable object. A
-    /// damaged one is dropped from the index.
+    /// Pins the object with key hash `hash`, at `location` or wherever it has moved. Returns `None` if the object is gone or unreadable. A
+    /// damaged object is removed from the index.
     pub(crate) fn pin_latest(reads: &Arc<ReadSide>, hash: u64, location: Location) -> Option<Self> {
         Self::try_pin_latest(reads, hash, location).ok()?
     }
 
-    /// As [`Self::pin_latest`], but an object that stays although it cannot be read now is an error.
+    /// Like [`Self::pin_latest`], but returns an error if the read fails and the object remains in the index.
     pub(crate) fn try_pin_latest(
         reads: &Arc<ReadSide>,
         hash: u64,

@@ -22,7 +22,7 @@ use crate::zero_copy::FileRange;
 type Piece = (u64, Range<u64>);
 
 impl Object {
-    /// The parts that a range touches, each with the touched bytes.
+    /// Splits a body range at part boundaries. Yields each part's number and the range within that part.
     pub(crate) fn pieces(
         &self,
         divided: DividedBody,
@@ -74,7 +74,7 @@ impl Object {
         job.await.ok_or(CacheError::Closed)?
     }
 
-    /// Opens a part as an object, with a description that other readers share. Blocks.
+    /// Opens a body part as an [`Object`], and caches its header for other readers. Blocks.
     fn part_blocking(&self, part: u64) -> Result<Object, CacheError> {
         let (location, _) = self.place(part)?;
         if let Some(description) = self.known_part(part) {
@@ -91,7 +91,7 @@ impl Object {
         self.part_of(shared, location)
     }
 
-    /// Opens a part without caching its description, for a walk that must not displace the descriptions in demand. Blocks.
+    /// Opens a body part without caching its header, so that a background scan does not displace frequently used headers. Blocks.
     fn unshared_part(&self, part: u64) -> Result<Object, CacheError> {
         let (location, version) = self.place(part)?;
         let description = match self.reads().catalog.descriptions.find(version) {
@@ -141,7 +141,7 @@ impl Object {
         Some(FileRange { offset: body + wanted.start, len: wanted.end - wanted.start })
     }
 
-    /// Where a range lies in the file, if it lies in one part.
+    /// Translates a body range to a file range. Returns `None` if the range spans several parts.
     pub(crate) fn place_in_part(
         &self,
         divided: DividedBody,
@@ -315,7 +315,7 @@ impl Object {
     }
 }
 
-/// A joined mapping as the owner of bytes.
+/// Wraps the contiguous mapping of a body's parts, so that the mapping can back a [`Bytes`].
 struct JoinedBytes(Arc<JoinedMapping>);
 
 impl AsRef<[u8]> for JoinedBytes {

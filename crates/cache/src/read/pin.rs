@@ -26,7 +26,7 @@ impl<'a> PinGuard<'a> {
         Self { reads, leader }
     }
 
-    /// Leaves the pin to the caller.
+    /// Consumes the guard without unpinning. The caller must release the pin later.
     pub(super) fn keep(self) -> (Arc<ReadSide>, u32) {
         let pin = (self.reads.clone(), self.leader);
         std::mem::forget(self);

@@ -1,7 +1,7 @@
 //! Detects whether memory is short, so that the system drops pages of the cache file that are in use.
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Memory counts as short for this long after a page was found dropped.
+/// How long memory pressure is assumed to last after the OS was seen to evict a page.
 const LASTS_MS: u64 = 60_000;
 
 /// Remembers when the system last dropped a page in use, which is the sign of short memory.
@@ -18,7 +18,7 @@ impl MemoryPressure {
         self.dropped_ms.store(now_ms.max(1), Ordering::Relaxed);
     }
 
-    /// Whether memory is short. The clock is read only if it ever was.
+    /// Whether there is memory pressure. Calls `now_ms` only if a page eviction was ever recorded.
     pub(crate) fn is_on(&self, now_ms: impl FnOnce() -> u64) -> bool {
         let dropped_ms = self.dropped_ms.load(Ordering::Relaxed);
         dropped_ms != 0 && now_ms().saturating_sub(dropped_ms) < LASTS_MS

@@ -15,19 +15,19 @@ use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 use crate::zero_copy::{FileRange, ZeroCopyManager};
 
-/// Finds and reads objects. It has no way to the journal, so a reader changes nothing that survives a restart.
+/// The state for finding and reading objects. It has no access to the journal, so readers cannot make persistent changes.
 #[derive(Debug)]
 pub(crate) struct ReadSide {
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) zero_copy: ZeroCopyManager,
     pub(crate) joined: JoinedMaps,
-    /// Open objects whose slices may reach a socket without them: see `lent.rs`. Their type is erased, because it names this one.
+    /// The open objects that have handed out memory-mapped slices (see `lent.rs`). Stored as `dyn Any` to avoid a circular import.
     pub(super) lent: Mutex<Vec<Weak<dyn Any + Send + Sync>>>,
     pub(super) kept: SmallBodyCache,
     pub(super) pressure: MemoryPressure,
     pub(super) bad_sectors: Mutex<BadSectors>,
-    /// Where the last part lies whose header was read from the disk: see `folios.rs`.
+    /// File offset of the last body part whose header was read from disk. Used to detect sequential reads (see `folios.rs`).
     pub(super) last_cold_part: AtomicU64,
     /// Objects of up to this many bytes are verified whole when they are opened.
     pub(super) verify_ahead: u64,
@@ -64,7 +64,8 @@ impl ReadSide {
         self.disk.mapped_file().is_none_or(|file| file.is_verified(range))
     }
 
-    /// Whether the cache can tell that mapped bytes are still verified. If not, copies are cheaper.
+    /// Whether the cache can detect that the OS has evicted a verified page. If it cannot, copying is cheaper than serving from the
+    /// mapping.
     pub(crate) fn tracks_pages(&self) -> bool {
         self.disk.mapped_file().is_some_and(CacheFile::tracks_pages)
     }

@@ -9,7 +9,7 @@ use super::object::Object;
 #[derive(Clone)]
 pub struct Slices {
     pub(super) object: Object,
-    /// The whole file. This type returns only bytes of the object.
+    /// The mapping of the whole cache file. Only ranges within the object's body are handed out.
     pub(super) file: Bytes,
 }
 
@@ -21,8 +21,8 @@ impl std::fmt::Debug for Slices {
 }
 
 impl Slices {
-    /// A range inside one [`Object::window_at`]; `None` for a longer one. Does not allocate. Reading the slice reads the
-    /// file, as for [`Object::bytes`].
+    /// Returns `range` of the body without allocating. Returns `None` if the range is out of bounds or not contiguous in the file; a range
+    /// within one [`Object::window_at`] is contiguous. The caveats of [`Object::bytes`] apply.
     pub fn slice(&self, range: Range<u64>) -> Option<Bytes> {
         if range.is_empty() || range.end > self.object.len() {
             return range.is_empty().then(Bytes::new);

@@ -21,10 +21,10 @@ use crate::observe::Removal;
 use crate::state::description::{Description, WINDOW_BYTES};
 use crate::zero_copy::FileRange;
 
-/// Bytes that one call asks the system to read ahead. It finds memory for them first, and on most servers' kernels, a
-/// network thread that wants the processor waits until the call returns.
+/// Maximum size of one read-ahead call. It is small because the kernel allocates the pages during the call, and most server kernels do not
+/// let a network thread preempt that.
 const READ_AHEAD_BYTES: usize = 64 * 1024;
-/// For a body of up to this length, the checksum costs less than asking for its pages.
+/// Up to this body length, recomputing the checksum is cheaper than asking the OS whether the verified pages are still in memory.
 const SHORT_BODY_BYTES: u64 = 16 * 1024;
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
@@ -41,7 +41,7 @@ impl PinnedExtent {
         FileRange { offset: self.description.body + range.start, len: range.end - range.start }
     }
 
-    /// Which range of the body lies in a part of the file, if the part lies in the body.
+    /// Translates the file range `part` to a body range. Returns `None` if `part` is not within this extent's body.
     pub(super) fn range_at(&self, part: FileRange) -> Option<Range<u64>> {
         if self.description.annex.divided.is_some() {
             // The body lies in other extents.
@@ -80,7 +80,8 @@ impl PinnedExtent {
         Ok(true)
     }
 
-    /// Fills a buffer of the range's length with verified bytes. `false`: that needs [`Self::warm`], or a wait that is not allowed.
+    /// Copies `range` into `buffer` and verifies it. Returns `false` if that would need [`Self::warm`] first, or a disk read that `wait`
+    /// forbids.
     pub(super) fn copy(
         &self,
         buffer: &mut [u8],
@@ -109,7 +110,7 @@ impl PinnedExtent {
         self.check_copy(buffer, range, wait)
     }
 
-    /// Compares a copy with the checksums. Chunks of which it has only a part are read whole.
+    /// Verifies `copy` against the per-chunk checksums. A chunk that `copy` covers only partly is read in full.
     fn check_copy(
         &self,
         copy: &[u8],
@@ -139,7 +140,8 @@ impl PinnedExtent {
         Ok(true)
     }
 
-    /// Reads bytes of the body from `start` on, not verified. `false`: some are not in memory.
+    /// Reads the body at offset `start` into `buffer`, without verifying it. Returns `false` if that would need a disk read that `wait`
+    /// forbids.
     fn read(&self, buffer: &mut [u8], start: u64, wait: WaitPolicy) -> Result<bool, CacheError> {
         let device = &self.reads.disk.device;
         let offset = self.description.body + start;
@@ -177,8 +179,8 @@ impl PinnedExtent {
         Ok(())
     }
 
-    /// Reads and verifies every window of the range that is not ready. Runs where blocking is allowed. An I/O error is returned
-    /// here, and does not cause a SIGBUS later.
+    /// Loads and verifies the windows (1 MiB body ranges) of `range` that are not ready to send. Blocks. An I/O error is returned here
+    /// instead of causing a SIGBUS later.
     pub(super) fn warm(&self, range: &Range<u64>) -> Result<(), CacheError> {
         for window in Description::windows(range) {
             let bytes = self.description.window(window);
@@ -209,14 +211,15 @@ impl PinnedExtent {
         Ok(())
     }
 
-    /// Records whether the body shares the block that the packer rewrites. Call it before the body is read and verified.
+    /// Records whether the body ends in the block that the packer (the small-object writer) is still appending to. Such writes evict the
+    /// page, which must not count as memory pressure. Call this before reading and verifying the body.
     fn note_pack_tail(&self) {
         let description = &self.description;
         let mark = self.reads.disk.pack_tail.mark(description.body + description.meta.len);
         description.tail_mark.store(mark.map_or(0, NonZeroU64::get), Ordering::Relaxed);
     }
 
-    /// Takes a missing page for a sign that memory is short, unless the packer has dropped it.
+    /// Records an evicted page as memory pressure, unless a write by the packer (the small-object writer) caused the eviction.
     fn note_dropped(&self) {
         let mark = NonZeroU64::new(self.description.tail_mark.load(Ordering::Relaxed));
         if mark.is_none_or(|mark| !self.reads.disk.pack_tail.is_written_since(mark)) {
@@ -224,7 +227,7 @@ impl PinnedExtent {
         }
     }
 
-    /// Starts to read this window and the next one while the first is verified.
+    /// Starts prefetching up to 2 MiB of the body range `from..end`, so that disk reads overlap with verification.
     fn read_ahead(&self, from: u64, end: u64) {
         let Some(file) = self.reads.disk.device.file() else { return };
         let end = end.min(from + 2 * WINDOW_BYTES);
@@ -239,7 +242,7 @@ impl PinnedExtent {
         }
     }
 
-    /// Reads a window and compares it with its checksums. Blocks.
+    /// Reads the 1 MiB body range with index `window`, and verifies its checksums. Blocks.
     pub(super) fn check_window(&self, window: u64) -> Result<(), CacheError> {
         let bytes = self.description.window(window);
         let mut buffer = self.reads.disk.short_buffer(CHUNK_BYTES)?;
@@ -252,7 +255,7 @@ impl PinnedExtent {
         Ok(())
     }
 
-    /// Blocks if the checksums are not in memory yet.
+    /// Verifies `bytes` against the checksum of chunk number `chunk`. Blocks if the checksums must be loaded first.
     fn check_chunk(&self, chunk: u64, bytes: &[u8]) -> Result<(), CacheError> {
         let sums = match self.description.sums.get() {
             Some(sums) => sums,

@@ -14,10 +14,10 @@ use crate::format::part::DividedBody;
 use crate::format::units::{BLOCK, BLOCK_BYTES, CHUNK_BYTES, UNIT_BYTES, large_extent_len};
 use crate::meta::Version;
 
-/// Memory for the rest of a part: a block for its header, and two for its last bytes with the checksums.
+/// Scratch memory needed per body part: one block for the header, and two for the unaligned tail and the checksums.
 const AROUND_BYTES: usize = 3 * BLOCK;
 
-/// The bytes of one part in a window.
+/// The portion of a read that falls within one body part.
 struct Piece {
     version: Version,
     hash: u64,
@@ -27,7 +27,7 @@ struct Piece {
 }
 
 impl Piece {
-    /// Bytes of the part's body in whole blocks. The others share a block with the checksums.
+    /// The part's body length, rounded down to whole blocks. The remaining bytes share a block with the checksums.
     fn aligned_len(&self) -> usize {
         self.part_len / BLOCK * BLOCK
     }
@@ -39,7 +39,8 @@ impl Piece {
 }
 
 impl Object {
-    /// Fills aligned memory with the verified bytes of a range that begins at a chunk, and ends at one or with the body. Blocks.
+    /// Reads `range` into the aligned buffer `memory`, and verifies it. The range must start at a chunk boundary, and end at a chunk
+    /// boundary or the end of the body. Blocks.
     pub(super) fn read_window(
         &self,
         divided: DividedBody,
@@ -89,7 +90,8 @@ impl Object {
         self.pieces(divided, range).map(piece).collect()
     }
 
-    /// Adds the bytes that were read with the checksums, and compares all with these. `false`: the part is damaged.
+    /// Copies the part's unaligned tail from the scratch buffer `around` into `bytes`, and verifies the checksums. Returns `false` if the
+    /// part is damaged.
     fn complete_and_check(&self, piece: &Piece, bytes: &mut [u8], around: &[u8]) -> bool {
         let (header, end) = around.split_at(BLOCK);
         let (last, trailer) = end.split_at(piece.part_len - piece.aligned_len());
@@ -107,7 +109,7 @@ impl Object {
     }
 }
 
-/// Each piece with its bytes in the window, and its share of the other memory.
+/// Pairs each piece with its slice of the output buffer `memory` and its slice of the scratch buffer `around`.
 fn split<'a>(
     pieces: &'a [Piece],
     mut memory: &'a mut [u8],
@@ -120,7 +122,7 @@ fn split<'a>(
     })
 }
 
-/// Reads into buffers from their offsets, with one call for each run of adjacent ones.
+/// Fills each `(file offset, buffer)` pair. Adjacent file ranges are combined into one vectored read.
 fn read_segments(device: &dyn Device, segments: &mut [(u64, &mut [u8])]) -> io::Result<()> {
     let mut run = Vec::with_capacity(segments.len());
     let mut place = 0..0;
@@ -136,7 +138,7 @@ fn read_segments(device: &dyn Device, segments: &mut [(u64, &mut [u8])]) -> io::
     device.read_direct(&mut run, place.start)
 }
 
-/// An offset in a part or a window, as an index.
+/// Converts an offset to `usize`, saturating on overflow.
 pub(super) fn index(offset: u64) -> usize {
     usize::try_from(offset).unwrap_or(usize::MAX)
 }

@@ -1,7 +1,7 @@
 //! The hashes of each segment's extents, so that freeing a segment needs no walk over the index.
 use std::collections::{BTreeSet, HashMap};
 
-/// The hashes that lead into each segment, and the segments that the eviction policy must look at again.
+/// The key hashes stored in each segment, and the set of changed segments that the eviction policy must re-evaluate.
 #[derive(Debug, Default)]
 pub(crate) struct SegmentContents {
     by_leader: HashMap<u32, SegmentHashes>,
@@ -16,7 +16,7 @@ struct SegmentHashes {
     outdated: usize,
 }
 
-/// Outdated hashes that any list may have, so that a short list is not pruned at each removal.
+/// Number of extra stale hashes that a segment's list may hold, so that a short list is not pruned on every removal.
 const SLACK: usize = 16;
 
 impl SegmentContents {
@@ -52,7 +52,7 @@ impl SegmentContents {
         self.note_changed(leader);
     }
 
-    /// All hashes that lead into a segment. Some may be outdated or repeated.
+    /// The key hashes of the extents in the segment that starts at region `leader`. May include stale and duplicate hashes.
     pub(crate) fn hashes(&self, leader: u32) -> &[u64] {
         self.by_leader.get(&leader).map_or(&[], |listed| &listed.hashes)
     }
@@ -61,7 +61,7 @@ impl SegmentContents {
         self.changed.insert(leader);
     }
 
-    /// The leader of a segment that was opened, freed or changed since this last returned it.
+    /// Pops a segment from the set of opened, freed or changed segments, and returns its first region.
     pub(crate) fn next_changed(&mut self) -> Option<u32> {
         self.changed.pop_first()
     }

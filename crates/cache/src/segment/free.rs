@@ -18,12 +18,12 @@ impl FreeRuns {
         self.regions
     }
 
-    /// The start of the shortest run that is long enough, which leaves longer runs for large objects.
+    /// Finds the shortest free run of at least `regions` regions, and returns its start. Best fit saves the longer runs for large objects.
     pub(super) fn shortest(&self, regions: u32) -> Option<u32> {
         self.by_len.range((regions, 0)..).next().map(|(_, start)| *start)
     }
 
-    /// Adds regions that were in use.
+    /// Marks the regions in `run` as free, merging them with adjacent free runs.
     pub(super) fn give(&mut self, mut run: Range<u32>) {
         if let Some(before) = run.start.checked_sub(1).and_then(|last| self.remove_at(last)) {
             run.start = before.start;
@@ -34,7 +34,7 @@ impl FreeRuns {
         self.insert(run);
     }
 
-    /// Removes regions that are all free.
+    /// Marks the regions in `run` as used. All of them must be free.
     pub(super) fn take(&mut self, run: Range<u32>) {
         if let Some(whole) = self.remove_at(run.start) {
             self.insert(whole.start..run.start);

@@ -2,11 +2,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The time of the last hit in each segment, by its leader. It is not saved.
+/// The time of each segment's last hit, indexed by the segment's first region. Not persisted.
 #[derive(Debug)]
 pub(crate) struct LastHits {
     start: Instant,
-    /// For each leader, the millisecond of the last hit, counted from 1. 0: there was none.
+    /// The time of each segment's last hit, as milliseconds since `start` plus 1. Zero means no hit.
     ticks: Box<[AtomicU64]>,
 }
 
@@ -31,8 +31,8 @@ impl LastHits {
         self.ticks[leader as usize].store(0, Ordering::Relaxed);
     }
 
-    /// Returns a predicate that tells whether a leader's segment was hit within the last `time`. The first millisecond
-    /// of that time may be left out.
+    /// Returns a predicate that takes a segment's first region, and tells whether the segment was hit within the last `time` (to within 1
+    /// ms).
     pub(crate) fn within(&self, time: Duration) -> impl Fn(u32) -> bool + '_ {
         let before =
             self.start.elapsed().checked_sub(time).map_or(0, |elapsed| elapsed.as_millis() + 1);

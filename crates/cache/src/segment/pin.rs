@@ -39,12 +39,13 @@ const OPEN: u64 = 1;
 const SEALED: u64 = 2;
 const DRAINING: u64 = 3;
 
-/// The pin words of all regions.
+/// Lock-free pin counts, which stop a segment from being reused while it is read. Each region has one atomic word with a state, a pin count
+/// and a sequence number.
 #[derive(Debug)]
 pub(crate) struct PinTable {
     words: Box<[AtomicU64]>,
     leaders: Box<[AtomicU32]>,
-    /// The number of pins by which objects hold their parts. They are subtracted, because readers see one pin for each object.
+    /// Number of pins held on the parts of large bodies. [`Self::pins_held`] subtracts this, so that it reports one pin per object.
     of_parts: AtomicU64,
 }
 
@@ -57,8 +58,8 @@ impl PinTable {
         }
     }
 
-    /// Pins the segment that holds `region`, if it is still the one whose sequence number ends in `seq_low`. Returns
-    /// its leader, which [`Self::unpin`] needs, and its full sequence number.
+    /// Pins the segment that contains `region`, if the low bits of its sequence number still equal `seq_low`. Returns the segment's first
+    /// region (for [`Self::unpin`]) and its full sequence number.
     pub(crate) fn try_pin(&self, region: u32, seq_low: u64) -> Option<(u32, u64)> {
         let leader_of = self.leaders.get(region as usize)?;
         let leader = leader_of.load(Ordering::Acquire);
@@ -92,7 +93,8 @@ impl PinTable {
         self.words[leader as usize].fetch_sub(PIN_ONE, Ordering::AcqRel);
     }
 
-    /// Whether the index's low bits still name the segment at this region. A hint: it may change at once.
+    /// Whether `region` still belongs to a segment whose sequence number has the low bits `seq_low`. Only a hint, because nothing is
+    /// pinned.
     pub(crate) fn is_current(&self, region: u32, seq_low: u64) -> bool {
         let Some(leader) = self.leaders.get(region as usize) else { return false };
         let Some(word) = self.words.get(leader.load(Ordering::Acquire) as usize) else {
@@ -125,8 +127,8 @@ impl PinTable {
         self.set_state(leader, DRAINING);
     }
 
-    /// Frees a draining segment if it has no pins. If it has some, the thread that releases the last one afterwards sees all that
-    /// this thread has seen or done before this call.
+    /// Frees a draining segment if it has no pins, and returns whether it did. Otherwise, this call happens-before the release of the last
+    /// pin.
     pub(crate) fn try_free(&self, leader: u32) -> bool {
         let word = &self.words[leader as usize];
         // Changes nothing, but a load could return an older value, and would publish nothing.
@@ -152,7 +154,7 @@ impl PinTable {
         all.saturating_sub(self.of_parts.load(Ordering::Relaxed))
     }
 
-    /// Changes the number of pins that hold parts.
+    /// Adds `change` to the count of pins on body parts, which [`Self::pins_held`] excludes.
     pub(crate) fn more_pins(&self, change: i64) {
         self.of_parts.fetch_add(change.cast_unsigned(), Ordering::Relaxed);
     }

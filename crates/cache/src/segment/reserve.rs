@@ -23,13 +23,13 @@ pub(crate) struct SegmentAllocator {
     pub(crate) space: Mutex<AllocatorState>,
     pub(crate) demand: SpaceDemand,
     pub(crate) last_hits: LastHits,
-    /// The number of reservations that may still be written, by the first region of their segment. Grows only under the lock of `space`.
+    /// Number of unfinished write reservations in each segment, indexed by first region. Incremented only while `space` is locked.
     writers: Box<[AtomicU32]>,
     /// Regions in the data area.
     regions: u32,
 }
 
-/// The map of the data area, with the openings that are not journaled yet.
+/// The map of the data area, and the newly opened segments that are not in the journal yet.
 #[derive(Debug)]
 pub(crate) struct AllocatorState {
     pub(crate) map: SpaceMap,
@@ -61,15 +61,15 @@ pub(crate) struct SpaceNeed {
     pub(crate) lane: Option<Arc<Lane>>,
 }
 
-/// Gives a long body segments of its own ([`crate::segment::space`]). The lane ends when this is dropped.
+/// A guard that gives one long body dedicated segments until it is dropped. See [`crate::segment::space`].
 #[derive(Debug)]
 pub(crate) struct Lane {
     segments: Arc<SegmentAllocator>,
     body: u64,
 }
 
-/// Writers that wait for space, and the other reasons to wake the reclaimer. It has its own cache lines, because every release of a pin
-/// reads it, and the neighbouring pins change with every hit.
+/// The queue of writers waiting for space, and the wake-up state of the reclaimer (the eviction thread). Cache-line aligned to avoid false
+/// sharing, because every unpin reads it and every hit writes neighbouring fields.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub(crate) struct SpaceDemand {
@@ -77,7 +77,7 @@ pub(crate) struct SpaceDemand {
     changed: Condvar,
     /// Whether `state` has requests. Changed under its lock, and read without it.
     is_wanted: AtomicBool,
-    /// Whether writers wait and nothing can be reclaimed, so that readers should release overdue pins.
+    /// Whether writers are waiting and no space can be freed. Readers should then release long-held pins.
     pressed: AtomicBool,
 }
 
@@ -96,7 +96,7 @@ struct Request {
     reply: oneshot::Sender<HeldSpace>,
 }
 
-/// Work for the reclaimer.
+/// A task for the reclaimer (the eviction thread).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReclaimWork {
     /// A writer waits for this many bytes.
@@ -107,7 +107,8 @@ pub(crate) enum ReclaimWork {
 
 /// Limit on the writers that wait for space. Further ones are rejected.
 const MAX_WAITING: usize = 1024;
-/// How often a draining segment is checked again if no dropped pin wakes the reclaimer.
+/// How often the reclaimer (the eviction thread) rechecks a segment that is waiting for its pins to be released, if no unpin wakes the
+/// thread.
 const DRAIN_POLL: Duration = Duration::from_millis(5);
 
 /// Free regions reserved for the reclaimer, which must copy a segment's live objects before it can reuse the dead space.
@@ -115,14 +116,14 @@ fn spare_regions(regions: u32) -> u32 {
     ((regions + 10) / 20).min(3)
 }
 
-/// Regions that are kept free ahead of need.
+/// The low watermark: background eviction starts when fewer regions than this are free.
 pub(crate) fn low_water(regions: u32) -> u32 {
     let wanted = (regions / 32).clamp(2, 8).max((regions / 128).min(16));
     wanted.max(spare_regions(regions) + 1).min(regions / 4)
 }
 
 impl SegmentAllocator {
-    /// The segments of a data area of `regions` regions.
+    /// Creates the allocator for a data area of `regions` regions.
     pub(crate) fn new(map: SpaceMap, pins: PinTable, regions: u32) -> Arc<Self> {
         let space = Mutex::new(AllocatorState { map, opens: Vec::new() });
         let writers = (0..regions).map(|_| AtomicU32::new(0)).collect();
@@ -147,12 +148,12 @@ impl SegmentAllocator {
         self.try_meet(&SpaceNeed::shared(kind, len, align))
     }
 
-    /// As [`Self::try_reserve`], in the lane of `need` if it has one.
+    /// Like [`Self::try_reserve`], but uses the body's dedicated segments if `need` has a [`Lane`].
     pub(crate) fn try_meet(self: &Arc<Self>, need: &SpaceNeed) -> Option<HeldSpace> {
         self.try_meet_but(spare_regions(self.regions), need)
     }
 
-    /// A lane for the body of this number.
+    /// Creates a [`Lane`], which gives the body with ID `body` dedicated segments.
     pub(crate) fn lane(self: &Arc<Self>, body: u64) -> Arc<Lane> {
         Arc::new(Lane { segments: self.clone(), body })
     }
@@ -209,7 +210,7 @@ impl SegmentAllocator {
         }
     }
 
-    /// Gives a segment the youngest age, so that it is evicted last.
+    /// Marks the segment that starts at region `leader` as the newest, so that it is evicted last.
     pub(crate) fn renew(&self, leader: u32) {
         self.space.lock().map.renew(leader);
     }
@@ -219,13 +220,13 @@ impl SegmentAllocator {
         self.space.lock().map.free_regions() < low_water(self.regions)
     }
 
-    /// Drops a reader's pin, which may let the reclaimer go on.
+    /// Releases a reader's pin, and wakes the reclaimer (the eviction thread) if writers are waiting for space.
     pub(crate) fn unpin(&self, leader: u32) {
         self.pins.unpin(leader);
         self.demand.nudge();
     }
 
-    /// Tries to satisfy the first request from the free space. `true`: it was satisfied, or there is none.
+    /// Tries to reserve free space for the first waiting writer. Returns `true` on success, or if no writer is waiting.
     pub(crate) fn hand_over(self: &Arc<Self>) -> bool {
         let mut state = self.demand.state.lock();
         let Some(request) = state.requests.front() else { return true };
@@ -266,8 +267,8 @@ impl Drop for PinnedForWriting {
 }
 
 impl HeldSpace {
-    /// Keeps the segment for a write that is under way. The body may be abandoned before the write ends, and the write must not land
-    /// in a segment that belongs to another object by then.
+    /// Returns a guard that pins the segment during a write. Without the guard, the write of an abandoned upload could land in a segment
+    /// that has been reused.
     pub(crate) fn keep(&self) -> IoGuard {
         self.pinned.clone()
     }
@@ -277,7 +278,7 @@ impl HeldSpace {
         Arc::strong_count(&self.pinned) > 1
     }
 
-    /// Gives back the unused end of the space; 0 gives back all of it, for an abandoned extent.
+    /// Shrinks the reservation to its first `used` bytes. Pass 0 to release all of it.
     pub(crate) fn shrink(&self, used: u64) {
         self.pinned.segments.space.lock().map.shrink(&self.reservation, used);
     }
@@ -303,7 +304,7 @@ impl SpaceDemand {
         self.is_wanted.store(!state.requests.is_empty(), Ordering::Relaxed);
     }
 
-    /// Queues a request for space, which is given up after `at_most`; `None` when too many wait already.
+    /// Queues a request for space, with the timeout `at_most`. Returns `None` if the queue is full or stopped.
     pub(crate) fn ask(
         &self,
         at_most: Duration,
@@ -321,7 +322,8 @@ impl SpaceDemand {
         Some(answer)
     }
 
-    /// Wakes the reclaimer if writers wait, because a pin was released. Every hit ends here, so it takes the lock only if they do.
+    /// Wakes the reclaimer (the eviction thread) after an unpin, if writers are waiting. Every hit calls this, so it takes the lock only in
+    /// that case.
     ///
     /// A relaxed load suffices. After the reclaimer has seen a request, it tries to free the draining segments by a read-modify-write
     /// of their pin words ([`PinTable::try_free`]). If the pin was released before that, the reclaimer frees the segment. If it is
@@ -357,7 +359,8 @@ impl SpaceDemand {
         self.state.lock().nudged |= is_more;
     }
 
-    /// Waits for work, a short time only while emptied segments drain. `None`: it is time to stop.
+    /// Blocks the reclaimer (the eviction thread) until there is work, or for at most [`DRAIN_POLL`] if `is_draining`. Returns `None` on
+    /// shutdown.
     pub(crate) fn wait(&self, is_draining: bool) -> Option<ReclaimWork> {
         let mut state = self.state.lock();
         let idle = state.requests.is_empty() && !state.nudged && !state.stop;

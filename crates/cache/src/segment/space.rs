@@ -17,17 +17,17 @@ use crate::segment::free::FreeRuns;
 /// The kind of objects in a segment. Objects that are likely to be removed together share segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SegmentClass {
-    /// Small objects that were not copied forward yet.
+    /// Newly stored small objects, which have not survived an eviction round yet.
     SmallProbation,
-    /// Large objects that were not copied forward yet.
+    /// Newly stored large objects, which have not survived an eviction round yet.
     LargeProbation,
-    /// Small objects that were used and copied forward.
+    /// Small objects that were used, and were therefore copied here instead of being evicted.
     SmallMain,
-    /// Large objects that were used and copied forward.
+    /// Large objects that were used, and were therefore copied here instead of being evicted.
     LargeMain,
-    /// Small objects that keeps cover. On disk, such a segment is recorded as one of the main queue.
+    /// Small objects covered by keeps (eviction exemptions). On disk, this kind is recorded as [`Self::SmallMain`].
     SmallKept,
-    /// Large objects that keeps cover.
+    /// Large objects covered by keeps (eviction exemptions).
     LargeKept,
 }
 
@@ -44,7 +44,7 @@ impl SegmentClass {
         (if self.is_kept() { self.promoted() } else { self }) as u8
     }
 
-    /// The kind behind a byte from the disk.
+    /// Decodes the on-disk byte. Returns `None` for an unknown value.
     pub(crate) fn from_code(code: u8) -> Option<Self> {
         Self::ALL.get(usize::from(code)).copied()
     }
@@ -61,7 +61,7 @@ impl SegmentClass {
         matches!(self, Self::SmallKept | Self::LargeKept)
     }
 
-    /// The kind of segment to which kept objects are copied.
+    /// The segment kind for objects of this size that a keep (eviction exemption) covers.
     pub(crate) fn kept(self) -> Self {
         if self.is_small() { Self::SmallKept } else { Self::LargeKept }
     }
@@ -100,15 +100,15 @@ pub(crate) struct Segment {
     pub(crate) first: u32,
     pub(crate) regions: u32,
     pub(crate) seq: u64,
-    /// Order of reclaim; renewed when the segment gets a second chance.
+    /// The segment's position in the eviction order; lower is older. Reset to the newest when the segment gets a second chance.
     pub(crate) age: u64,
     pub(crate) kind: SegmentClass,
     /// Absolute offset of the first byte not yet reserved.
     pub(crate) cursor: u64,
     pub(crate) open: bool,
-    /// Whether the segment is being emptied. It may still stay.
+    /// Whether eviction is emptying the segment. The eviction may still be cancelled.
     pub(crate) draining: bool,
-    /// Whether the segment's freeing may be journaled already.
+    /// Whether the journal may already record the segment as freed.
     pub(crate) freeing: bool,
     /// The bytes of the segment's live extents. Changed only by [`SpaceMap::add_live`] and [`SpaceMap::remove_live`],
     /// which keep the sum.
@@ -127,20 +127,21 @@ pub(crate) struct SpaceMap {
     /// The live bytes of all segments.
     live_bytes: u64,
     open: [Option<u32>; KINDS],
-    /// The open segment of each lane, by the number of its body.
+    /// Maps the ID of each long body that has dedicated segments (a lane) to the first region of its open segment.
     lanes: BTreeMap<u64, u32>,
-    /// Open segments whose lanes have ended.
+    /// Partly filled segments that were dedicated to one long body, and that other writers may now fill.
     ended_lanes: Vec<u32>,
     next_seq: u64,
     next_age: u64,
-    /// While the reclaimer copies live objects: the number of the first segment that it may have opened for them.
+    /// The lowest sequence number of a segment that eviction may have opened for copying live objects. `None` while no copying is in
+    /// progress.
     copies_from: Option<u64>,
 }
 
 /// A segment that is extended in place never grows past this many regions, so that pins and evictions stay small.
 const MAX_EXTENDED_REGIONS: u32 = 4;
-/// A segment is extended only to save more than its size divided by this number. A longer one frees more than is
-/// needed, and mixes more hot and cold objects.
+/// A segment is extended only if its unused tail exceeds `size / WORTH_EXTENDING_PART`. Longer segments make eviction coarser, and mix more
+/// hot and cold objects.
 const WORTH_EXTENDING_PART: u64 = 16;
 
 impl SpaceMap {
@@ -196,7 +197,8 @@ impl SpaceMap {
         self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)))
     }
 
-    /// As [`Self::reserve`], in the lane of `body`. If there are too many lanes, it uses the shared segment.
+    /// Like [`Self::reserve`], but uses segments dedicated to `body` (its lane). Falls back to the shared segment if there are too many
+    /// lanes.
     pub(crate) fn reserve_in_lane(
         &mut self,
         body: u64,
@@ -227,21 +229,21 @@ impl SpaceMap {
         self.lanes.contains_key(&body)
     }
 
-    /// Leaves the rest of a lane's segment to other writers.
+    /// Releases the segment dedicated to `body`, so that other writers can fill the remainder.
     pub(crate) fn end_lane(&mut self, body: u64) {
         self.ended_lanes.extend(self.lanes.remove(&body));
     }
 
-    /// Closes the segment of an ended lane that no writer has continued while a quarter of the file was written, so
-    /// that it can be evicted. Returns its leader.
+    /// Closes a partly filled segment left by a long body, so that it can be evicted. Does so only if no writer took the segment over while
+    /// a quarter of the file was written. Returns its first region.
     pub(crate) fn close_stale_lane(&mut self) -> Option<u32> {
         let leader = *self.ended_lanes.first()?;
         let is_stale = self.segment(leader)?.seq + self.owner.len() as u64 / 4 < self.next_seq;
         is_stale.then(|| self.close(leader)).map(|()| leader)
     }
 
-    /// If the shared segment has no room for `len` bytes, replaces it by that of an ended lane. Returns the segment
-    /// that this closed.
+    /// If the shared open segment cannot fit `len` bytes, replaces it with a partly filled segment left by a long body. Returns the first
+    /// region of the replaced, now closed, segment.
     pub(crate) fn continue_ended_lane(
         &mut self,
         kind: SegmentClass,
@@ -262,7 +264,7 @@ impl SpaceMap {
         Some(full)
     }
 
-    /// Notes whether the reclaimer copies live objects.
+    /// Records that eviction starts (`begins` is true) or stops copying live objects.
     pub(crate) fn copy_live(&mut self, begins: bool) {
         self.copies_from = begins.then_some(self.next_seq);
     }
@@ -363,7 +365,7 @@ impl SpaceMap {
         self.ended_lanes.retain(|open| *open != leader);
     }
 
-    /// Gives a segment the youngest age.
+    /// Marks the segment that starts at region `leader` as the newest, so that it is evicted last.
     pub(crate) fn renew(&mut self, leader: u32) {
         let age = self.next_age;
         self.next_age += 1;
@@ -426,7 +428,8 @@ impl SpaceMap {
             .filter(|segment| Location::seq_low(segment.seq) == location.seq_bits())
     }
 
-    /// The segment of large extents that contains a whole range of the file, if no part of the range can be reserved any more.
+    /// Returns the first region of the large-object segment that contains `range`. Returns `None` if there is none, or if some of `range`
+    /// could still be reserved.
     pub(crate) fn filled_segment(&self, range: &Range<u64>) -> Option<u32> {
         let segment = self.segment(self.owner_at(range.start)?)?;
         let end = if segment.open { segment.cursor } else { self.segment_end(segment) };

@@ -21,8 +21,8 @@ use crate::state::rules::PurgeRules;
 use crate::stats::CacheCounters;
 use crate::table::IndexTable;
 
-/// The index, the segments that it points into, and what hides an indexed object: purges and the time. All of it
-/// is in memory, so nothing here waits for the disk.
+/// The in-memory state that says which objects exist and where: the index, the segments, the purge rules and the clock for expiry. No
+/// method waits for the disk.
 pub(crate) struct Catalog {
     pub(crate) layout: FileLayout,
     pub(crate) secret: [u8; 16],
@@ -54,7 +54,7 @@ impl Catalog {
         hash_key(&self.secret, key)
     }
 
-    /// The hash that leads to a part.
+    /// Computes the index hash for part number `part` of the body with ID `body`.
     pub(crate) fn part_hash(&self, body: u64, part: u64) -> u64 {
         hash_bytes(&self.secret, &part::key(body, part))
     }
@@ -65,22 +65,22 @@ impl Catalog {
             || location.role() == ExtentRole::Part && self.claims.has(hash)
     }
 
-    /// The keeps that have not ended. `None`: there are none.
+    /// The unexpired keeps (eviction exemptions), or `None` if there are none.
     pub(crate) fn keep_table(&self) -> Option<Arc<KeepTable>> {
         self.keeps.current(|| self.clock.now_ms())
     }
 
-    /// The latest end of the keeps that cover a key.
+    /// Returns when the last keep (eviction exemption) that covers `key` expires, in Unix milliseconds. `None` if no keep covers the key.
     pub(crate) fn kept_until(&self, key: &str) -> Option<u64> {
         Some(self.keep_table()?.cover(&self.secret, key)?.until_ms)
     }
 
-    /// The space that keeps claim, and that eviction therefore cannot give to other objects.
+    /// Bytes reserved by keeps (eviction exemptions), and therefore unavailable to other objects.
     pub(crate) fn kept_bytes(&self) -> u64 {
         self.keep_table().map_or(0, |table| table.claimed().bytes)
     }
 
-    /// Whether a key has an object, or an upload that may give it one.
+    /// Whether the key with this hash has a stored object or a running upload.
     pub(crate) fn may_hold(&self, hash: u64) -> bool {
         // In this order, because an upload ends after its object is in the index.
         self.rules.has_upload(hash) || self.index.find(hash).is_some()
@@ -103,7 +103,8 @@ impl Catalog {
         self.index.len() > self.max_entries / 16 * 15
     }
 
-    /// Accounts for an extent that has left the index, and has its parts removed.
+    /// Cleans up after the index entry `previous` was replaced or removed: updates its segment's live bytes, and queues its body parts for
+    /// removal.
     pub(crate) fn replaced(&self, previous: Option<Location>) {
         self.gone(previous);
         if let Some(location) = previous {
@@ -124,7 +125,7 @@ impl Catalog {
             .is_none_or(|region| !self.segments.pins.is_current(region, location.seq_bits()))
     }
 
-    /// Whether the index no longer leads from this hash to a live segment at this place.
+    /// Whether the index entry for `hash` was removed or no longer points to `location`, or the segment there was freed.
     pub(crate) fn is_gone(&self, hash: u64, location: Location) -> bool {
         self.is_stale(location) || self.index.find(hash).is_none_or(|now| !now.same_place(location))
     }
@@ -141,7 +142,8 @@ impl Catalog {
         self.segments.pins.try_pin(self.region_of(location)?, location.seq_bits())
     }
 
-    /// Pins the extent of a hash, even if it is moved meanwhile.
+    /// Looks up `hash` and pins its extent, retrying if the extent moves. Returns the location, and the segment's first region and sequence
+    /// number.
     pub(crate) fn pin_now(&self, hash: u64) -> Option<(Location, (u32, u64))> {
         loop {
             let location = self.index.find(hash)?;
@@ -201,7 +203,7 @@ impl Catalog {
         }
     }
 
-    /// Queues the removal of the parts of a record that has just left the index.
+    /// Queues the body parts of the object at `location` for removal, after the object has left the index.
     pub(crate) fn orphan(&self, location: Location) {
         if location.role() != ExtentRole::Divided {
             return;

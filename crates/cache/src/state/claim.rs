@@ -14,7 +14,7 @@ use crate::io::IoGuard;
 use crate::segment::reserve::HeldSpace;
 use crate::state::orphans::{Orphan, OrphanQueue};
 
-/// Parts that are journaled together.
+/// Number of body parts written to the journal in one batch.
 pub(crate) const TOGETHER: usize = 128;
 
 /// A part that is not in the index yet.
@@ -32,7 +32,8 @@ pub(crate) struct PinnedRun {
     pub(crate) parts: Vec<NewPart>,
 }
 
-/// Keeps the parts of a body until its record is in the index. If the record is never committed, the parts are removed.
+/// A guard that protects the written parts of an upload from eviction until the object is committed. If the object is never committed, the
+/// parts are removed.
 #[derive(Debug)]
 pub(crate) struct BodyClaim {
     claims: Arc<BodyClaims>,
@@ -41,22 +42,22 @@ pub(crate) struct BodyClaim {
     pinned: Vec<PinnedRun>,
     /// Hashes of the parts that are in the index, and so are no longer pinned.
     unpinned: Vec<u64>,
-    /// The last parts, which are journaled together with the record.
+    /// The final batch of parts, which is journaled together with the object's metadata record.
     last: Vec<NewPart>,
     /// Whether some parts may be in the index.
     is_exposed: bool,
     kept: bool,
 }
 
-/// A claim that its writer shares with the reclaimer, until the writer takes it out to commit the record. The
-/// reclaimer holds the lock while it commits parts, so the record cannot overtake them.
+/// A [`BodyClaim`] shared by a writer and the reclaimer (the eviction thread), until the writer takes it out to commit the object. The
+/// reclaimer holds the lock while committing parts, so the object cannot be committed before them.
 pub(crate) type SharedClaim = tokio::sync::Mutex<Option<BodyClaim>>;
 
-/// The claims of all unfinished bodies.
+/// The registry of the [`BodyClaim`] guards of all running uploads.
 #[derive(Debug)]
 pub(crate) struct BodyClaims {
     orphans: Arc<OrphanQueue>,
-    /// The claims, by the number of their body.
+    /// Each running upload's [`BodyClaim`], by body ID.
     shared: Mutex<HashMap<u64, Weak<SharedClaim>>>,
     unpinned: Mutex<HashSet<u64>>,
 }
@@ -66,7 +67,7 @@ impl BodyClaims {
         Arc::new(Self { orphans, shared: Mutex::default(), unpinned: Mutex::default() })
     }
 
-    /// A claim for a body that has no parts yet.
+    /// Creates and registers the [`BodyClaim`] for a new upload.
     pub(crate) fn begin(self: &Arc<Self>, divided: DividedBody) -> Arc<SharedClaim> {
         let claim = Arc::new(SharedClaim::new(Some(BodyClaim {
             claims: self.clone(),
@@ -93,7 +94,7 @@ impl BodyClaims {
 }
 
 impl BodyClaim {
-    /// Adds a part. Returns the pin for its write.
+    /// Adds a body part. Returns a guard that pins the part's segment while the part is written.
     pub(crate) fn add(&mut self, part: NewPart, held: HeldSpace) -> IoGuard {
         self.parts += 1;
         let leader = held.reservation.leader;
@@ -131,7 +132,8 @@ impl BodyClaim {
         self.claims.unpinned.lock().extend(&self.unpinned[before..]);
     }
 
-    /// Ends the body. Returns the parts that the caller must commit, which are all pinned ones but the last.
+    /// Marks the body as complete. Returns the pinned parts that the caller must commit now, which excludes the final batch
+    /// ([`Self::last`]).
     pub(crate) fn close(&mut self) -> Vec<NewPart> {
         self.expose();
         let mut early: Vec<NewPart> =
@@ -140,12 +142,12 @@ impl BodyClaim {
         early
     }
 
-    /// The parts to commit before the record.
+    /// The final batch of parts, to be committed just before the object's metadata record.
     pub(crate) fn last(&self) -> &[NewPart] {
         &self.last
     }
 
-    /// Keeps the parts, because their record is in the index.
+    /// Consumes the guard without removing the parts. Call it once the object is in the index.
     pub(crate) fn keep(mut self) {
         self.kept = true;
     }

@@ -22,9 +22,10 @@ pub(crate) struct Description {
     pub(crate) meta: ObjectMeta,
     pub(crate) annex: HeaderAnnex,
     pub(crate) hash: u64,
-    /// The generation of the object: purges up to this one do not cover it.
+    /// The purge sequence number (generation) when the object's upload began. Only later purges apply to the object.
     pub(crate) generation: u64,
-    /// The newest generation whose purges are known not to cover the object.
+    /// The latest purge sequence number (generation) that the object was checked against and survived. Saves repeating the check on each
+    /// hit.
     judged: AtomicU64,
     pub(crate) version: Version,
     /// Absolute offset of the body.
@@ -32,21 +33,23 @@ pub(crate) struct Description {
     /// Absolute offset of the checksums behind the body.
     pub(crate) trailer: u64,
     pub(crate) extent_len: u64,
-    /// Whether a stamp follows the checksums.
+    /// Whether the checksums are followed by a [`ChecksumStamp`], which ties them to this object.
     pub(crate) is_stamped: bool,
     /// The checksum of each chunk, once a reader has needed them.
     pub(crate) sums: OnceLock<Box<[[u8; 4]]>>,
-    /// Held while a window is verified, so that other readers wait for the result.
+    /// Held while a body range is verified, so that other readers wait for the result instead of repeating the work.
     pub(crate) checking: Mutex<()>,
-    /// A bit for each window that has passed its checksums once. That alone does not allow sending it: see `read/verify.rs`.
+    /// One bit per 1 MiB of the body, set once that range has passed its checksums. A set bit alone does not allow sending the range (see
+    /// `read/verify.rs`).
     verified: Box<[AtomicU64]>,
-    /// Number of windows that are not verified yet, so that the whole body can be checked in one step.
+    /// Number of windows (1 MiB body ranges) not verified yet. Makes checking the whole body a single load.
     unverified: AtomicU64,
-    /// The [mark](super::pack_tail::PackTail::mark) from before the body was last verified. 0: it had none.
+    /// The small-object writer's [write counter](super::pack_tail::PackTail::mark), sampled before the body was last verified. 0 if the
+    /// body did not end in the block being appended to.
     pub(crate) tail_mark: AtomicU64,
     /// The last known locations of the parts of a divided body.
     pub(crate) places: Mutex<Option<Arc<PartLocations>>>,
-    /// How often the whole body was copied to be encrypted.
+    /// How often the whole body was copied for encryption in the current timer tick. Used to detect hot objects.
     pub(crate) copied: TickCount,
 }
 
@@ -129,7 +132,8 @@ impl Description {
         }
     }
 
-    /// Whether lists show the object and purges count it: it is live, or it was live and is kept when expired.
+    /// Whether the object appears in listings and purge counts. True if it is unexpired, or if it was stored unexpired with
+    /// `keep_when_expired`.
     pub(crate) fn is_listed(&self, now_ms: u64) -> bool {
         let meta = &self.meta;
         !meta.is_expired(now_ms) || (self.annex.outlives && !meta.is_expired(meta.stored_ms))
@@ -140,7 +144,7 @@ impl Description {
         self.extent_len / UNIT_BYTES
     }
 
-    /// The windows that a range of the body touches.
+    /// Returns the indices of the windows (1 MiB body ranges) that overlap the body range `range`.
     pub(crate) fn windows(range: &Range<u64>) -> Range<u64> {
         if range.is_empty() {
             0..0
@@ -149,7 +153,7 @@ impl Description {
         }
     }
 
-    /// The bytes of the body in a window.
+    /// Returns the body range of the 1 MiB verification unit with index `window`.
     pub(crate) fn window(&self, window: u64) -> Range<u64> {
         window * WINDOW_BYTES..((window + 1) * WINDOW_BYTES).min(self.meta.len)
     }
@@ -160,7 +164,7 @@ impl Description {
         usize::try_from(inline.div_ceil(CHUNK_BYTES as u64)).unwrap_or(usize::MAX / 8)
     }
 
-    /// Bytes of the checksums and their stamp.
+    /// Length in bytes of the trailer: the chunk checksums and the optional [`ChecksumStamp`].
     pub(crate) fn trailer_len(&self) -> usize {
         4 * (self.chunks() + usize::from(self.is_stamped))
     }
@@ -173,7 +177,8 @@ impl Description {
         is_own.then_some(sums)
     }
 
-    /// The newest generation whose purges are known not to cover the object.
+    /// The latest purge sequence number (generation) that the object was checked against and survived. Saves repeating the check on each
+    /// hit.
     pub(crate) fn judged(&self) -> u64 {
         self.judged.load(Ordering::Relaxed)
     }
@@ -196,7 +201,7 @@ impl Description {
         }
     }
 
-    /// Whether every window is verified.
+    /// Whether the whole body has passed its checksums.
     pub(crate) fn is_verified_whole(&self) -> bool {
         self.unverified.load(Ordering::Acquire) == 0
     }
@@ -227,8 +232,7 @@ pub(crate) struct ExtentOffsets {
     pub(crate) is_stamped: bool,
 }
 
-/// Descriptions of recently used extents, bounded in bytes. The keys are place and segment, which are unique for each
-/// extent.
+/// A size-limited cache of parsed extent headers. The key is the extent's [`Version`]: its file position and segment sequence number.
 #[derive(Debug)]
 pub(crate) struct DescriptionCache {
     cache: Cache<Version, Arc<Description>, ByWeight>,
@@ -253,7 +257,7 @@ impl DescriptionCache {
         self.cache.get(&version)
     }
 
-    /// As [`Self::find`], without counting as a use: a walk over all objects must not displace those in demand.
+    /// Like [`Self::find`], but does not count as a use, so that a full scan does not displace frequently used entries.
     pub(crate) fn peek(&self, version: Version) -> Option<Arc<Description>> {
         self.cache.peek(&version)
     }
@@ -262,8 +266,8 @@ impl DescriptionCache {
         self.cache.insert(description.version, description);
     }
 
-    /// Keeps a description that was read from the device. Returns the one of another reader instead if that came first, so that both
-    /// see what the other has verified.
+    /// Caches `description` and returns it. If another reader inserted one first, returns that instead, so that both readers share
+    /// verification results.
     pub(crate) fn share(&self, description: Arc<Description>) -> Arc<Description> {
         let version = description.version;
         let Ok(shared) =

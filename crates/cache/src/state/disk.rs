@@ -60,7 +60,8 @@ impl Disk {
         Ok(*failed)
     }
 
-    /// Flushes the writes since a moment at which this many flushes had failed. Fails if another flush has failed meanwhile.
+    /// Flushes the device. `failed_flushes` is the failure count from before the caller's writes. Fails if any flush has failed since then,
+    /// because those writes may be lost.
     pub(crate) fn flush_since(&self, failed_flushes: u64) -> io::Result<()> {
         if self.flush()? == failed_flushes {
             Ok(())
@@ -69,7 +70,7 @@ impl Disk {
         }
     }
 
-    /// The memory for long bodies, which all disks of a set share.
+    /// The RAM cache for long bodies, shared by all disks of a set.
     pub(crate) fn frames(&self) -> &FrameCache {
         &self.memory.frames
     }
@@ -101,7 +102,8 @@ impl Disk {
         }
     }
 
-    /// A long buffer if the missing bytes of a body fill it, so that no body holds much more memory than its length.
+    /// Acquires a large buffer if the `left` remaining bytes of a body would fill it. Returns `None` otherwise, so that a short body does
+    /// not waste memory.
     pub(crate) fn long_buffer(&self, left: u64) -> Result<Option<PooledBuffer>, BufferError> {
         if left < LONG_BUFFER_BYTES as u64 {
             return Ok(None);

@@ -12,7 +12,7 @@ pub(crate) struct DroppedEntries(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     hashes: Vec<u64>,
-    /// Whether some hashes had no room. Any key may be one of them then, until the cache is opened again.
+    /// Whether a hash was discarded because the list was full. From then until the cache is reopened, every key counts as possibly dropped.
     has_overflowed: bool,
 }
 

@@ -13,55 +13,56 @@ pub(crate) struct GhostTable {
     state: Mutex<State>,
 }
 
-/// An object that leaves a ghost.
+/// An evicted object, to be remembered in the [`GhostTable`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EvictedObject {
     pub(crate) hash: u64,
     pub(crate) bytes: u64,
     pub(crate) from_main: bool,
-    /// The age of the object's segment, since which the object was not used. `None`: it has marks of use.
+    /// The age of the object's segment, as an estimate of the object's last use. `None` if the object's use counter is above zero.
     pub(crate) unused_since: Option<u64>,
 }
 
-/// The probation queue and the main queue, as the reclaimer saw them last. Ages are those of segments, so a smaller one is older.
+/// The state of the two eviction queues: probation (new objects) and main (reused objects). Ages are segment counters, so smaller means
+/// older.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct QueueSnapshot {
     /// The age of the youngest segment.
     pub(crate) youngest: u64,
     /// The age of the oldest segment in the main queue. `None`: that queue is empty.
     pub(crate) oldest_in_main: Option<u64>,
-    /// The share of the used space that probation has.
+    /// The percentage of the used space that is in the probation queue (new objects).
     pub(crate) probation_percent: u64,
 }
 
 #[derive(Debug)]
 struct State {
-    /// The ghosts, by hash. Each hash has one slot, and a new ghost replaces the one that is there. Zero is no ghost.
+    /// A direct-mapped table of recently evicted keys (ghosts). A collision overwrites the older entry, and zero marks an empty slot.
     slots: Vec<u64>,
-    /// Bytes evicted from probation and from main. They are the clocks of the ghosts.
+    /// Total bytes evicted from the probation queue and from the main queue. These totals serve as clocks for ageing the remembered keys.
     evicted: [u64; 2],
-    /// Bytes of the data area that probation should have.
+    /// The target size in bytes of the probation queue (new objects).
     probation: u64,
     queues: QueueSnapshot,
 }
 
-/// The clock of a queue ticks this often while it evicts as many bytes as the cache holds.
+/// Resolution of an eviction queue's clock: one tick per `capacity / TICKS_PER_CACHE` evicted bytes.
 const TICKS_PER_CACHE: u64 = 64;
-/// A ghost lasts this many ticks.
+/// How long an evicted key is remembered, in ticks of the eviction clock (see [`TICKS_PER_CACHE`]).
 const LIFE_TICKS: u64 = 4 * TICKS_PER_CACHE;
-/// A key that returns within this many ticks moves the share of probation.
+/// If an evicted key is stored again within this many ticks (see [`TICKS_PER_CACHE`]), the queue that evicted it grows.
 const SOON_TICKS: u64 = TICKS_PER_CACHE / 4;
-/// The share of probation starts at the lower of these percentages, and stays between them.
+/// The minimum and maximum target size of the probation queue (new objects), in percent. The target starts at the minimum.
 const PROBATION_PERCENT: (u64, u64) = (10, 90);
-/// A returning object moves the share of probation by this many times its size. Few keys return, so smaller steps would
-/// take many turnovers of the cache.
+/// When an evicted object is soon stored again, the target size of the probation queue (new objects) changes by the object's size times
+/// this factor. Few keys return, so smaller steps would adapt too slowly.
 const STEP_FACTOR: u64 = 8;
-/// One object moves the share of probation by at most the cache's capacity divided by this number.
+/// One object changes the target size of the probation queue (new objects) by at most `capacity / LARGEST_STEP`.
 const LARGEST_STEP: u64 = 25;
-/// The main queue has room while probation is this many percent above its share. Many bodies may begin before the
-/// queues show the first one.
+/// The main queue counts as having room while the probation queue (new objects) exceeds its target by this many percent. The margin is
+/// needed because many uploads may start before the queue sizes reflect any of them.
 const ROOM_PERCENT: u64 = 10;
-/// One slot of eight bytes for this many entries of the index.
+/// The table of evicted keys has one 8-byte slot per this many index entries.
 const ENTRIES_PER_SLOT: u64 = 8;
 
 /// A slot: | upper bits of the hash 23 | age at the last use 22 | tick 12 | logarithm of the size 6 | from main 1 |
@@ -105,19 +106,19 @@ impl GhostTable {
             hash >> TAG_SHIFT << TAG_SHIFT | times | size << 1 | u64::from(from_main);
     }
 
-    /// Notes the queues with which returning keys compete.
+    /// Updates the snapshot of the eviction queues, which decides where an evicted key goes when it is stored again.
     pub(crate) fn follow(&self, queues: QueueSnapshot) {
         let known = &mut self.state.lock().queues;
         *known = QueueSnapshot { youngest: known.youngest.max(queues.youngest), ..queues };
     }
 
-    /// Whether a key has a ghost, however old.
+    /// Whether the table remembers an eviction of this key hash, however long ago.
     pub(crate) fn has(&self, hash: u64) -> bool {
         let ghost = *self.state.lock().slot(hash);
         ghost != 0 && ghost >> TAG_SHIFT == hash >> TAG_SHIFT
     }
 
-    /// Removes the ghost of a key that is stored again. Returns whether its object belongs in main.
+    /// Forgets an evicted key that is being stored again. Returns `true` if the object should skip probation and enter the main queue.
     pub(crate) fn take(&self, hash: u64) -> bool {
         let mut state = self.state.lock();
         let slot = state.slot(hash);
@@ -151,7 +152,7 @@ impl GhostTable {
         ticks < LIFE_TICKS && (beats_main || has_room && !from_main)
     }
 
-    /// The percentage of the used space that probation should have.
+    /// The target size of the probation queue (new objects), as a percentage of the used space.
     pub(crate) fn probation_percent(&self) -> u64 {
         self.percent(self.state.lock().probation)
     }

@@ -13,12 +13,12 @@ use crate::format::part::{self, DividedBody};
 use crate::format::units::{CHUNK_BYTES, large_extent_len};
 use crate::state::shared_set::SharedSet;
 
-/// Limit on the stems of all keeps. Each takes about 75 bytes of memory.
+/// Maximum number of stems (key prefixes) across all keeps (eviction exemptions). Each stem takes about 75 bytes of memory.
 const MAX_STEMS: u64 = 2_000_000;
-/// The usual header of an object, with its key and attributes.
+/// Estimated size of a typical object header, including the key and attributes.
 const HEADER_BYTES: u64 = 1024;
 
-/// A keep without its stems and its note.
+/// The name, expiry and size of a [`Keep`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct KeepSummary {
@@ -26,11 +26,11 @@ pub struct KeepSummary {
     pub name: String,
     /// When the keep ends, as in [`Keep::until_ms`].
     pub until_ms: u64,
-    /// The declared bytes of the keep's distinct stems.
+    /// The total size declared for the keep's distinct stems (key prefixes), in bytes.
     pub bytes: u64,
 }
 
-/// The keeps of an open cache.
+/// The keeps (eviction exemptions) in force in an open cache.
 #[derive(Debug)]
 pub(crate) struct ActiveKeeps {
     pub(crate) limits: KeepLimits,
@@ -41,16 +41,16 @@ pub(crate) struct ActiveKeeps {
     pub(crate) evicting: Mutex<()>,
 }
 
-/// The limits on all keeps together, and the rules by which their room is counted.
+/// The limits on the disk space and index entries that all keeps (eviction exemptions) together may reserve.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeepLimits {
     layout: FileLayout,
     pub(crate) bytes: u64,
-    /// Limit on the index entries that keeps may claim.
+    /// Maximum number of index entries that keeps (eviction exemptions) may reserve.
     pub(crate) entries: u64,
 }
 
-/// The keeps at one moment. A clone costs O(1), so a change is prepared on a clone while lookups go on.
+/// A snapshot of all keeps (eviction exemptions). Cloning is O(1), so a change is prepared on a clone while lookups continue.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeepTable {
     by_end: SharedSet<(u64, Arc<KeepEntry>)>,
@@ -58,11 +58,11 @@ pub(crate) struct KeepTable {
     by_name: SharedSet<Arc<KeepEntry>>,
     stem_bytes: SharedSet<StemValue>,
     stem_ends: SharedSet<StemValue>,
-    /// The end and the slot of each keep that has stems.
+    /// The `(expiry time, storage slot)` of each keep that protects at least one key prefix.
     protecting: SharedSet<(u64, u32)>,
     keep_count: u64,
     stem_count: u64,
-    /// The bytes that all keeps claim. The type is too wide to overflow, so that a removal can subtract exactly.
+    /// Total bytes reserved by all keeps. A `u128` cannot overflow here, so removing a keep can subtract exactly.
     claimed_bytes: u128,
     claimed_entries: u128,
 }
@@ -74,14 +74,14 @@ pub(crate) struct Footprint {
     pub(crate) entries: u64,
 }
 
-/// A stem that covers a key.
+/// A stem (key prefix) that protects a key from eviction, and when that protection ends.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CoveringStem {
     pub(crate) stem: u64,
     pub(crate) until_ms: u64,
 }
 
-/// The part of a keep that stays in memory. Ordered by name, then by age.
+/// The in-memory part of a [`Keep`]. Ordered by name, then by age.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeepEntry {
     pub(crate) name: String,
@@ -90,11 +90,11 @@ pub(crate) struct KeepEntry {
     pub(crate) until_ms: u64,
     bytes: u64,
     record_bytes: u64,
-    /// The hash and the declared bytes of each distinct stem.
+    /// The hash and the declared size in bytes of each distinct stem (key prefix).
     stems: Box<[(u64, u64)]>,
 }
 
-/// The bytes or the end that one keep gives a stem. The greatest value of a stem counts.
+/// The declared size or the expiry time that one keep sets for a stem (key prefix). If several keeps share the stem, the maximum applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct StemValue {
     hash: u64,
@@ -109,7 +109,7 @@ impl ActiveKeeps {
         Self { limits, is_any: false.into(), table: RwLock::default(), evicting: Mutex::default() }
     }
 
-    /// The keeps that have not ended. `None`: there are none, and the clock was not read.
+    /// Returns the unexpired keeps (eviction exemptions), or `None` if there are none. Does not call `now_ms` if the table is empty.
     pub(crate) fn current(&self, now_ms: impl FnOnce() -> u64) -> Option<Arc<KeepTable>> {
         if !self.is_any.load(Ordering::Acquire) {
             return None;
@@ -133,7 +133,7 @@ impl ActiveKeeps {
         Some(table.clone()).filter(|table| table.keep_count > 0)
     }
 
-    /// Puts a table in force. When this returns, the reclaimer evicts nothing by an earlier one. Blocks.
+    /// Replaces the keep table with `next`. Blocks until evictions that rely on the old table have finished.
     pub(crate) fn publish(&self, next: KeepTable) {
         let mut table = self.table.write();
         self.is_any.store(next.keep_count > 0, Ordering::Release);
@@ -144,8 +144,8 @@ impl ActiveKeeps {
     }
 }
 
-/// The bytes of a region that keeps may claim, which are three quarters. Small regions lose more than a sixteenth to
-/// the gap behind their last part, and that is left out.
+/// Returns how many bytes per region keeps (eviction exemptions) may reserve: three quarters of the region. In small regions, any unusable
+/// tail beyond a sixteenth of the region is subtracted first.
 fn keepable_in_region(layout: &FileLayout) -> u64 {
     let region = layout.region_size;
     (part::bytes_in_region(region) + region / 16).min(region) / 4 * 3
@@ -171,7 +171,8 @@ impl KeepLimits {
         Footprint { bytes: padded.max(len) + HEADER_BYTES, entries: parts + 1 }
     }
 
-    /// Refuses a table that exceeds a limit, unless the one before it was as far over. `most_bytes` may raise the limit on bytes.
+    /// Fails if `next` exceeds a limit on keeps and also needs more than `before` did. `most_bytes` replaces the byte limit if it is
+    /// higher.
     pub(crate) fn check(
         &self,
         next: &KeepTable,
@@ -216,7 +217,7 @@ impl KeepEntry {
 }
 
 impl KeepTable {
-    /// The table of keeps with distinct names and slots.
+    /// Builds a table from `entries`, which must have distinct names and storage slots.
     pub(crate) fn of(entries: &[&Arc<KeepEntry>], limits: &KeepLimits) -> Self {
         let stem_bytes = sorted_values(entries, |_, bytes| bytes);
         let mut table = Self {
@@ -234,7 +235,8 @@ impl KeepTable {
         table
     }
 
-    /// Adds a keep in a free slot. It covers its stems at once, but is found by name only after [`Self::commit`].
+    /// Adds a keep, whose storage slot must be unused. The keep protects its keys immediately, but can be found by name only after
+    /// [`Self::commit`].
     pub(crate) fn insert(&mut self, entry: &Arc<KeepEntry>, limits: &KeepLimits) {
         let KeepEntry { slot, until_ms, .. } = **entry;
         for &(hash, bytes) in &entry.stems {
@@ -246,7 +248,7 @@ impl KeepTable {
         self.insert_record(entry, limits);
     }
 
-    /// Adds all of a keep but its stems and its name.
+    /// Adds a keep to the expiry indexes and the totals, without indexing its key prefixes or its name.
     fn insert_record(&mut self, entry: &Arc<KeepEntry>, limits: &KeepLimits) {
         let KeepEntry { slot, until_ms, .. } = **entry;
         self.replace_claim(None, Some(large_extent_len(entry.record_bytes)), limits);
@@ -258,7 +260,7 @@ impl KeepTable {
         self.stem_count += entry.stems.len() as u64;
     }
 
-    /// Gives an inserted keep its name. Removes and returns the keep that had the name.
+    /// Makes an inserted keep findable by name. Removes and returns the previous keep of that name, if any.
     pub(crate) fn commit(
         &mut self,
         entry: &Arc<KeepEntry>,
@@ -286,7 +288,7 @@ impl KeepTable {
         self.stem_count -= entry.stems.len() as u64;
     }
 
-    /// Claims the room for a body of `new` bytes instead of one of `old` bytes.
+    /// Updates the reserved totals when a body's size changes from `old` to `new` bytes. `None` means no body.
     fn replace_claim(&mut self, old: Option<u64>, new: Option<u64>, limits: &KeepLimits) {
         let [old, new] =
             [old, new].map(|len| len.map(|len| limits.footprint(len)).unwrap_or_default());
@@ -296,7 +298,7 @@ impl KeepTable {
         self.claimed_entries -= u128::from(old.entries);
     }
 
-    /// The room for the distinct stems and for the records.
+    /// The disk space and index entries reserved for all kept objects and for the keeps' own records.
     pub(crate) fn claimed(&self) -> Footprint {
         let narrow = |sum| u64::try_from(sum).unwrap_or(u64::MAX);
         Footprint { bytes: narrow(self.claimed_bytes), entries: narrow(self.claimed_entries) }
@@ -306,7 +308,7 @@ impl KeepTable {
         self.by_end.first().map_or(Keep::FOREVER, |(end, _)| *end)
     }
 
-    /// The latest end of a keep that has stems.
+    /// The latest expiry time of any keep that protects keys, or 0 if there is no such keep.
     pub(crate) fn last_end_ms(&self) -> u64 {
         self.protecting.last_where(|_| true).map_or(0, |(end, _)| *end)
     }
@@ -330,19 +332,21 @@ impl KeepTable {
         all
     }
 
-    /// The stem that keeps a key longest. Of several such stems, it is the longest one.
+    /// Finds the stem (key prefix) whose protection of `key` expires last, preferring the longest stem on a tie. `None` if no keep covers
+    /// `key`.
     pub(crate) fn cover(&self, secret: &[u8; 16], key: &str) -> Option<CoveringStem> {
         let stems = Keep::stems_of(key).map(|stem| hash_key(secret, stem));
         let cover = |stem| Some(CoveringStem { stem, until_ms: greatest(&self.stem_ends, stem)? });
         stems.filter_map(cover).max_by_key(|cover| cover.until_ms)
     }
 
-    /// The bytes that were declared for a stem. `None`: no keep has it.
+    /// Returns the largest size that any keep declares for the key prefix with hash `stem`, or `None` if no keep lists that prefix.
     pub(crate) fn declared(&self, stem: u64) -> Option<u64> {
         greatest(&self.stem_bytes, stem)
     }
 
-    /// The distinct stems whose declared bytes may differ in another table. The cost follows the changes between the two.
+    /// Returns the hashes of the stems (key prefixes) whose declared size may differ in `other`. The cost is proportional to the difference
+    /// between the tables.
     pub(crate) fn changed_stems(&self, other: &Self) -> Vec<u64> {
         let mut stems = Vec::new();
         self.stem_bytes.for_each_unshared(&other.stem_bytes, &mut |entry| stems.push(entry.hash));
@@ -353,7 +357,7 @@ impl KeepTable {
     }
 }
 
-/// One value for each stem of each keep, sorted. `value_of` gets a keep and the bytes of one of its stems.
+/// Builds a sorted list with one value per stem (key prefix) of each keep. `value_of` receives the keep and the stem's declared size.
 fn sorted_values(
     entries: &[&Arc<KeepEntry>],
     value_of: fn(&KeepEntry, u64) -> u64,

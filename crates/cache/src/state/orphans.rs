@@ -8,35 +8,36 @@ use parking_lot::{Condvar, Mutex};
 use crate::format::location::Location;
 use crate::meta::Version;
 
-/// Parts without an object, or a way to find them.
+/// A cleanup task for body parts that no longer belong to any object.
 #[derive(Debug)]
 pub(crate) enum Orphan {
     /// All parts of a body.
     Body { body: u64, parts: u64 },
-    /// A record that has left the index, and whose segment is pinned so that it can still be read.
+    /// A removed object's metadata record, which identifies the parts to delete. Its segment is pinned, so that the record can still be
+    /// read.
     Record { leader: u32, version: Version },
-    /// After a crash: the search for parts without a record.
+    /// The search for body parts that a crash left without an object.
     Search(OrphanSearch),
 }
 
-/// The search for parts that a crash has left without a record. It works on the index entries found at the start.
+/// The search for body parts that a crash left without an object. It examines the index entries recovered at startup.
 #[derive(Debug, Default)]
 pub(crate) struct OrphanSearch {
     /// Records of large objects that were not read yet.
     pub(crate) records: Vec<(u64, Location)>,
     pub(crate) parts: Vec<(u64, Location)>,
-    /// Hashes of the parts that the records read so far name.
+    /// Hashes of the parts known to belong to an object, according to the records read so far.
     pub(crate) claimed: HashSet<u64>,
 }
 
-/// The queue of orphans. It has at most one entry for each removed object.
+/// The queue of body parts to delete because their object is gone. Holds at most one entry per removed object.
 #[derive(Debug, Default)]
 pub(crate) struct OrphanQueue {
     state: Mutex<State>,
     changed: Condvar,
-    /// Whether the search after a crash has not ended yet.
+    /// Whether the post-crash search for orphaned body parts is unfinished.
     searching: AtomicBool,
-    /// Number of bodies whose parts may be in the index while their record may not.
+    /// Number of uploads that may have parts in the index while the object itself is uncommitted.
     claims: AtomicU64,
 }
 
@@ -55,7 +56,7 @@ impl OrphanQueue {
         self.changed.notify_all();
     }
 
-    /// Begins the search after a crash.
+    /// Starts the post-crash search for orphaned body parts.
     pub(crate) fn search(&self, mut search: OrphanSearch) {
         // Sorted backwards, because the last ones are taken first. They are then read in the order of the file, so that
         // the disk reads ahead.
@@ -64,8 +65,8 @@ impl OrphanQueue {
         self.push(Orphan::Search(search));
     }
 
-    /// Counts the bodies whose record is not committed yet: `true` adds one, `false` removes it when the record is committed or given
-    /// up.
+    /// Updates the count of uncommitted uploads that may have parts in the index. Pass `true` to add an upload, and `false` when it is
+    /// committed or aborted.
     pub(crate) fn claimed(&self, begins: bool) {
         if begins {
             self.claims.fetch_add(1, Ordering::AcqRel);
@@ -74,7 +75,7 @@ impl OrphanQueue {
         }
     }
 
-    /// Whether the next start has to search for parts without a record, even if the cache is closed.
+    /// Whether orphaned body parts may remain, so that the next startup must search for them even after a clean shutdown.
     pub(crate) fn may_be_left(&self) -> bool {
         // The order matters: a claim that is given up adds an orphan before it is subtracted.
         self.claims.load(Ordering::Acquire) > 0
@@ -86,7 +87,7 @@ impl OrphanQueue {
         !self.state.lock().waiting.is_empty()
     }
 
-    /// Ends the search after a crash, or leaves it to the next start.
+    /// Ends the post-crash search for orphaned parts. If `is_done` is false, the next startup repeats the search.
     pub(crate) fn end_search(&self, is_done: bool) {
         self.searching.store(!is_done, Ordering::Release);
     }
@@ -109,7 +110,7 @@ impl OrphanQueue {
         }
     }
 
-    /// The next orphan to remove; waits for one. `None`: it is time to stop.
+    /// Waits for the next cleanup task and returns it. Returns `None` on shutdown.
     pub(crate) fn next(&self) -> Option<Orphan> {
         let mut state = self.state.lock();
         loop {

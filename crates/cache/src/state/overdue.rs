@@ -7,18 +7,19 @@ use std::collections::HashMap;
 use crate::format::location::Location;
 use crate::format::rule::RuleScope;
 
-/// Limit on the overdue purges of prefixes and tags. Further ones only fail.
+/// Maximum number of failed prefix and tag purges that are remembered for a retry. Further failed purges are not retried.
 const MAX_SCOPES: usize = 1024;
-/// Limit on the overdue removals of keys without an object. The index limits the others.
+/// A failed removal of a key that has no object is remembered for a retry only while fewer than this many removals are pending. Removals of
+/// existing objects are bounded by the index size.
 const MAX_ABSENT_KEYS: usize = 4096;
-/// Removals and purges that the committer takes into one batch.
+/// Maximum number of failed single-key removals that are retried in one commit batch.
 const KEYS_PER_BATCH: usize = 512;
 const SCOPES_PER_BATCH: usize = 16;
 
 /// The objects that a removal or a purge covers.
 #[derive(Debug, Clone)]
 pub(crate) enum PurgeTarget {
-    /// The object of a key. A conditional removal covers it only at this location.
+    /// The object with key hash `hash`. If `only_at` is set (a conditional removal), only the version at that location.
     Key {
         hash: u64,
         only_at: Option<Location>,
@@ -38,7 +39,8 @@ impl OverduePurges {
         self.keys.len() + self.scopes.len()
     }
 
-    /// Adds an overdue removal or purge, unless there are too many. `is_present`: the key has an object or an upload.
+    /// Remembers a failed removal or purge for a retry, unless too many are pending. `is_present` is true if the key has an object or a
+    /// running upload.
     pub(super) fn add(&mut self, target: PurgeTarget, is_present: bool) {
         match target {
             PurgeTarget::Key { hash, only_at }
@@ -59,7 +61,7 @@ impl OverduePurges {
         }
     }
 
-    /// Forgets a target that is durable, unless a wider removal of its key was added meanwhile.
+    /// Forgets `target` now that it is durable. A broader removal of the same key that was added in the meantime stays pending.
     pub(super) fn remove(&mut self, target: &PurgeTarget) {
         match target {
             PurgeTarget::Key { hash, only_at } => {
@@ -75,7 +77,7 @@ impl OverduePurges {
         }
     }
 
-    /// Whether the object of a key is covered. Without a location: whether any object of the key is.
+    /// Whether a pending removal applies to the object with key hash `hash` at location `at`. If `at` is `None`, any location matches.
     pub(super) fn covers_key(&self, hash: u64, at: Option<Location>) -> bool {
         let is_there = |only_at: &Option<Location>| {
             only_at.zip(at).is_none_or(|(only_at, at)| only_at.same_place(at))
@@ -83,17 +85,17 @@ impl OverduePurges {
         self.keys.get(&hash).is_some_and(is_there)
     }
 
-    /// Whether the object of a key is covered wherever it lies.
+    /// Whether an unconditional removal of this key hash is waiting to be retried.
     pub(super) fn covers_anywhere(&self, hash: u64) -> bool {
         self.keys.get(&hash).is_some_and(Option::is_none)
     }
 
-    /// Whether the purge of a prefix or a tag covers an object.
+    /// Whether a pending prefix or tag purge matches `key` or `tags`.
     pub(super) fn covers_name(&self, key: &str, tags: &[String]) -> bool {
         self.scopes.iter().any(|scope| scope.covers(key, tags.iter()))
     }
 
-    /// The targets for the next batch.
+    /// Returns the failed removals and purges to retry in the next commit batch.
     pub(super) fn next_batch(&self) -> Vec<PurgeTarget> {
         let keys = self.keys.iter().take(KEYS_PER_BATCH);
         let keys = keys.map(|(hash, only_at)| PurgeTarget::Key { hash: *hash, only_at: *only_at });

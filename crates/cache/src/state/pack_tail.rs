@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::format::units::BLOCK_BYTES;
 
-/// The block that the packer writes again with its next objects. That direct write drops the block's page.
+/// Tracks the partly filled block that the packer (the small-object writer) rewrites as it appends objects. Each rewrite evicts the block
+/// from the page cache, which readers must not mistake for memory pressure.
 #[derive(Debug, Default)]
 pub(crate) struct PackTail {
     block: AtomicU64,
@@ -13,7 +14,7 @@ pub(crate) struct PackTail {
 }
 
 impl PackTail {
-    /// Calls `write`, after which the objects end at this offset.
+    /// Runs and counts `write`, and records that the packed objects now end at file offset `end`.
     pub(crate) fn write<T>(&self, end: u64, write: impl FnOnce() -> T) -> T {
         self.writes.fetch_add(1, Ordering::SeqCst);
         let written = write();
@@ -22,13 +23,13 @@ impl PackTail {
         written
     }
 
-    /// A mark for [`Self::is_written_since`], if an extent that ends at this offset shares the block.
+    /// Samples the write counter for [`Self::is_written_since`]. Returns `None` unless file offset `end` is in the partly filled block.
     pub(crate) fn mark(&self, end: u64) -> Option<NonZeroU64> {
         let writes = self.writes.load(Ordering::SeqCst);
         NonZeroU64::new(writes).filter(|_| self.block.load(Ordering::SeqCst) == end / BLOCK_BYTES)
     }
 
-    /// Whether a write was under way at a mark, or has begun since.
+    /// Whether a write was in progress when [`Self::mark`] returned `mark`, or has started since.
     pub(crate) fn is_written_since(&self, mark: NonZeroU64) -> bool {
         mark.get() % 2 == 1 || self.writes.load(Ordering::SeqCst) != mark.get()
     }

@@ -10,14 +10,13 @@ use crate::sys::joined::JoinedMapping;
 /// The locations of a body's parts. Kept with the object's description for the next reader.
 #[derive(Debug)]
 pub(crate) struct PartLocations {
-    /// The leader and the sequence number of each segment that has parts of the body.
+    /// The first region and the sequence number of each segment that holds parts of the body.
     pub(crate) segments: Box<[(u32, u64)]>,
     /// The location of each part, and the sequence number of its segment.
     pub(crate) parts: Box<[(Location, u64)]>,
-    /// Whether each part was verified since the cache was opened. Its description records this too, but may leave
-    /// memory earlier.
+    /// Whether each part was verified since the cache was opened. The part's cached header records this too, but may be evicted sooner.
     pub(crate) verified: Box<[AtomicBool]>,
-    /// The joined mapping of the parts.
+    /// The mapping that shows all parts as one contiguous slice, if one exists.
     pub(crate) joined: Mutex<Weak<JoinedMapping>>,
 }
 

@@ -12,17 +12,17 @@ use crate::format::location::Location;
 pub(crate) struct WriteProgress {
     state: Mutex<State>,
     changed: Notify,
-    /// The number of the body, once it has one.
+    /// The body's ID, once assigned.
     pub(crate) body: OnceLock<u64>,
 }
 
 /// A written part.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WrittenPart {
-    /// The hash that leads to the part in the index, once it is committed.
+    /// The hash under which the part is indexed once it is committed.
     pub(crate) hash: u64,
     pub(crate) location: Location,
-    /// The full number of the part's segment, of which the location has only the low bits.
+    /// The full sequence number of the part's segment. `location` holds only the low bits.
     pub(crate) seq: u64,
 }
 
@@ -41,9 +41,9 @@ enum Outcome {
     Broken,
 }
 
-/// The bytes at a position of the body.
+/// The result of looking up an offset in a body that is being written.
 enum Step {
-    /// The part, and the range of its bytes from there on.
+    /// The part that contains the offset, and the start and end of the remaining bytes within that part.
     Part((WrittenPart, u64, u64)),
     End(Outcome),
     Later,
@@ -74,7 +74,8 @@ impl WriteProgress {
         self.end(Outcome::Whole);
     }
 
-    /// The part with the byte at `at`, and the range of its bytes from there on. Waits until the part is on the device.
+    /// Waits until body offset `at` is on disk. Returns the part that contains it, with the start and end of the remaining bytes in that
+    /// part, or `None` at the end of the body.
     pub(crate) async fn part_at(
         &self,
         at: u64,

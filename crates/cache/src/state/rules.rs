@@ -16,15 +16,15 @@ use crate::state::overdue::{OverduePurges, PurgeTarget};
 /// Limit on the purge rules in force at a time.
 pub(crate) const MAX_RULES: usize = 1024;
 
-/// How often the sweep checks whether older uploads have ended.
+/// How often the purge sweep checks whether the uploads that predate a purge have finished.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// The rules in force, and the generation that new objects belong to.
+/// The active purge rules, and the current generation: a counter that each purge increments and each new object records.
 #[derive(Debug)]
 pub(crate) struct PurgeRules {
     generation: AtomicU64,
-    /// An object that was judged in this generation needs no other check. [`u64::MAX`] while purges are overdue. Only changed while
-    /// `overdue` is locked.
+    /// An object last checked at this purge generation can skip the rule check. Set to [`u64::MAX`] while failed purges await a retry,
+    /// which forces the check. Written only while `overdue` is locked.
     to_judge: AtomicU64,
     changes: AtomicU64,
     overdue: RwLock<OverduePurges>,
@@ -64,7 +64,7 @@ struct Wake {
 pub(crate) struct LiveRule {
     pub(crate) rule: PurgeRule,
     pub(crate) tally: Arc<PurgeTally>,
-    /// Whether the index has no object that the rule covers, and can get none. Set only by [`PurgeRules::proved`].
+    /// Whether all objects that match the rule are removed, and no running upload can add another. Set only by [`PurgeRules::proved`].
     swept: AtomicBool,
 }
 
@@ -84,13 +84,14 @@ impl LiveRule {
     }
 }
 
-/// The position of an upload in the order of purges, kept until the upload is committed or given up.
+/// Records which purges had happened when an upload began, so that later purges also apply to the upload. Held until the upload is
+/// committed or aborted.
 #[derive(Debug)]
 pub(crate) struct UploadTicket {
     rules: Arc<PurgeRules>,
     pub(crate) generation: u64,
-    /// Whether the upload gives a stored object other tags. It is rejected after any new rule, which might cover only
-    /// the former tags.
+    /// Whether the upload changes a stored object's tags. If so, any purge rule added meanwhile rejects the upload, because that rule might
+    /// match only the old tags.
     pub(crate) retags: bool,
     hash: u64,
     /// The count of the key's purges when the upload began.
@@ -98,7 +99,7 @@ pub(crate) struct UploadTicket {
 }
 
 impl UploadTicket {
-    /// Whether a rule was applied since the upload began, or may be soon.
+    /// Whether any prefix or tag purge was applied since the upload began, or a failed purge is waiting to be retried.
     pub(crate) fn has_met_a_rule(&self) -> bool {
         self.rules.generation() != self.generation || self.rules.has_overdue()
     }
@@ -129,7 +130,7 @@ impl Drop for UploadTicket {
 }
 
 impl PurgeRules {
-    /// The rules and the generation that recovery found.
+    /// Creates the rule set from the purge counter (`generation`) and the rules recovered at startup.
     pub(crate) fn new(generation: u64, mut rules: Vec<PurgeRule>, max_bytes: usize) -> Arc<Self> {
         rules.sort_by_key(|rule| rule.generation);
         let pending = !rules.is_empty();
@@ -175,7 +176,7 @@ impl PurgeRules {
         }
     }
 
-    /// The generation of the oldest upload that is under way.
+    /// The purge generation at which the oldest running upload began, or `u64::MAX` if there is no upload.
     fn oldest_upload(&self) -> u64 {
         self.uploads.lock().by_generation.keys().next().copied().unwrap_or(u64::MAX)
     }
@@ -185,8 +186,8 @@ impl PurgeRules {
         self.uploads.lock().by_key.contains_key(&hash)
     }
 
-    /// Whether an object was purged, durably or not. Every reader asks this. It must do so before it looks into the index, or ask
-    /// [`Self::is_removal_overdue`] then, because an overdue removal is forgotten once the index has lost the object.
+    /// Whether the object was purged, even if the purge is not durable yet. Every reader must call either this or
+    /// [`Self::is_removal_overdue`] before its index lookup, because a pending removal is forgotten once the object leaves the index.
     #[inline]
     pub(crate) fn is_purged(&self, description: &Description) -> bool {
         description.judged() < self.to_judge.load(Ordering::Acquire) && self.judge(description)
@@ -214,18 +215,18 @@ impl PurgeRules {
         self.to_judge.load(Ordering::Acquire) == u64::MAX
     }
 
-    /// Whether a removal is overdue that covers the object of a key wherever it lies.
+    /// Whether an unconditional removal of this key hash is waiting to be retried.
     #[inline]
     pub(crate) fn is_removal_overdue(&self, hash: u64) -> bool {
         self.has_overdue() && self.overdue.read().covers_anywhere(hash)
     }
 
-    /// Whether a removal is overdue that covers the object of a key at this place.
+    /// Whether a removal that is waiting to be retried applies to the object with key hash `hash` at location `at`.
     pub(crate) fn is_removal_overdue_at(&self, hash: u64, at: Location) -> bool {
         self.has_overdue() && self.overdue.read().covers_key(hash, Some(at))
     }
 
-    /// Whether an overdue purge would cover a new object.
+    /// Whether a removal or purge that is waiting to be retried would match a new object with this key and these tags.
     pub(crate) fn is_overdue_for(&self, hash: u64, key: &str, tags: &[String]) -> bool {
         self.has_overdue() && {
             let overdue = self.overdue.read();
@@ -237,17 +238,18 @@ impl PurgeRules {
         self.overdue.read().len()
     }
 
-    /// Hides the objects of a purge that did not become durable. `is_present`: its key has an object or an upload.
+    /// Hides the objects of a failed purge until the purge is retried. `is_present` is true if the target key has an object or a running
+    /// upload.
     pub(crate) fn add_overdue(&self, target: PurgeTarget, is_present: bool) {
         self.change_overdue(|overdue| overdue.add(target, is_present));
     }
 
-    /// The overdue purges that the committer adds to its next batch.
+    /// Returns the failed removals and purges to retry in the next commit batch.
     pub(crate) fn next_overdue(&self) -> Vec<PurgeTarget> {
         if self.has_overdue() { self.overdue.read().next_batch() } else { Vec::new() }
     }
 
-    /// Forgets overdue purges that are durable and applied.
+    /// Removes `targets` from the retry list, now that they are durable and applied.
     pub(crate) fn remove_overdue(&self, targets: &[PurgeTarget]) {
         if !targets.is_empty() {
             self.change_overdue(|overdue| targets.iter().for_each(|target| overdue.remove(target)));
@@ -276,7 +278,8 @@ impl PurgeRules {
         live[judged..].iter().find(covers).cloned()
     }
 
-    /// Whether there is room for one more rule beside `pending` ones that are not applied yet.
+    /// Whether `rule` fits within the limits on rule count and size. `pending` holds the encoded sizes of accepted rules that are not
+    /// applied yet.
     pub(crate) fn fits(&self, rule: &PurgeRule, pending: &[usize]) -> bool {
         let live = self.live.read();
         let used: usize =
@@ -300,7 +303,8 @@ impl PurgeRules {
         (self.generation(), live.iter().map(|live| live.rule.clone()).collect())
     }
 
-    /// The generations of the rules that can be dropped once a checkpoint that starts now is on the medium.
+    /// Returns the generations (IDs) of the rules whose objects are all removed. These rules can be dropped once a checkpoint started after
+    /// this call is durable.
     pub(crate) fn swept(&self) -> Vec<u64> {
         let live = self.live.read();
         live.iter()
@@ -323,14 +327,14 @@ impl PurgeRules {
         }
     }
 
-    /// Whether there are so many rules that a walk and a checkpoint should end them now.
+    /// Whether the rule table is more than a quarter full, so that a full scan and a checkpoint should retire rules now.
     pub(crate) fn is_crowded(&self) -> bool {
         let live = self.live.read();
         let bytes: usize = live.iter().map(|live| live.rule.encoded_len()).sum();
         live.len() > MAX_RULES / 4 || bytes > self.max_bytes / 4
     }
 
-    /// The rules that a walk can end if it begins now: no upload from before them is under way.
+    /// Returns the rules that no running upload predates. A full scan started now finds every object that these rules can ever match.
     pub(crate) fn provable(&self) -> Vec<Arc<LiveRule>> {
         // Rules first. An upload that begins after a rule was read is not older than that rule.
         let mut rules = self.unswept();
@@ -339,7 +343,7 @@ impl PurgeRules {
         rules
     }
 
-    /// Ends rules that were [provable](Self::provable) before a walk over all objects, which left none that they cover.
+    /// Marks `rules` as finished. They must come from [`Self::provable`], followed by a full scan that removed all of their objects.
     pub(crate) fn proved(rules: &[Arc<LiveRule>]) {
         for live in rules {
             live.swept.store(true, Ordering::Release);
@@ -360,7 +364,7 @@ impl PurgeRules {
         self.wake.lock().stop
     }
 
-    /// Waits for a new rule, or for [`RECHECK`] if the sweep of older ones has not ended. `false`: it is time to stop.
+    /// Waits for a new purge rule, or for at most [`RECHECK`] while older rules are unfinished. Returns `false` on shutdown.
     pub(crate) fn wait(&self) -> bool {
         let mut wake = self.wake.lock();
         while !wake.pending && !wake.stop {

@@ -1,7 +1,7 @@
 //! A sorted set whose clones share their memory: a B+ tree that copies a node when it changes.
 use std::sync::Arc;
 
-/// Limit on the items of a node. Nodes are never merged, because their memory follows their length.
+/// Maximum number of items in a tree node. Underfull nodes are never merged, because a node's memory use is proportional to its length.
 const MAX_ITEMS: usize = 64;
 
 /// A sorted set with O(1) clones and O(log n) changes.
@@ -23,7 +23,7 @@ impl<T> Default for SharedSet<T> {
 }
 
 impl<T: Ord + Clone> SharedSet<T> {
-    /// The set of these items, which are distinct and in order. It takes a fraction of the time of inserting each.
+    /// Builds a set from sorted, distinct items. Much faster than inserting them one by one.
     pub(crate) fn from_sorted(items: &[T]) -> Self {
         let leaf =
             |items: &[T]| Self(Arc::new(Node { items: items.to_vec(), children: Vec::new() }));
@@ -39,7 +39,7 @@ impl<T: Ord + Clone> SharedSet<T> {
         self.0.items.first()
     }
 
-    /// The last item that `is_early`. As for [`slice::partition_point`], all such items must precede the others.
+    /// Returns the last item for which `is_early` is true. As with [`slice::partition_point`], all such items must precede the others.
     pub(crate) fn last_where(&self, is_early: impl Fn(&T) -> bool) -> Option<&T> {
         let at = self.0.items.partition_point(&is_early).checked_sub(1)?;
         match self.0.children.get(at) {
@@ -53,7 +53,8 @@ impl<T: Ord + Clone> SharedSet<T> {
         self.for_each_unshared(&Self::default(), visit);
     }
 
-    /// Visits the items that `other` lacks, and some that it has. Skips the nodes that the two share.
+    /// Visits every item that is not in `other`, by skipping the nodes that both trees share. May also visit some items that are in
+    /// `other`.
     pub(crate) fn for_each_unshared(&self, other: &Self, visit: &mut impl FnMut(&T)) {
         if other.has_node(self) {
             return;
@@ -96,7 +97,7 @@ impl<T: Ord + Clone> SharedSet<T> {
         Self(Arc::new(Node { items, children }))
     }
 
-    /// Returns the upper half of this node if it has overflowed.
+    /// Inserts `item` into this subtree. If the node overflows, splits it and returns the upper half.
     fn insert_and_split(&mut self, item: T) -> Option<Self> {
         let at = self.position(&item);
         let Node { items, children } = Arc::make_mut(&mut self.0);

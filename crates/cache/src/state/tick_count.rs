@@ -3,10 +3,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::sys::residency::tick_ms;
 
-/// The highest count. The count takes the lowest byte, and the tick the others.
+/// The maximum count. The count is stored in the word's lowest byte, and the timer tick in the other bytes.
 const MAX_COUNT: u64 = 0xff;
 
-/// A count that returns to 0 with each tick, and stays 0 on systems without ticks. Threads that add at once may count as one.
+/// An approximate event counter that resets on every timer tick. Concurrent increments may be lost. Always 0 on systems without a tick
+/// clock.
 #[derive(Debug, Default)]
 pub(crate) struct TickCount(AtomicU64);
 

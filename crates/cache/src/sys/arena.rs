@@ -16,12 +16,12 @@ use parking_lot::Mutex;
 
 use super::memory::{self, ReservedAddresses};
 
-/// Bytes of a frame: a huge page, where pages have 4 KiB.
+/// Size of a frame, the RAM cache's unit of memory. Equals one huge page on systems with 4 KiB pages.
 pub(crate) const FRAME_BYTES: usize = 2 << 20;
 /// Each [`FrameSpace`] begins at a multiple of this many bytes, as direct I/O requires.
 const ALIGN: usize = 4096;
 
-/// The addresses of all frames. Memory is only taken from the system when a frame is taken.
+/// The address space reserved for the RAM cache, divided into 2 MiB frames. Physical memory is allocated only when a frame is handed out.
 ///
 /// Invariant: the index of a slot belongs to at most one [`Frame`], or is in one list of `free`.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(crate) struct Arena {
 #[derive(Debug, Default)]
 struct Slot {
     frame: Mutex<Weak<Frame>>,
-    /// Whether a socket may refer to the slot's pages.
+    /// Whether the slot's pages were passed to `vmsplice`, so that a socket may still refer to them.
     is_spliced: AtomicBool,
 }
 
@@ -45,7 +45,7 @@ struct Slot {
 struct FreeSlots {
     with_pages: Vec<usize>,
     without_pages: Vec<usize>,
-    /// The number of slots that are in neither list of free slots.
+    /// Number of slots in use, meaning on neither free list.
     in_use: usize,
 }
 
@@ -59,11 +59,11 @@ pub(crate) struct Frame {
     loans: AtomicUsize,
 }
 
-/// Counts a frame as used by a reader or a writer.
+/// A guard that marks a [`Frame`] as in use by a reader or a writer.
 #[derive(Debug)]
 struct Loan(Arc<Frame>);
 
-/// A part of a frame that is filled from its start.
+/// An exclusively owned, append-only buffer within a [`Frame`].
 ///
 /// Invariant: nothing else refers to the bytes of `unfilled`, whose start never moves back.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ pub(crate) struct FrameSpace {
     unfilled: Range<usize>,
 }
 
-/// Bytes of a frame that a [`FrameSpace`] has filled, so that they cannot change as long as the frame exists.
+/// An immutable byte range of a [`Frame`], previously written through a [`FrameSpace`].
 #[derive(Debug, Clone)]
 pub(crate) struct FrameBytes {
     frame: Arc<Frame>,
@@ -117,7 +117,7 @@ impl Arena {
         self.lent.load(Ordering::Relaxed)
     }
 
-    /// An empty frame, unless `limit` frames are in use. It may hold bytes of an earlier use.
+    /// Allocates a frame, which may contain stale data. Returns `None` if `limit` frames are in use or no memory is available.
     pub(crate) fn take(self: &Arc<Self>, limit: usize) -> Option<Arc<Frame>> {
         let mut free = self.free.lock();
         if free.in_use >= limit {
@@ -146,7 +146,7 @@ impl Arena {
         Some(frame)
     }
 
-    /// Gives the memory of unused frames back to the system, as long as more than `limit` frames take any.
+    /// Returns the memory of unused frames to the OS, until at most `limit` frames are resident or no unused frame is left.
     pub(crate) fn trim(&self, limit: usize) {
         loop {
             let mut free = self.free.lock();
@@ -209,15 +209,16 @@ impl Arena {
         self.locate(slice).is_some()
     }
 
-    /// Notes that a socket may refer to the pages of a slice after it was dropped. `false`: it lies in no frame.
+    /// Records that `slice` is being passed to `vmsplice`, so a socket may refer to its pages after it is dropped. Returns `false` if the
+    /// slice is not in a frame.
     #[cfg(all(target_os = "linux", not(straightway_fallback)))]
     pub(super) fn note_spliced(&self, slice: &[u8]) -> bool {
         // The slice holds its frame, whose return through `free` publishes this.
         self.locate(slice).map(|(slot, _)| slot.is_spliced.store(true, Ordering::Relaxed)).is_some()
     }
 
-    /// Converts bytes in a frame to [`FrameBytes`], which do not count as lent. `None`: they lie in no frame. Such
-    /// bytes are filled, because only [`FrameBytes::lend`] makes such [`Bytes`].
+    /// Converts `bytes` back to [`FrameBytes`], which do not mark the frame as in use. Returns `None` if `bytes` is not in a frame. The
+    /// range is known to be written, because such [`Bytes`] only come from [`FrameBytes::lend`].
     pub(crate) fn adopt(&self, bytes: &Bytes) -> Option<FrameBytes> {
         let (slot, range) = self.locate(bytes)?;
         Some(FrameBytes { frame: slot.frame.lock().upgrade()?, range })
@@ -225,7 +226,7 @@ impl Arena {
 }
 
 impl Frame {
-    /// A number that no other frame has while this one exists.
+    /// The frame's index in the arena, unique among live frames.
     pub(crate) fn index(&self) -> usize {
         self.index
     }
@@ -240,7 +241,7 @@ impl Frame {
         self.loans.load(Ordering::Relaxed) > 0
     }
 
-    /// Hands out the next `len` bytes of the frame. `None`: it has fewer left.
+    /// Allocates the next `len` bytes of the frame. Returns `None` if the frame has too little room.
     pub(crate) fn cut(self: &Arc<Self>, len: usize) -> Option<FrameSpace> {
         let rounded = len.checked_next_multiple_of(ALIGN)?;
         let end = |cut: usize| cut.checked_add(rounded).filter(|end| *end <= FRAME_BYTES);
@@ -279,7 +280,7 @@ impl Drop for Loan {
 }
 
 impl FrameSpace {
-    /// The memory behind the filled bytes. It may hold bytes of an earlier use.
+    /// The unwritten remainder of the buffer. It may contain stale data.
     pub(crate) fn unfilled(&mut self) -> &mut [u8] {
         let start = self.loan.0.pointer(self.unfilled.start);
         // SAFETY: the range lies in the frame, which keeps the mapping, and mapped bytes are initialised. By the invariant only this
@@ -287,7 +288,7 @@ impl FrameSpace {
         unsafe { slice::from_raw_parts_mut(start, self.unfilled.len()) }
     }
 
-    /// Counts the first `len` bytes of [`Self::unfilled`] as filled, or all of them if they are fewer.
+    /// Marks the first `len` bytes of [`Self::unfilled`] as written. `len` is clamped to the available length.
     pub(crate) fn advance(&mut self, len: usize) {
         self.unfilled.start += len.min(self.unfilled.len());
     }
@@ -301,7 +302,7 @@ impl FrameSpace {
         FrameBytes { frame: self.loan.0.clone(), range: self.start..self.unfilled.start }
     }
 
-    /// Lets the space begin behind its filled bytes.
+    /// Moves the start of the buffer past the bytes written so far.
     pub(crate) fn skip_filled(&mut self) {
         self.start = self.unfilled.start;
     }
@@ -316,7 +317,7 @@ impl FrameBytes {
         self.range.len()
     }
 
-    /// A range of these bytes, if they have all of it.
+    /// Returns a subrange, or `None` if `range` is out of bounds.
     pub(crate) fn slice(&self, range: Range<usize>) -> Option<Self> {
         (range.start <= range.end && range.end <= self.len()).then(|| Self {
             frame: self.frame.clone(),
@@ -324,7 +325,8 @@ impl FrameBytes {
         })
     }
 
-    /// Adds bytes that follow these in the same frame. `false`: they lie elsewhere. They are filled, as for [`Arena::adopt`].
+    /// Extends this range to include `bytes`, if they directly follow it in the same frame, and returns whether they do. See
+    /// [`Arena::adopt`] for why they are known to be written.
     pub(crate) fn extend(&mut self, bytes: &Bytes) -> bool {
         let follows = bytes.as_ptr() == self.frame.pointer(self.range.end)
             && self.range.end + bytes.len() <= FRAME_BYTES;

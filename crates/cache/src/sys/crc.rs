@@ -10,22 +10,22 @@ use std::arch::x86_64::{
 };
 
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Bytes of a register. Each stream advances by as many in a round.
+/// Size of a 256-bit SIMD register in bytes. Each `crc32` stream also consumes this many bytes per loop iteration.
 const BLOCK_BYTES: usize = 32;
 const STREAMS: usize = 4;
-/// Registers that are folded in a round.
+/// Number of SIMD registers folded per loop iteration.
 const LANES: usize = 4;
 const ROUNDS: usize = CHUNK_BYTES / BLOCK_BYTES / (STREAMS + LANES);
 /// Castagnoli's polynomial, with the lowest power in the highest bit.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 const ONE: u32 = 1 << 31;
 
-/// The factors that move the low and the high word of 128 bits on by one round.
+/// The CRC folding constants that advance the low and the high half of a 128-bit lane by one loop iteration.
 const FOLD: [i64; 2] = [shift(LANES * BLOCK_BYTES + 8), shift(LANES * BLOCK_BYTES)];
-/// The factors that move the result of each stream to the end of the chunk.
+/// The constants that shift each parallel stream's CRC to the end of the chunk, so that the CRCs can be combined.
 const TO_END: [i64; STREAMS] = [to_end(0), to_end(1), to_end(2), to_end(3)];
 
-/// The CRC-32C of a chunk. `None`: the bytes are no whole chunk, or `crc-fast` is the faster way on this processor.
+/// Computes the CRC-32C of one 64 KiB chunk. Returns `None` if `bytes` has another length, or if `crc-fast` should be used on this CPU.
 pub(crate) fn of_chunk(bytes: &[u8]) -> Option<u32> {
     let chunk = bytes.try_into().ok()?;
     if is_x86_feature_detected!("avx512vl") { None } else { if_supported(chunk) }
@@ -94,8 +94,8 @@ const fn to_end(stream: usize) -> i64 {
     shift(CHUNK_BYTES - (stream + 1) * ROUNDS * BLOCK_BYTES)
 }
 
-/// The factor that has the effect of this many zero bytes: x to the power of their bits, modulo the polynomial. The multiplication and
-/// the reduction of its product supply 33 of these bits.
+/// Computes the constant that advances a CRC over `bytes` zero bytes: `x^(8 * bytes - 33) mod POLYNOMIAL`. The carry-less multiplication
+/// and its reduction supply the other 33 bits.
 const fn shift(bytes: usize) -> i64 {
     let mut power = ONE;
     let mut square = ONE >> 1;

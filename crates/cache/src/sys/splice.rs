@@ -11,12 +11,12 @@ use super::arena::Arena;
 const MOST_PIPE_BYTES: usize = 1 << 20;
 /// The smallest useful pipe, in bytes. With a smaller pipe, the system calls cost more than a copy.
 const LEAST_PIPE_BYTES: usize = 128 << 10;
-/// Limit on the bytes of all pipes together. It is half of what Linux gives all pipes of an unprivileged user by default.
+/// Maximum total capacity of all splice pipes: half of Linux's default limit for an unprivileged user.
 const ALL_PIPES_BYTES: usize = 32 << 20;
 /// Limit on the slices that one call sends.
 const MOST_SLICES: usize = 16;
 
-/// A pipe that is empty between calls, so that one serves all sockets of a thread.
+/// A pipe for splicing memory to sockets. It is empty between calls, so a thread needs only one pipe for all its sockets.
 #[derive(Debug)]
 pub(crate) struct SplicePipe {
     reader: OwnedFd,
@@ -31,7 +31,7 @@ impl SplicePipe {
         Ok(Self { reader, writer, null: File::options().write(true).open("/dev/null")? })
     }
 
-    /// Enlarges the pipe as far as the limit allows if each core has one. Fails if it stays too small to be of use.
+    /// Grows the pipe to a per-core share of [`ALL_PIPES_BYTES`]. Fails if the pipe cannot reach [`LEAST_PIPE_BYTES`].
     pub(crate) fn enlarged(self) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let share = ALL_PIPES_BYTES / cores.next_power_of_two();
@@ -40,7 +40,7 @@ impl SplicePipe {
         Ok(self)
     }
 
-    /// Sends the first bytes of slices that lie in frames. Does not wait for a non-blocking socket.
+    /// Splices a prefix of `slices` to `socket`, stopping at the first slice outside `arena`. Does not wait if the socket is non-blocking.
     ///
     /// Also returns the pipe, unless it could not be emptied. `None`: the pipe took nothing, and the bytes have to be copied.
     pub(crate) fn send(

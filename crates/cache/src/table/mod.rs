@@ -62,14 +62,15 @@ pub(crate) struct IndexTable {
     max_buckets: u64,
     /// The current [`TableShape`], encoded as one word.
     shape: AtomicU64,
-    /// Twice the number of times that a slot was cleared; odd while readers have to wait.
+    /// A seqlock-style counter that tells readers to retry. It increases by 2 whenever a slot is cleared, and is odd while readers must
+    /// wait.
     vacated: AtomicU64,
     writing: Mutex<SlotSearch>,
     len: AtomicU64,
     client_objects: AtomicU64,
-    /// Counts insertions and removals. It orders nothing within the table, so loom need not model it.
+    /// Counts insertions and removals. A std atomic even under loom, because the table does not synchronise through it.
     changes: std::sync::atomic::AtomicU64,
-    /// Whether marks of use have changed. It orders nothing, so loom need not model it.
+    /// Whether any entry's use counter has changed. Not used for synchronisation, so loom need not model it.
     marks_changed: AtomicBool,
 }
 
@@ -77,7 +78,7 @@ pub(crate) struct IndexTable {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexFull;
 
-/// A place for an entry.
+/// The position of an entry: a bucket, and an index within that bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Slot {
     bucket: u64,
@@ -161,22 +162,22 @@ impl IndexTable {
         removed
     }
 
-    /// Marks an entry as used, up to three times.
+    /// Increments an entry's use counter, saturating at 3.
     pub(crate) fn touch(&self, hash: u64, location: Location) {
         self.change_freq(hash, location, |freq| (freq < 3).then_some(freq + 1));
     }
 
-    /// Takes back one mark of use.
+    /// Decrements an entry's use counter, saturating at 0.
     pub(crate) fn cool(&self, hash: u64, location: Location) {
         self.change_freq(hash, location, |freq| freq.checked_sub(1));
     }
 
-    /// Sets the marks of use of an entry.
+    /// Sets an entry's use counter to `marks`.
     pub(crate) fn set_marks(&self, hash: u64, location: Location, marks: u64) {
         self.change_freq(hash, location, |freq| (freq != marks).then_some(marks));
     }
 
-    /// Whether marks of use have changed since the last call.
+    /// Returns whether any entry's use counter has changed since the last call.
     pub(crate) fn take_marks_changed(&self) -> bool {
         self.marks_changed.swap(false, Ordering::Relaxed)
     }
@@ -186,7 +187,7 @@ impl IndexTable {
         self.len.load(Ordering::Relaxed)
     }
 
-    /// The number of entries of objects that clients can see.
+    /// The number of client-visible objects, which excludes internal entries.
     pub(crate) fn client_objects(&self) -> u64 {
         self.client_objects.load(Ordering::Relaxed)
     }
@@ -262,7 +263,8 @@ impl IndexTable {
         TableShape::from_word(self.shape.load(Ordering::Acquire))
     }
 
-    /// The hash's slot. Without the lock, a miss may be wrong: see [`Self::find`].
+    /// Finds the slot and the location for `hash`. Without the write lock, this may miss an entry that is moving; [`Self::find`] retries in
+    /// that case.
     fn locate(&self, hash: u64) -> Option<(Slot, Location)> {
         let buckets = self.shape().buckets_of(hash);
         // Both cache lines are loaded at the same time, not the second one after a look at the first.

@@ -8,12 +8,12 @@ fn place(unit: u64) -> Location {
     Location::new(unit, 9, 100)
 }
 
-/// The hash number `n` of those that may live in the buckets `first` and `first + ahead`.
+/// Builds the `n`th test hash whose candidate buckets are `first` and `first + ahead`.
 fn hash(first: u64, ahead: u64, n: u64) -> u64 {
     first << 62 | (ahead - 1) << 30 | n
 }
 
-/// A table of four buckets that may grow to five, each hash at a place of its own.
+/// Creates a four-bucket table that can grow to five, and inserts each hash with a distinct location.
 fn table(hashes: impl IntoIterator<Item = u64>) -> Arc<IndexTable> {
     let table = IndexTable::new(5 * BUCKET_BYTES);
     for (hash, unit) in hashes.into_iter().zip(1..) {
@@ -106,7 +106,7 @@ fn a_removal_leaves_no_place_to_another_key() {
     });
 }
 
-/// A mark of use that meets an overwrite, a removal or a move undoes none of them.
+/// Updating a use counter never undoes a concurrent overwrite, removal or move.
 #[test]
 fn a_mark_of_use_brings_nothing_back() {
     loom::model(|| {

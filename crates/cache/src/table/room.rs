@@ -8,18 +8,15 @@ use crate::sync::Ordering;
 /// Limit on the buckets that a search for a free slot visits before the table counts as full. It usually visits about
 /// five, and this many only when the table is almost full.
 const MAX_BUCKETS_SEARCHED: usize = 500;
-/// The table grows when more than this share of its slots is taken.
+/// The load factor, as `(numerator, denominator)`, at which the table starts to grow.
 const GROW_ABOVE: (u64, u64) = (7, 8);
-/// A table of the largest size is full at this share. Above it, each insert would search long, and at 98 % without
-/// success.
+/// The load factor at which a table that cannot grow counts as full. Above it, inserts get slow, and at 98% they fail.
 const FULL_ABOVE: (u64, u64) = (95, 100);
-/// Buckets that an insert empties while the table grows: with eight, it has grown before the share that is taken rises
-/// by another 3 %.
+/// Number of buckets that each insert migrates during a resize. With eight, the resize finishes before the load factor rises by another 3%.
 const STEPS: usize = 8;
 
 impl IndexTable {
-    /// Gives an empty table the size for `entries` entries, or its largest size. Filling it is then faster than growing
-    /// it.
+    /// Presizes an empty table for `entries` entries, up to its memory limit. This is faster than growing it while it fills.
     pub(crate) fn reserve(&self, entries: u64) {
         let _search = self.writing.lock();
         let mut shape = self.shape();
@@ -47,7 +44,7 @@ impl IndexTable {
         }
     }
 
-    /// Grows the table a little if it is time to. False if it is full.
+    /// Advances the incremental resize if one is running or due. Returns `false` if the table is full.
     fn grow_in_time(&self, search: &mut SlotSearch) -> bool {
         let shape = self.shape();
         let slots = shape.buckets() * SLOTS as u64;
@@ -64,8 +61,8 @@ impl IndexTable {
         self.grow(usize::MAX, search) || self.rebuild(search)
     }
 
-    /// Grows the table by at most `steps` steps. False if the limit forbids the next step, or the entries of a bucket
-    /// find no room.
+    /// Migrates up to `steps` buckets to the next table size. Returns `false` if the memory limit is reached, or an entry finds no free
+    /// slot.
     pub(super) fn grow(&self, steps: usize, search: &mut SlotSearch) -> bool {
         for _ in 0..steps {
             let step = self.shape().next_step();
@@ -112,7 +109,7 @@ impl IndexTable {
         done
     }
 
-    /// Empties the table and gives it a shape that is not smaller.
+    /// Empties the table and switches it to `shape`, which must be at least the current size.
     fn clear(&self, shape: TableShape) {
         for slot in (0..shape.buckets()).flat_map(slots_of) {
             self.location(slot).store(0, Ordering::Release);
@@ -120,8 +117,8 @@ impl IndexTable {
         self.shape.store(shape.word(), Ordering::Release);
     }
 
-    /// Copies the bucket's entries to their places in the next shape, publishes that shape, and clears the bucket.
-    /// False, with nothing changed, if an entry finds no room.
+    /// Migrates one bucket during a resize: copies its entries to their new buckets, publishes the new shape, and clears the old slots.
+    /// Returns `false`, with nothing changed, if an entry finds no free slot.
     fn empty(&self, step: GrowthStep, search: &mut SlotSearch) -> bool {
         let mut copies: [Option<Slot>; SLOTS] = [None; SLOTS];
         let mut all = true;

@@ -7,7 +7,7 @@ pub(super) struct SlotSearch(pub(super) Vec<ReachedBucket>);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReachedBucket {
     pub(super) bucket: u64,
-    /// The slot whose entry could move to this bucket, with the position of that slot's bucket in the search. `None`:
-    /// the search began here.
+    /// How the search reached this bucket: the parent bucket's index in the search list, and the parent's slot whose entry could move here.
+    /// `None` for a starting bucket.
     pub(super) from: Option<(usize, usize)>,
 }

@@ -10,30 +10,29 @@
 //! memory, and the bucket that is emptied next holds nothing that was moved already.
 use std::ops::RangeInclusive;
 
-/// Hashes are mapped to points on a line, and a point has this many bits.
+/// Bit width of a position. Each hash maps to two positions in `0..2^32` (the "line"), and the buckets divide that range evenly.
 const LINE_BITS: u32 = 32;
 /// The number of shards, which divide all hashes into equal ranges.
 pub(super) const SHARDS: u32 = if cfg!(loom) { 4 } else { 256 };
 const SHARD_BITS: u32 = SHARDS.ilog2();
-/// The number of points in a shard's part of the line, as a power of two.
+/// Each shard owns `2^PART_BITS` consecutive hash positions.
 const PART_BITS: u32 = LINE_BITS - SHARD_BITS;
-/// How many parts further on the second position may lie. Never in the next one, so that the two positions do not share
-/// a bucket, and in powers of four, so that a few moves lead from anywhere to everywhere. (loom's four parts are too few
-/// for that: its positions may share a bucket, which costs room and nothing else.)
+/// The possible distances, in shards, from a hash's first position to its second. They exceed 1, so that the two positions never share a
+/// bucket. They grow fourfold, so that a few moves can reach any shard. (Under loom there are only four shards, so positions may share a
+/// bucket, which only wastes space.)
 const AHEAD: [u64; 4] = if cfg!(loom) { [1, 2, 3, 1] } else { [3, 12, 48, 192] };
-/// The buckets of the smallest table. One for each shard would keep a hash's two buckets apart, but a shard would
-/// easily run out of room.
+/// Minimum number of buckets. One per shard would be enough to keep a hash's two buckets distinct, but shards would then fill up easily.
 const MIN_BUCKETS: u64 = SHARDS as u64 * if cfg!(loom) { 1 } else { 4 };
 
 /// The size of the table and the progress of its growth, which together map hashes to buckets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TableShape {
     buckets: u64,
-    /// The buckets from this one on have been emptied into the larger table; equal to `buckets` while it does not grow.
+    /// During a resize, the buckets from this index on have been migrated. Equals `buckets` when no resize is running.
     emptied_from: u64,
 }
 
-/// The next step of a growth.
+/// One step of an incremental resize, which migrates one bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct GrowthStep {
     /// The bucket to empty.
@@ -47,8 +46,8 @@ impl TableShape {
         Self { buckets, emptied_from: buckets }
     }
 
-    /// The first shape of a table that grows to at most `limit` buckets, and the number that it ends with: as close to
-    /// the limit as steps of an eighth lead.
+    /// Returns the initial shape and the final bucket count for a table of at most `limit` buckets. The initial size is chosen so that
+    /// repeated growth by an eighth ends as close to `limit` as possible.
     pub(super) fn growing_to(limit: u64) -> (Self, u64) {
         let last = |first: u64| {
             let sizes = std::iter::successors(Some(first), |size| Some(larger(*size)));
@@ -72,17 +71,17 @@ impl TableShape {
         self.emptied_from < self.buckets
     }
 
-    /// Buckets in use, those that a growth has yet to fill included.
+    /// The number of buckets. During a resize, this is the new, larger number.
     pub(super) fn buckets(self) -> u64 {
         if self.is_growing() { larger(self.buckets) } else { self.buckets }
     }
 
-    /// The shape at the end of the growth under way, or of the next one.
+    /// The shape after the current resize, or after the next resize if none is running.
     pub(super) fn larger(self) -> Self {
         Self::new(larger(self.buckets))
     }
 
-    /// The next step of the growth under way, or the first of a new one.
+    /// Returns the next step of the current resize, or the first step of a new resize.
     pub(super) fn next_step(self) -> GrowthStep {
         let bucket = self.emptied_from - 1;
         let after = if bucket == 0 { self.larger() } else { Self { emptied_from: bucket, ..self } };
@@ -94,7 +93,7 @@ impl TableShape {
         positions(hash).map(|position| self.bucket_at(position))
     }
 
-    /// The bucket that an entry may move to from `bucket`; none if its hash does not lead there.
+    /// Returns the alternative bucket for `hash`, or `None` if `bucket` is not one of its two candidate buckets.
     pub(super) fn other_bucket(self, hash: u64, bucket: u64) -> Option<u64> {
         let [first, second] = self.buckets_of(hash);
         match bucket {
@@ -104,7 +103,7 @@ impl TableShape {
         }
     }
 
-    /// The parts of the line where a shard's entries lie.
+    /// Returns the position ranges that can hold the entries of `shard`: its own range, and one for each distance in [`AHEAD`].
     pub(super) fn parts_of(self, shard: u32) -> impl Iterator<Item = LinePart> {
         std::iter::once(0).chain(AHEAD).map(move |ahead| {
             let number = (u64::from(shard) + ahead) % u64::from(SHARDS);
@@ -122,7 +121,7 @@ impl TableShape {
     }
 }
 
-/// A part of the line, in which the entries of one shard are looked for.
+/// A shard-sized range of hash positions, to be searched for the entries of one shard.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LinePart {
     shape: TableShape,
@@ -136,8 +135,8 @@ impl LinePart {
         self.shape.bucket_at(start)..=self.shape.bucket_at(next - 1)
     }
 
-    /// Whether an entry that lies in `bucket` is of the shard, and lies there because of a position in this part.
-    /// Neighbouring parts may share a bucket, but that holds in only one of them.
+    /// Whether `hash` belongs to the shard being searched, and maps to `bucket` through a position in this range. The second test avoids
+    /// duplicates where neighbouring ranges share a bucket.
     pub(super) fn holds(self, hash: u64, bucket: u64) -> bool {
         shard_of(hash) == self.shard
             && positions(hash).into_iter().any(|position| {
@@ -151,8 +150,8 @@ pub(super) fn shard_of(hash: u64) -> u32 {
     u32::try_from(hash >> (u64::BITS - SHARD_BITS)).unwrap_or(0)
 }
 
-/// The two points of a hash on the line. The first is the hash's upper half. The lower half picks the second, in a part
-/// further on.
+/// Derives the two 32-bit positions that select a hash's candidate buckets. The first is the hash's upper half. The lower half selects the
+/// second, in another shard's range.
 fn positions(hash: u64) -> [u64; 2] {
     let first = hash >> LINE_BITS;
     let rest = hash & ((1 << LINE_BITS) - 1);

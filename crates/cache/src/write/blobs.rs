@@ -21,19 +21,19 @@ fn key(number: u64) -> String {
     format!("\0{number:016x}")
 }
 
-/// The hash that leads to a blob.
+/// Computes the index hash of the blob `number`.
 pub(crate) fn blob_hash(secret: &[u8; 16], number: u64) -> u64 {
     hash_key(secret, &key(number))
 }
 
 impl WriteSide {
-    /// Stores a blob of at most 1 MiB, or replaces one. When this returns it is on the medium. Blocks.
+    /// Stores or replaces a blob of at most 1 MiB. Blocks until the blob is durable.
     pub(crate) fn write_blob(self: &Arc<Self>, number: u64, bytes: &[u8]) -> io::Result<()> {
         self.write_blob_in(number, bytes, |len| self.reserve_for_blob(len))
     }
 
-    /// As [`Self::write_blob`], for a piece of a keep. As a last resort it takes a region that is reserved for the reclaimer, because
-    /// only a change of keeps makes room in a cache that is full of kept objects.
+    /// Like [`Self::write_blob`], for a piece of the record of a keep (eviction exemption). May use a region reserved for eviction as a
+    /// last resort, because changing a keep is the only way to free a cache full of kept objects.
     pub(crate) fn write_keep_blob(self: &Arc<Self>, number: u64, bytes: &[u8]) -> io::Result<()> {
         let segments = &self.catalog.segments;
         self.write_blob_in(number, bytes, |len| {

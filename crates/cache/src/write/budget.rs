@@ -20,21 +20,21 @@ use crate::segment::reserve::low_water;
 /// A body counts as stalled after this time without a new chunk.
 const STALLED_MS: u64 = 2000;
 
-/// Limits the space that unfinished bodies of several parts take together.
+/// Limits the total space used by large uploads in progress, whose parts cannot be evicted.
 #[derive(Debug)]
 pub(crate) struct UploadBudget {
     /// Bytes of bodies that fit into the cache.
     capacity: u64,
-    /// The unfinished bodies, in the order of their first parts.
+    /// The uploads in progress, ordered by when they wrote their first part.
     bodies: Mutex<BTreeMap<u64, Arc<Body>>>,
 }
 
-/// A body's place in the budget, until it is dropped.
+/// One upload's registration in the [`UploadBudget`], released on drop.
 #[derive(Debug)]
 pub(crate) struct BudgetShare {
     budget: Arc<UploadBudget>,
     number: u64,
-    /// The bytes of the capacity that keeps have taken from this budget.
+    /// Bytes of the capacity that are reserved by keeps (eviction exemptions), and unavailable to this upload.
     kept: u64,
     body: Arc<Body>,
 }
@@ -79,8 +79,8 @@ impl UploadBudget {
         BudgetShare { budget: self.clone(), number, kept, body }
     }
 
-    /// Whether bodies of these lengths fit into three quarters of the cache, or `with_slack` a sixteenth more. The rest is for short
-    /// objects, and for dead space that is not worth reclaiming. A single body may be longer, and still leaves some room for others.
+    /// Whether `body_len` plus `others` fits into 3/4 of the capacity that is not `kept`, plus 1/16 if `with_slack`. The rest is left for
+    /// small objects and unreclaimed dead space. A single long body may exceed this limit, and still leaves some room for others.
     fn fits(
         &self,
         body_len: u64,
@@ -104,7 +104,7 @@ impl BudgetShare {
         self.body.active_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    /// Takes room for a part of `bytes` bytes. `false`: the body must give up, so that others can end.
+    /// Charges a part of `bytes` bytes to the budget. Returns `false` if this upload must be aborted, so that other uploads can finish.
     pub(crate) fn grow(&self, bytes: u64, now_ms: u64) -> bool {
         let budget = &self.budget;
         let mut bodies = budget.bodies.lock();
@@ -137,7 +137,8 @@ impl Body {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// The bytes that this body will have written when another body has written `more`.
+    /// Predicts this upload's size once another upload has written `more` further bytes, assuming equal speeds. A stalled upload is assumed
+    /// not to grow.
     fn expected(&self, more: u64, now_ms: u64) -> u64 {
         let written = self.written();
         if now_ms.abs_diff(self.active_ms.load(Ordering::Relaxed)) >= STALLED_MS {

@@ -17,25 +17,25 @@ use crate::table::IndexTable;
 use crate::write::blobs::blob_hash;
 use crate::write::side::WriteSide;
 
-/// A start reads the records on up to this many threads, because each read waits for the disk.
+/// Maximum number of threads that read keep records at startup. Several are used because each read waits for the disk.
 const MAX_READERS: usize = 16;
-/// Fewer records than this are not worth a thread.
+/// Minimum number of keep records that justifies another reader thread at startup.
 const RECORDS_PER_READER: usize = 256;
-/// The end time given to a record that is replaced, released or damaged. Every keep in force ends later.
+/// The expiry time assigned to a replaced, released or damaged keep record, so that it sorts before all active keeps.
 const ENDED: u64 = 0;
 
-/// The records of keeps in the file. All methods block.
+/// The on-disk storage for keeps (eviction exemptions), with one record per numbered slot. All methods block.
 #[derive(Debug, Default)]
 pub(crate) struct KeepRecords {
-    /// The slots that may have blobs, each as the end time of its keep and its number. Slots without a keep in force
-    /// are cleared before each change, so that no start finds a record that is older than an answered change.
+    /// The `(expiry time, slot number)` of each slot that may hold data. Slots of inactive keeps are cleared before each change, so that a
+    /// restart cannot restore a record that an acknowledged change has superseded.
     used: BTreeSet<(u64, u32)>,
-    /// Free slots. Together with the used ones, they are all slots below some number.
+    /// The free slot numbers. Together with `used`, they form a contiguous range from 0.
     gaps: BTreeSet<u32>,
     next_sequence: u64,
 }
 
-/// The slots in which a record begins, in order.
+/// Returns the numbers of the slots that hold the first piece of a keep record, in ascending order.
 pub(crate) fn used_slots(index: &IndexTable, layout: &FileLayout, secret: &[u8; 16]) -> Vec<u32> {
     let is_used = |slot: &u32| index.find(blob_hash(secret, keep::blob_number(*slot, 0))).is_some();
     let slots = if index.len() == 0 { 0 } else { keep::slots(layout) };
@@ -43,7 +43,7 @@ pub(crate) fn used_slots(index: &IndexTable, layout: &FileLayout, secret: &[u8; 
 }
 
 impl KeepRecords {
-    /// Puts the keeps of the file in force. To be called before the reclaimer starts.
+    /// Loads and activates the stored keeps (eviction exemptions). Must be called before the eviction thread starts.
     ///
     /// # Errors
     /// A record that may be sound cannot be read. Without it, its objects would be evicted.
@@ -132,7 +132,7 @@ impl KeepRecords {
         self.clear_unused(writes).map(|_| true)
     }
 
-    /// Reads the keep of this name from the disk. May run during a change, and then returns the keep from before or after it.
+    /// Reads the keep `name` from disk. During a concurrent change, returns either the old or the new version.
     pub(crate) fn read(writes: &Arc<WriteSide>, name: &str) -> Result<Option<Keep>, CacheError> {
         let find = || writes.catalog.keep_table()?.find(name);
         while let Some(entry) = find() {
@@ -175,7 +175,7 @@ impl KeepRecords {
     }
 }
 
-/// The bytes of a keep's record in each blob. A piece is as long as a part, so that it finds space as easily.
+/// Size of the pieces into which a keep record is split, one per blob. Equals the size of a body part, so that space is as easy to find.
 fn piece_bytes(writes: &WriteSide) -> usize {
     part::bytes(writes.disk.layout.region_size) as usize
 }
@@ -206,7 +206,7 @@ fn is_disk_failing(writes: &WriteSide) -> bool {
     writes.catalog.counters.inconclusive_reads.read() > 0
 }
 
-/// The keeps of those slots whose records are whole.
+/// Reads the keeps stored in `slots`, skipping damaged and incomplete records.
 fn read_entries(writes: &Arc<WriteSide>, slots: &[u32]) -> Vec<Arc<KeepEntry>> {
     let read_one = |slot: &u32| match read_slot(writes, *slot) {
         Ok((keep, sequence)) => {
@@ -245,7 +245,7 @@ fn read_slot(writes: &Arc<WriteSide>, slot: u32) -> io::Result<(Keep, u64)> {
     Keep::decode(&record).map_err(io::Error::other)
 }
 
-/// Removes the blobs of a slot. Removes the first piece last, because a start finds the others by it.
+/// Removes the blobs of the keep record in `slot`. The first blob goes last, because startup uses it to detect the record.
 fn clear_slot(writes: &WriteSide, slot: u32) -> Result<(), CacheError> {
     let catalog = &writes.catalog;
     let longest = MAX_RECORD_BYTES.min(catalog.layout.capacity());

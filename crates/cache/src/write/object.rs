@@ -44,7 +44,7 @@ pub enum Expect {
 pub struct StoreOptions {
     /// MIME type, at most 256 bytes.
     pub content_type: Option<String>,
-    /// Lifetime; the cache's own when `None`. Zero: expired at once.
+    /// The object's time to live. `None` uses the cache's default, and zero expires the object immediately.
     pub ttl: Option<Duration>,
     /// At most 64 tags of at most 1024 bytes each. Tags and [attributes](ObjectWriter::set_attributes) have at most 17 KiB together.
     pub tags: Vec<String>,
@@ -65,7 +65,7 @@ pub struct Stored {
     pub version: Version,
 }
 
-/// A body on its way into the cache. Dropping it abandons the body: nothing becomes visible.
+/// A writer for a new object's body. Dropping it before [`Self::finish`] discards the object.
 #[derive(Debug)]
 pub struct ObjectWriter {
     writes: Arc<WriteSide>,
@@ -80,7 +80,7 @@ pub struct ObjectWriter {
     written: u64,
     /// The chunk being filled.
     tail: BodyTail,
-    /// The buffer for the next chunks of a long body. If it ends inside a chunk, `tail` is that part of it.
+    /// A large buffer that collects the next chunks of a long body. If its last chunk is incomplete, `tail` refers to that chunk.
     long: Option<BodyBuffer>,
     large: Option<Box<PartWriter>>,
     /// The state that readers of the unfinished body share, if there are any.
@@ -88,13 +88,13 @@ pub struct ObjectWriter {
     shares_writes: bool,
 }
 
-/// The source of buffers that one disk writes without a copy, and keeps in its frames.
+/// An allocator for body buffers that a disk can write, and retain in its RAM cache, without copying.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct BodyBuffers(Arc<Disk>);
 
 impl BodyBuffers {
-    /// The next buffer for a body that has `written` bytes, and of which `left` are missing if that is known.
+    /// Allocates the next buffer for a body. `written` is the number of bytes written so far, and `left` is the number remaining, if known.
     pub fn next(&self, written: u64, left: Option<u64>) -> Result<BodyBuffer, BufferError> {
         if let Some(long) = self.0.body_buffer(written, left)? {
             return Ok(long);
@@ -137,9 +137,8 @@ impl ObjectWriter {
         })
     }
 
-    /// Keeps up to 16 KiB of the caller's own bytes beside the object;
-    /// [`Object::attributes`](crate::Object::attributes) gives them back. They are read together with the object's
-    /// description. May be called at any time before [`Self::finish`]; the last call counts.
+    /// Attaches up to 16 KiB of application data, which [`Object::attributes`](crate::Object::attributes) returns. The data is loaded
+    /// together with the object's metadata. May be called at any time before [`Self::finish`]; the last call wins.
     ///
     /// # Errors
     /// [`CacheError::MetadataTooLong`]; the earlier attributes stay then.
@@ -242,7 +241,7 @@ impl ObjectWriter {
         Ok(())
     }
 
-    /// The buffers that suit [`Self::write_shared`].
+    /// Returns an allocator for buffers that [`Self::write_shared`] can write without copying.
     #[doc(hidden)]
     pub fn buffers(&self) -> BodyBuffers {
         BodyBuffers(self.writes.disk.clone())
@@ -301,8 +300,8 @@ impl ObjectWriter {
         })
     }
 
-    /// Writes the rest of the body for the readers that [follow](Self::follow) it, and stores nothing. They can read the bytes until a store
-    /// needs the space.
+    /// Writes the rest of the body for the readers that [follow](Self::follow) it, but does not commit the object. The bytes stay readable
+    /// until their space is needed.
     ///
     /// # Errors
     /// [`CacheError::NoSpace`]; [`CacheError::Io`].
@@ -323,7 +322,8 @@ impl ObjectWriter {
         }
     }
 
-    /// The long buffer in which the body goes on, if there is one.
+    /// Takes the current large buffer, or allocates one, for the next bytes of the body. `None` means that the caller must use a small
+    /// buffer.
     fn take_long(&mut self) -> Result<Option<BodyBuffer>, CacheError> {
         let long = self.long.take().filter(|long| long.len() % CHUNK_BYTES == self.tail.len());
         if long.is_some() || !self.tail.is_empty() {
@@ -391,7 +391,8 @@ impl ObjectWriter {
         }
     }
 
-    /// Converts the precondition for the committer, and returns whether a live object will be replaced.
+    /// Resolves the caller's precondition to the index entry expected at commit time. Also returns whether an unexpired object will be
+    /// replaced.
     async fn judge(&self) -> Result<(ExpectedExtent, bool), CacheError> {
         let seen = self.writes.catalog.index.find(self.hash);
         // Boxed, because most keys are new.

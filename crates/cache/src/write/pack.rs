@@ -29,9 +29,9 @@ use crate::write::side::WriteSide;
 /// How long a small object may wait for others that share its writes to the device ([`crate::ObjectWriter::share_writes`]).
 const GATHER: Duration = Duration::from_millis(8);
 
-/// Limit on the bytes of a batch, so that a slow one does not delay the next for long.
+/// Maximum size of a batch in bytes, so that a slow batch does not delay the next for long.
 const BATCH_BYTES: usize = 4 << 20;
-/// Size of the buffer for small objects, without the room for two of the largest extents.
+/// Base size of the write buffer for small objects. Room for two maximum-size extents is added to this.
 const PACK_BYTES: usize = 256 * 1024;
 
 /// The packer's thread: returns when [`PackQueue::stop`](super::queue::PackQueue::stop) was called and all objects are committed.
@@ -101,7 +101,8 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut PackBuffer, batch: Vec<Queued
     settle(writes, pack, packed);
 }
 
-/// Writes the packed objects, and leaves them to the committer, which answers their callers while the next ones are written.
+/// Writes the buffered objects to disk, and hands them to the commit thread. That thread replies to the callers while the next batch is
+/// written.
 fn settle(writes: &WriteSide, pack: &mut PackBuffer, packed: Vec<QueuedChange>) {
     // A power failure could otherwise keep the record in the journal and lose the new extent, so that neither version is left.
     let replaces_kept = std::mem::take(&mut pack.replaces_kept);
@@ -121,7 +122,7 @@ fn copy_of(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }
 
-/// Puts a small object into the pack.
+/// Serialises a small object into the write buffer `pack`, at the offset reserved by `held`.
 fn place(
     writes: &WriteSide,
     pack: &mut PackBuffer,
@@ -183,7 +184,8 @@ impl PackBuffer {
         })
     }
 
-    /// Zeroed space for an extent at `offset`. Writes the buffered extents first if this one does not follow them.
+    /// Returns `len` zeroed bytes of the buffer for an extent at file offset `offset`. Flushes first if the buffer is full or the extent is
+    /// not adjacent to the buffered ones.
     pub(crate) fn room(
         &mut self,
         device: &dyn Device,
@@ -219,7 +221,7 @@ impl PackBuffer {
         Ok(())
     }
 
-    /// Moves the buffer to another place, with the bytes that share the first block.
+    /// Repositions the buffer at file offset `offset`, preserving the bytes that precede `offset` in the same block.
     fn start_at(&mut self, device: &dyn Device, offset: u64, adjacent: bool) -> io::Result<()> {
         let base = offset / BLOCK_BYTES * BLOCK_BYTES;
         let shared = usize::try_from(offset - base).map_err(io::Error::other)?;

@@ -34,7 +34,7 @@ use crate::write::tail::BodyTail;
 /// Properties that all parts of a body share.
 #[derive(Debug)]
 struct Common {
-    /// The hash of the object's key, which leads from a part to its object.
+    /// The header extension with the object's key hash, which links each part back to its object.
     owner: HeaderAnnex,
     generation: u64,
     now_ms: u64,
@@ -50,25 +50,26 @@ pub(crate) struct PartWriter {
     /// Whole chunks that are not being written yet, with their checksums.
     chunks: Vec<Bytes>,
     sums: Vec<u32>,
-    /// The write of a part, with the number of its body bytes.
+    /// The write in flight: its completion, the part, and the number of body bytes in that part.
     under_way: Option<(Completion<()>, WrittenPart, u64)>,
     announced: Option<u64>,
-    /// Number of parts that have their space.
+    /// Number of parts for which disk space has been reserved.
     parts: u64,
     /// The value of [`WriteSide::parts_placed`] after this body's latest part.
     placed: u64,
     claim: Arc<SharedClaim>,
-    /// The body's place in the budget for unfinished bodies. `None` for a body of one part, which pins its space only
-    /// while it is written.
+    /// This upload's share of the space budget for uploads in progress. `None` for a single-part body, which pins its space only during the
+    /// write.
     share: Option<BudgetShare>,
     lane: Option<Arc<Lane>>,
     progress: Arc<WriteProgress>,
     windows: WindowKeeper,
 }
 
-/// A body of this many parts asks for segments of its own.
+/// Minimum number of parts at which a body requests dedicated segments.
 const LANE_PARTS: u64 = 8;
-/// Longest body that may share its write with others. For a longer one, the cost of a call is negligible.
+/// Maximum length of a body whose disk write may be batched with others. For longer bodies, the cost of a separate system call is
+/// negligible.
 const MAX_SHARED_BYTES: u64 = 256 * 1024;
 
 impl PartWriter {
@@ -114,7 +115,8 @@ impl PartWriter {
         Self { announced, ..self }
     }
 
-    /// If `is_kept`, writes the body among kept objects, so that it need not be copied there later.
+    /// If `is_kept` (the object is exempt from eviction), writes the body directly to the segments for kept objects, which saves moving it
+    /// later.
     pub(crate) fn kept_if(mut self, is_kept: bool) -> Self {
         if is_kept {
             self.common.kind = SegmentClass::LargeKept;
@@ -133,7 +135,7 @@ impl PartWriter {
         self.send_full(0).await
     }
 
-    /// Writes a part if the collected chunks and `more` bytes exceed the size of a last part.
+    /// Writes one full part if the buffered chunks plus `more` bytes are too long to be the body's final part.
     async fn send_full(&mut self, more: usize) -> Result<(), CacheError> {
         if self.gathered(more) <= self.common.divided.last_bytes() {
             return Ok(());
@@ -146,7 +148,7 @@ impl PartWriter {
         self.send(part, keep).await
     }
 
-    /// Takes room in the budget for a part that is not the last one, and a lane if the body is long.
+    /// Charges a non-final part to the upload budget, and requests dedicated segments if the body is long.
     fn admit_part(&mut self) -> Result<(), CacheError> {
         let writes = &self.writes;
         let divided = self.common.divided;
@@ -168,9 +170,8 @@ impl PartWriter {
         Ok(())
     }
 
-    /// Writes the remaining bytes. The last parts are committed together with the record that takes the claim, so they
-    /// need no commit of their own. Earlier parts of a long body are committed here. All parts are removed unless the
-    /// claim is kept.
+    /// Writes the remaining bytes, and commits all parts except the final batch, which is committed with the object. Returns a guard that
+    /// removes all parts unless [`BodyClaim::keep`] is called.
     pub(crate) async fn finish(mut self, last: BodyTail) -> Result<BodyClaim, CacheError> {
         self.send_full(last.len()).await?;
         let (part, keep) = self.place_last(last).await?;
@@ -180,8 +181,8 @@ impl PartWriter {
         self.claim().await
     }
 
-    /// As [`Self::finish`], but the only part of a short body is returned, for the packer to write together with others. The claim pins
-    /// its space.
+    /// Like [`Self::finish`], but returns a short body's only part unwritten, so that the write can be batched with others. The returned
+    /// [`BodyClaim`] pins the part's space.
     pub(crate) async fn finish_shared(
         mut self,
         last: BodyTail,
@@ -228,7 +229,7 @@ impl PartWriter {
         Ok(claim)
     }
 
-    /// Makes the segments that the body fills the youngest. Otherwise a slow body would be the next one to be evicted.
+    /// Marks the segments that this body fills as the newest. Otherwise a slowly uploaded body would be evicted first.
     fn renew_own_segments(&self, claim: &BodyClaim) {
         for run in claim.pinned().iter().filter(|_| self.lane.is_some()) {
             let bytes: u64 = run.parts.iter().map(|part| part.units * UNIT_BYTES).sum();
@@ -248,7 +249,7 @@ impl PartWriter {
         Ok(())
     }
 
-    /// Begins to write a part, and waits for the previous one. In this order, the device has the next write when it ends one.
+    /// Starts writing a part, and then waits for the previous part's write. This order keeps the device busy.
     async fn send(&mut self, pending: PendingPart, keep: IoGuard) -> Result<(), CacheError> {
         let PendingPart { buffers, offset, part, body_bytes, .. } = pending;
         let write = self.writes.disk.io.write(buffers, offset, keep);

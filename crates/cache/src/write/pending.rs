@@ -25,7 +25,7 @@ impl PendingPart {
     }
 }
 
-/// Writes bodies of one part each, with one call for each run of adjacent ones, and shows them to their readers. Blocks.
+/// Writes single-part bodies, combining adjacent parts into one system call, and notifies the readers waiting for them. Blocks.
 pub(crate) fn write_all(device: &dyn Device, mut parts: Vec<&PendingPart>) -> io::Result<()> {
     parts.sort_unstable_by_key(|part| part.offset);
     for run in parts.chunk_by(|part, next| part.offset + part.len() as u64 == next.offset) {

@@ -22,11 +22,10 @@ pub(crate) struct QueuedObject {
     pub(crate) current: ExpectedExtent,
     pub(crate) upload: UploadTicket,
     pub(crate) claim: Option<BodyClaim>,
-    /// When the object was queued. Its wait behind earlier objects counts as waiting for space.
+    /// When the object was queued. Time spent in the queue counts towards the timeout for finding space.
     pub(super) since: Instant,
     pub(super) reply: CommitReply,
-    /// The object's place in the queue. It belongs to the object until its commit, and not to its caller, who may give
-    /// up earlier.
+    /// The permit that bounds the queue's length. The object holds it until the commit, because the caller may cancel earlier.
     pub(super) permit: OwnedSemaphorePermit,
 }
 
@@ -36,31 +35,31 @@ pub(crate) struct ExtentContent {
     pub(crate) meta: ObjectMeta,
     pub(crate) annex: HeaderAnnex,
     pub(crate) hash: u64,
-    /// The generation of the object: purges up to this one do not cover it.
+    /// The purge sequence number (generation) when the object's upload began. Only later purges apply to the object.
     pub(crate) generation: u64,
     pub(crate) body: Bytes,
-    /// The body's only part, if the packer must write it. `body` is then empty.
+    /// The body's only part, if it is to be written in this batch. `body` is then empty.
     pub(crate) part: Option<PendingPart>,
-    /// Whether this is a new description of a stored object.
+    /// Whether this write only replaces the metadata of a stored object.
     pub(crate) renews: bool,
 }
 
 impl ExtentContent {
-    /// Bytes of the body that the packer has to write.
+    /// Number of body bytes still to be written to disk.
     pub(super) fn unwritten_bytes(&self) -> usize {
         self.body.len() + self.part.as_ref().map_or(0, PendingPart::len)
     }
 }
 
-/// The sending end of the packer's queue.
+/// The sending end of the queue to the packer (the small-object writer).
 #[derive(Debug)]
 pub(crate) struct PackQueue {
     sender: Sender<QueuedObject>,
     permits: Arc<Semaphore>,
 }
 
-/// Limit on the small objects that wait for the packer or the committer, so that no sender blocks. With 64 KiB each, they take at most 16 MiB,
-/// and four times as much if all have a pending part.
+/// Maximum number of small objects waiting to be written or committed. The queue has the same capacity, so sending never blocks. At 64 KiB
+/// each, the objects take at most 16 MiB, or 64 MiB if all carry an unwritten body part.
 const MAX_NEEDLES: usize = 256;
 
 impl PackQueue {

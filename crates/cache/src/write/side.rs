@@ -16,7 +16,7 @@ use crate::segment::space::SegmentClass;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 
-/// Stores objects. Only the committer makes them visible.
+/// The state shared by all writers. Written objects become visible only when the commit thread adds them to the index.
 #[derive(Debug)]
 pub(crate) struct WriteSide {
     pub(crate) disk: Arc<Disk>,
@@ -25,14 +25,14 @@ pub(crate) struct WriteSide {
     pub(crate) committer: Arc<Committer>,
     pub(crate) packer: PackQueue,
     pub(crate) budget: Arc<UploadBudget>,
-    /// The budget for unfinished bodies that keeps cover.
+    /// The separate space budget for uploads that are covered by keeps (eviction exemptions).
     pub(crate) kept_budget: Arc<UploadBudget>,
-    /// Counts the parts of all bodies, so that a body notices others between its own.
+    /// Number of parts allocated by all uploads. An upload uses it to detect that other uploads are interleaved with it.
     pub(crate) parts_placed: AtomicU64,
-    /// The lifetime of objects without one of their own; zero: no limit.
+    /// The default time to live for objects. Zero means no expiry.
     pub(crate) ttl: Duration,
     pub(crate) max_object: u64,
-    /// The greatest value that `max_object` could have.
+    /// The upper bound for the `max_object` setting.
     pub(crate) largest_possible: u64,
     /// How long a writer waits for space.
     pub(crate) pin_wait: Duration,
@@ -65,7 +65,8 @@ impl WriteSide {
         }
     }
 
-    /// Reserves free space at once. If there is none, or other writers wait already, it returns a place in their queue.
+    /// Reserves space immediately if some is free and no other writer is waiting. Otherwise queues a request, and returns its receiver as
+    /// the inner `Err`.
     fn reserve_now_or_ask(
         &self,
         at_most: Duration,
@@ -82,7 +83,7 @@ impl WriteSide {
         asked.map(Err).ok_or_else(|| self.no_space(len))
     }
 
-    /// Refuses a body of several parts at once if unfinished bodies leave no room for it.
+    /// Rejects a multi-part body of `len` bytes up front if the uploads in progress leave no room for it.
     pub(super) fn check_budget(&self, len: u64, is_kept: bool) -> Result<(), CacheError> {
         let divided =
             DividedBody { body: 0, part_bytes: part::bytes(self.disk.layout.region_size) };
@@ -93,7 +94,7 @@ impl WriteSide {
         Err(self.no_space(len))
     }
 
-    /// The budget for a body, and the bytes of it that keeps have taken.
+    /// Selects the upload budget for a body. Also returns how many bytes of that budget are reserved by keeps (eviction exemptions).
     pub(super) fn budget_for(&self, is_kept: bool) -> (&Arc<UploadBudget>, u64) {
         if is_kept { (&self.kept_budget, 0) } else { (&self.budget, self.catalog.kept_bytes()) }
     }
@@ -103,7 +104,8 @@ impl WriteSide {
         CacheError::NoSpace { len }
     }
 
-    /// The time at which an object with this lifetime expires. `ttl`: the cache's own lifetime if `None`.
+    /// Computes the expiry time as `now_ms + ttl`, using the cache's default if `ttl` is `None`. Returns `None` if the object never
+    /// expires.
     pub(crate) fn expires_ms(&self, now_ms: u64, ttl: Option<Duration>) -> Option<u64> {
         let lifetime = ttl.or((!self.ttl.is_zero()).then_some(self.ttl))?;
         let millis = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);

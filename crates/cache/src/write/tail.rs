@@ -41,8 +41,8 @@ impl BodyTail {
         }
     }
 
-    /// Appends to `buffers` these bytes, the trailer, and zeros up to the next whole block. Of shared bytes, only those that share
-    /// their block with the trailer are copied.
+    /// Appends this tail, `trailer` and zero padding to `buffers`, ending at a block boundary. For a [`Self::Shared`] tail, only the last
+    /// partial block is copied.
     pub(super) fn append_padded(
         self,
         trailer: &[u8],

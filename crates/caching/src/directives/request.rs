@@ -33,7 +33,7 @@ pub struct RequestDirectives {
     pub no_transform: bool,
     /// `only-if-cached`: the client wants a stored response or none.
     pub only_if_cached: bool,
-    /// `max-age`: the client prefers a response that is not older.
+    /// `max-age`: the maximum response age that the client prefers.
     pub max_age: Option<Duration>,
     /// `max-stale`: the client accepts a response that has been stale for this long. [`Duration::MAX`] if it gives no limit.
     pub max_stale: Option<Duration>,

@@ -107,7 +107,8 @@ impl ResponseDirectives {
         })
     }
 
-    /// A targeted field is a dictionary, and counts as absent if it is malformed or empty (RFC 9213 §2.1).
+    /// Parses a targeted header such as `CDN-Cache-Control` as a structured dictionary. Returns `None` if the header is absent, malformed
+    /// or empty (RFC 9213 §2.1).
     fn of_targeted(headers: &HeaderMap, name: &HeaderName) -> Option<Self> {
         if !headers.contains_key(name) {
             return None;
@@ -135,7 +136,7 @@ impl ResponseDirectives {
         Some(found)
     }
 
-    /// Adds a directive with its argument, which is read as a list of fields or as `seconds`.
+    /// Records the directive `name`. Depending on the directive, its argument is taken from `list` (header names) or from `seconds`.
     fn add(&mut self, name: &[u8], list: Option<&[u8]>, seconds: impl Fn() -> Option<Duration>) {
         let is = |wanted: &str| name.eq_ignore_ascii_case(wanted.as_bytes());
         let set = |slot: &mut Option<Duration>| {

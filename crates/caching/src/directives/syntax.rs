@@ -6,7 +6,7 @@ use crate::structured::members;
 /// The longest duration in a directive. Longer ones are clamped to it (RFC 9111 §1.2.2).
 pub(crate) const LONGEST: Duration = Duration::from_secs(1 << 31);
 
-/// The directives of one line: names in any case, each with its argument as it stands there.
+/// Splits a `Cache-Control` line into `(name, argument)` pairs, without changing case or removing quotes.
 pub(super) fn directives(line: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
     members(line).map(|directive| {
         let Some(at) = directive.iter().position(|byte| *byte == b'=') else {

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 /// A cgroup that is this near to its limit has reached it.
 const NEAR_BYTES: u64 = 32 << 20;
-/// Limits and the process's group may change, but looking them up costs more than the rest of a reading.
+/// How long the cgroup limits are cached. They can change, but looking them up costs more than the rest of a memory measurement.
 const LIMITS_LAST: Duration = Duration::from_millis(250);
 
 /// The memory of the machine or of a cgroup with a limit, in bytes.
@@ -22,14 +22,14 @@ pub(super) struct MemoryRoom {
     pub(super) available: u64,
 }
 
-/// The memory at one moment.
+/// A snapshot of the memory limits and the available memory.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MemoryReading {
     /// The memory of the machine, and then that of each cgroup. Empty where the system does not say.
     pub(super) rooms: Vec<MemoryRoom>,
     /// Whether the process is in a cgroup, or below one, whose files it cannot see.
     pub(super) is_hidden: bool,
-    /// Whether a cgroup is at its limit, with its page cache. No hidden limit can be the tighter one then.
+    /// Whether a visible cgroup's usage, page cache included, has reached its limit. If so, no unreadable cgroup can have a tighter limit.
     pub(super) is_at_limit: bool,
 }
 
@@ -59,7 +59,7 @@ enum CgroupVersion {
 #[derive(Debug)]
 struct Mount {
     version: CgroupVersion,
-    /// The group that `folder` shows. In a container, it is often the container's own.
+    /// The path of the cgroup that is mounted at `folder`. In a container, this is often the container's cgroup.
     group: PathBuf,
     folder: PathBuf,
 }
@@ -79,7 +79,7 @@ impl SystemMemory {
         Self::below(Path::new("/"))
     }
 
-    /// The system whose files lie below `root`.
+    /// Creates a reader that looks for `/proc` and the cgroup mounts under `root`.
     pub(super) fn below(root: &Path) -> Self {
         let proc = root.join("proc");
         let mounts = text(&proc, "self/mountinfo").unwrap_or_default();
@@ -147,7 +147,7 @@ impl Mount {
         Some(Self { version, group, folder: root.join(folder.trim_start_matches('/')) })
     }
 
-    /// The folder of a group. `None`: it is outside of this mount, or another mount covers this one.
+    /// Returns the directory of the cgroup `group`, or `None` if the cgroup is outside this mount or hidden by another mount.
     fn folder_of(&self, group: &Path) -> Option<PathBuf> {
         let folder = self.folder.join(group.strip_prefix(&self.group).ok()?);
         folder.join("cgroup.procs").exists().then_some(folder)
@@ -168,7 +168,7 @@ impl CgroupVersion {
         Ok(limits.into_iter().flatten().min())
     }
 
-    /// The bytes that a group uses, and those of them that the kernel can take from the page cache.
+    /// Reads a cgroup's memory usage as `(total bytes, reclaimable page cache bytes)`.
     fn usage(self, folder: &Path) -> io::Result<(u64, u64)> {
         // Not `cache` or `file`, which include tmpfs and locked pages.
         let (usage, of_files) = match self {
@@ -187,7 +187,8 @@ fn machine(meminfo: &str) -> Option<MemoryRoom> {
     Some(MemoryRoom { limit, available: bytes("MemAvailable:").unwrap_or(limit) })
 }
 
-/// The group that accounts for the memory of the process. A controller that version 1 has is missing in version 2.
+/// Finds the process's memory cgroup in the text of `/proc/self/cgroup`. Prefers v1, because a controller attached to v1 is unavailable in
+/// v2.
 fn own_group(groups: &str) -> Option<(CgroupVersion, &Path)> {
     let lines = || groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let version_1 = lines().find(|(controllers, _)| names_memory(controllers));
@@ -205,7 +206,8 @@ fn unescaped(path: &str) -> String {
     path.replace("\\040", " ").replace("\\134", "\\")
 }
 
-/// The text of a file; empty if the system does not have or show it. An error: the process lacks descriptors or memory for now.
+/// Reads a file, and returns an empty string if the file is missing or unreadable. Fails only if the process is out of descriptors or
+/// memory.
 fn text(folder: &Path, name: &str) -> io::Result<String> {
     // These files state no length, so an empty buffer would grow in many short reads.
     let mut text = String::with_capacity(4096);
@@ -221,7 +223,7 @@ fn number(folder: &Path, name: &str) -> io::Result<Option<u64>> {
     Ok(text(folder, name)?.trim().parse().ok())
 }
 
-/// The number behind a name at the start of a line.
+/// Parses the number from the line `<name> <number>` in `text`.
 fn field(text: &str, name: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
     rest.split_whitespace().next()?.parse().ok()

@@ -8,7 +8,8 @@ use crate::sys::memory::page_bytes;
 /// The size of a huge page.
 const PIECE_BYTES: usize = 2 << 20;
 
-/// Pages without contents. They are never read, and only raw pointers lead to them, so the kernel may drop them at any time.
+/// Dummy memory that the kernel may reclaim at any time (`MADV_FREE`), used to detect memory pressure. Reclaiming is safe, because the
+/// pages are never read and are accessed only through raw pointers.
 #[derive(Debug)]
 pub(crate) struct Ballast {
     mapping: MmapRaw,
@@ -30,8 +31,8 @@ impl Ballast {
         Ok(Self { mapping, start, len, states: vec![0; len / page_bytes()].into() })
     }
 
-    /// Replaces all pages by new ones, which the kernel takes later than old pages of files. Where memory is short, each piece displaces
-    /// an earlier one.
+    /// Reallocates all pages, so that the kernel reclaims old page cache before them. If memory is low, each new 2 MiB piece displaces an
+    /// earlier piece.
     pub(crate) fn renew(&mut self) -> io::Result<()> {
         self.advise(0, self.len, libc::MADV_DONTNEED)?;
         for piece in (0..self.len).step_by(PIECE_BYTES) {

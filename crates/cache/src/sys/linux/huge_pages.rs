@@ -13,8 +13,8 @@ const EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
 /// Whether [`only_where_advised`] has had to forbid all huge pages.
 static IS_BANNED: AtomicBool = AtomicBool::new(false);
 
-/// Allows huge pages only for memory that asks for them. Where the system cannot make that exception, it forbids them for all memory.
-/// A ban that the process has inherited stays.
+/// Restricts transparent huge pages to memory that requests them with `madvise`. If the kernel cannot do that, disables them for the whole
+/// process. An inherited ban is left in place.
 pub(crate) fn only_where_advised() -> io::Result<()> {
     let unused: libc::c_ulong = 0;
     // SAFETY: PR_GET_THP_DISABLE(2const): all arguments are numbers, and the call changes no byte of memory.
@@ -28,8 +28,8 @@ pub(crate) fn only_where_advised() -> io::Result<()> {
     Ok(())
 }
 
-/// The advice for memory that is counted in pieces of this size. A larger huge page would be taken whole for the first piece: it has
-/// 512 MiB on arm64 with pages of 64 KiB.
+/// Chooses the huge page advice for memory that is accounted in units of `piece_bytes`. Advises against huge pages larger than a unit,
+/// because touching one unit would allocate a whole page (512 MiB on arm64 with 64 KiB base pages).
 pub(super) fn advice_for(piece_bytes: usize) -> Advice {
     if table_span() <= piece_bytes { Advice::HugePage } else { Advice::NoHugePage }
 }
@@ -51,7 +51,8 @@ pub(crate) fn avoid(map: &MmapMut) {
     let _refused = map.advise(Advice::NoHugePage);
 }
 
-/// Lifts the ban of [`only_where_advised`] for the sake of frames, which cost 512 page faults each without huge pages. The heap gets them too.
+/// Re-enables huge pages if [`only_where_advised`] disabled them entirely. Without them, each 2 MiB frame of the RAM cache costs 512 page
+/// faults. As a side effect, the heap can get huge pages too.
 pub(crate) fn allow_advised(piece_bytes: usize) {
     if advice_for(piece_bytes) == Advice::HugePage
         && IS_BANNED.swap(false, Ordering::Relaxed)

@@ -11,11 +11,12 @@ use super::residency;
 use crate::sys::mapping::Mapping;
 use crate::sys::memory::page_bytes;
 
-/// Pages that one write to a pipe touches.
+/// Maximum number of pages that [`Mapping::touch`] faults in with one system call.
 const TOUCHED_AT_ONCE: usize = 512;
 
 impl Mapping {
-    /// As [`Self::new`], but a missing page is read alone. Since Linux 6.3, pages do not count as used by being in this mapping.
+    /// Like [`Self::new`], but disables read-ahead (`MADV_RANDOM`). Since Linux 6.3, access through such a mapping also does not mark pages
+    /// as recently used.
     pub(crate) fn without_read_ahead(file: &File, len: usize) -> io::Result<Self> {
         let Self { map, .. } = Self::new(file, len)?;
         map.advise(Advice::Random)?;
@@ -60,7 +61,7 @@ impl Mapping {
         self.map.advise_range(self.advice, start, old.len())
     }
 
-    /// Whether a range is in memory; `None`: it lies outside, or the system does not say.
+    /// Whether the range is in memory. Returns `None` if the range is out of bounds or the system call fails.
     pub(crate) fn is_resident(&self, start: usize, len: usize) -> Option<bool> {
         residency::is_resident(self.map.get(start..start.checked_add(len)?)?)
     }
@@ -77,7 +78,7 @@ impl Mapping {
         }
     }
 
-    /// Has the system read a byte of each page. Unlike a read in user code, that cannot cause a SIGBUS.
+    /// Faults in a range by writing one byte of each page to a pipe. The kernel does the reading, so an I/O error cannot cause a SIGBUS.
     fn touch(&self, start: usize, len: usize) -> io::Result<()> {
         let pages = (start / page_bytes() * page_bytes()..start + len).step_by(page_bytes());
         let bytes: Vec<_> =
@@ -91,7 +92,7 @@ impl Mapping {
         Ok(())
     }
 
-    /// Lets the pages of a range count as not used yet.
+    /// Marks the pages of a range as cold (`MADV_COLD`), so that the kernel reclaims them sooner.
     pub(crate) fn forget_use(&self, start: usize, len: usize) {
         if let Some(range) = start.checked_add(len).and_then(|end| self.map.get(start..end)) {
             residency::forget_use(range);

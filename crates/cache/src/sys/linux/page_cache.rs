@@ -50,7 +50,7 @@ pub(crate) fn is_memory(file: &File) -> bool {
         && file.metadata().is_ok_and(|found| found.is_file())
 }
 
-/// An event for each writer that closes a file.
+/// An inotify watch that reports when a writer closes the file.
 #[derive(Debug)]
 pub(crate) struct CloseEvents(OwnedFd);
 

@@ -6,12 +6,12 @@ use std::os::unix::fs::FileExt;
 
 use crate::sys::memory::page_bytes;
 
-/// Whether the lack of a page map is worth a warning.
+/// Whether this platform normally has `/proc/self/pagemap`, so that its absence deserves a warning.
 pub(crate) const IS_EXPECTED: bool = true;
 
 /// Bytes of an entry, in the page map and in a page table.
 const ENTRY_BYTES: usize = 8;
-/// Pages that one call asks about.
+/// Maximum number of page map entries read in one system call.
 const PAGES_AT_ONCE: usize = 320;
 
 /// Bit 63 of an entry: "page present".
@@ -58,7 +58,7 @@ impl PageMap {
         File::open("/proc/self/pagemap").map(Self)
     }
 
-    /// Whether all pages that a slice touches have an entry, by one cheap call. `None`: Linux is older than 6.7.
+    /// Checks with one cheap system call whether all pages of `mapped` are present in the page tables. Returns `None` before Linux 6.7.
     /// Does not read the slice.
     pub(crate) fn has_all(&self, mapped: &[u8]) -> Option<bool> {
         let page = page_bytes() as u64;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use crate::sys::memory::page_bytes;
 
-/// Pages that one call checks. The result for the first ones often suffices.
+/// Maximum number of pages checked per `mincore` call. The check stops after the first batch with a missing page.
 const PAGES_AT_ONCE: usize = 128;
 
 /// Whether every page that a slice of a mapping touches is in memory; `None` if the call fails. Does not read the slice.
@@ -36,7 +36,7 @@ pub(crate) fn is_resident(mapped: &[u8]) -> Option<bool> {
     Some(true)
 }
 
-/// Lets the pages of a slice of a mapping count as not used yet. An error (before Linux 5.4) changes nothing.
+/// Marks the pages of `mapped` as cold (`MADV_COLD`), so that the kernel reclaims them sooner. Does nothing before Linux 5.4.
 pub(crate) fn forget_use(mapped: &[u8]) {
     let before = mapped.as_ptr() as usize % page_bytes();
     let at = mapped.as_ptr().wrapping_sub(before).cast_mut().cast::<libc::c_void>();
@@ -45,7 +45,7 @@ pub(crate) fn forget_use(mapped: &[u8]) {
     unsafe { libc::madvise(at, before + mapped.len(), libc::MADV_COLD) };
 }
 
-/// Reads mapped pages and keeps them in memory. The addresses begin at a page.
+/// Locks an address range in memory with `mlock`. The range must start at a page boundary.
 pub(crate) fn lock(addresses: &Range<usize>) -> io::Result<()> {
     let start = std::ptr::without_provenance::<libc::c_void>(addresses.start);
     // SAFETY: mlock(2): pages in the "address range" "are guaranteed to be resident in RAM"; what is not mapped gives ENOMEM.
@@ -61,7 +61,7 @@ pub(crate) fn unlock(addresses: &Range<usize>) {
     unsafe { libc::munlock(start, addresses.len()) };
 }
 
-/// Reads from a device that the calling thread has caused: sectors plus major page faults. Only an increase has a meaning.
+/// Returns a counter of the calling thread's disk reads: sectors read plus major page faults. Useful only for detecting an increase.
 pub(crate) fn thread_reads() -> u64 {
     let mut usage = std::mem::MaybeUninit::<libc::rusage>::zeroed();
     // SAFETY: getrusage(2) fills the structure that "usage" points to.

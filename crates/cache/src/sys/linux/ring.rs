@@ -102,7 +102,7 @@ impl Operation {
         }
     }
 
-    /// Points the vectors to the remaining bytes.
+    /// Rebuilds the I/O vectors to cover the bytes not transferred yet.
     fn aim(&mut self) {
         let mut skip = self.done;
         self.vectors.clear();
@@ -131,7 +131,7 @@ impl Ring {
         Ok(Self { uring: IoUring::new(depth)?, counter: Box::new([0; 8]), waking: false })
     }
 
-    /// Whether the kernel knows the operations that are used here.
+    /// Fails if the kernel does not support all io_uring operations that this backend uses.
     pub(crate) fn probe(&mut self) -> io::Result<()> {
         let mut probe = Probe::new();
         self.uring.submitter().register_probe(&mut probe)?;

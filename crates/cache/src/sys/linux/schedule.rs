@@ -2,8 +2,8 @@
 use std::io;
 use std::time::Duration;
 
-/// Sets the time slice of the calling thread, and by how much it is `nicer` than it was, from 0 to 39. Linux 6.12 and later
-/// heed the slice. A thread that an administrator has given another policy, such as real time, stays as it is.
+/// Sets the calling thread's time slice, and raises its nice value by `nicer` (0 to 39). The slice takes effect on Linux 6.12 and later. A
+/// thread with a non-default scheduling policy, such as real time, is left unchanged.
 pub(crate) fn set_share(slice: Duration, nicer: i32) -> io::Result<()> {
     let mut share = share()?;
     if i32::try_from(share.sched_policy) != Ok(libc::SCHED_OTHER) {

@@ -9,7 +9,7 @@ use rustix::io::Errno;
 
 use crate::sys::identity::FileIdentity;
 
-/// Lets reads of one file run beside its other reads, writes and flushes. On Unix, they can all share a descriptor.
+/// Provides file handles for reads that run concurrently with other I/O. Empty on Unix, where all operations can share one descriptor.
 #[derive(Debug, Default)]
 pub(crate) struct ReadHandles(());
 
@@ -21,7 +21,7 @@ impl ReadHandles {
     }
 }
 
-/// Options that create a file for its owner alone.
+/// Open options that create a file accessible only to its owner (mode 0600).
 pub(crate) fn private_options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.mode(0o600);
@@ -33,7 +33,7 @@ pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
     file.try_lock()
 }
 
-/// Reads into buffers one behind the other; may read less.
+/// Does a vectored read at `offset` (`preadv`). The read may be short.
 pub(crate) fn read_vectored_at(
     file: &File,
     buffers: &mut [IoSliceMut<'_>],
@@ -42,7 +42,7 @@ pub(crate) fn read_vectored_at(
     Ok(rustix::io::retry_on_intr(|| rustix::io::preadv(file, buffers, offset))?)
 }
 
-/// Writes buffers one behind the other; may write less.
+/// Does a vectored write at `offset` (`pwritev`). The write may be short.
 pub(crate) fn write_vectored_at(
     file: &File,
     buffers: &[IoSlice<'_>],
@@ -51,7 +51,7 @@ pub(crate) fn write_vectored_at(
     Ok(rustix::io::pwritev(file, buffers, offset)?)
 }
 
-/// Makes the names in a folder durable.
+/// Syncs a directory, which makes its entries durable.
 pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
@@ -75,7 +75,8 @@ pub(crate) fn allocate(file: &File, from: u64, size: u64) -> io::Result<()> {
     }
 }
 
-/// Allocates the blocks from `from`, the end of the file, to `size`. rustix would allocate `size` more bytes here.
+/// Preallocates the file from its current end, `from`, up to `size`. Calls `fcntl` directly, because on this platform rustix would allocate
+/// `size` additional bytes.
 #[cfg(target_os = "macos")]
 pub(crate) fn allocate(file: &File, from: u64, size: u64) -> io::Result<()> {
     use std::os::fd::AsRawFd;
@@ -97,7 +98,7 @@ pub(crate) fn allocate(file: &File, from: u64, size: u64) -> io::Result<()> {
     file.set_len(size)
 }
 
-/// The bytes of a file that have blocks.
+/// The file's allocated size in bytes, which excludes holes.
 pub(crate) fn allocated_bytes(file: &Metadata) -> u64 {
     // `blocks` counts in 512 bytes on every file system.
     file.blocks().saturating_mul(512).min(file.len())
@@ -110,7 +111,7 @@ pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
     Ok(system.f_bavail.saturating_mul(system.f_frsize))
 }
 
-/// The space that this user may still take. `statvfs` has only 32 bits for the number of blocks here.
+/// Returns the free bytes available to this user. Uses `statfs`, because `statvfs` has only 32-bit block counts on this platform.
 #[cfg(target_os = "macos")]
 pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
     let system = rustix::fs::statfs(path)?;

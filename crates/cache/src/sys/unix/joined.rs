@@ -5,7 +5,8 @@ use std::os::fd::AsRawFd;
 
 use crate::zero_copy::FileRange;
 
-/// A read-only mapping of several ranges. As for `Mapping`, reading its bytes reads the file.
+/// A read-only mapping that presents several file ranges as one contiguous slice. As with `Mapping`, accessing the bytes may read from
+/// disk.
 #[derive(Debug)]
 pub(crate) struct JoinedMapping {
     start: *mut libc::c_void,
@@ -20,7 +21,7 @@ unsafe impl Send for JoinedMapping {}
 unsafe impl Sync for JoinedMapping {}
 
 impl JoinedMapping {
-    /// Maps the ranges one behind the other. All but the last one must be whole pages long, and begin on a page each.
+    /// Maps `ranges` contiguously. Each range must start at a page boundary, and all but the last must be a whole number of pages long.
     pub(crate) fn new(file: &File, ranges: &[FileRange]) -> io::Result<Self> {
         let total: u64 = ranges.iter().map(|range| range.len).sum();
         let len = usize::try_from(total).map_err(io::Error::other)?;
@@ -75,7 +76,7 @@ impl JoinedMapping {
         self.ranges.len()
     }
 
-    /// The file range of the bytes from `at` to the end of their range.
+    /// Translates mapping offset `at` to a file range, which extends to the end of the mapped range that contains `at`.
     pub(crate) fn place(&self, at: usize) -> Option<FileRange> {
         let next = self.ranges.partition_point(|(start, _)| *start <= at);
         let (start, offset) = *self.ranges.get(next.checked_sub(1)?)?;

@@ -28,7 +28,7 @@ pub(crate) fn reserve(len: usize) -> io::Result<ReservedAddresses> {
     MmapOptions::new().len(len).no_reserve_swap().map_anon().map(MmapRaw::from)
 }
 
-/// Makes a range usable. `false`: the system has no memory for it. Unix supplies each page at its first use instead.
+/// Commits memory for a reserved range. Always returns `true` on Unix, where pages are allocated on first use.
 pub(crate) fn commit(_: &ReservedAddresses, _offset: usize, _len: usize) -> bool {
     true
 }

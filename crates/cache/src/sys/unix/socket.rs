@@ -9,7 +9,7 @@ use rustix::fs::OFlags;
 use rustix::net::sockopt::{self, Timeout};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 
-/// Sends slices as one message. `more`: others follow at once, so that the system does not send a short packet.
+/// Sends `slices` with one `sendmsg`. Set `more` if further data follows immediately, so that the kernel does not send a short packet.
 pub(crate) fn send_slices(
     socket: BorrowedFd<'_>,
     slices: &[IoSlice<'_>],
@@ -56,7 +56,8 @@ pub(crate) fn duplicate_raw(raw: RawFd) -> io::Result<OwnedFd> {
     socket.try_clone_to_owned()
 }
 
-/// Whether a send may wait for room in the socket. `sendfile` has no flag against that, and macOS ignores the one of `sendmsg`.
+/// Whether a send may block. That depends on the socket's mode when there is no per-call flag: `sendfile` has none, and macOS ignores
+/// `MSG_DONTWAIT`.
 pub(crate) fn may_wait(socket: BorrowedFd<'_>, by_sendfile: bool) -> io::Result<bool> {
     let lacks_flag = by_sendfile || cfg!(any(not(target_os = "linux"), straightway_fallback));
     Ok(lacks_flag && !rustix::fs::fcntl_getfl(socket)?.contains(OFlags::NONBLOCK))
@@ -74,11 +75,11 @@ pub(crate) fn with_least_timeout(
     sent
 }
 
-/// A socket whose room is reported to a [`mio::Poll`] until this is dropped.
+/// A guard that keeps a socket registered with a [`mio::Poll`] for writability events.
 pub(crate) struct Registration<'a> {
     registry: &'a Registry,
     socket: BorrowedFd<'a>,
-    /// A duplicate that is registered in place of `socket` if another transfer waits for that, because epoll takes a
+    /// A duplicate descriptor, registered instead of `socket` if another transfer has already registered that socket. epoll accepts each
     /// descriptor only once.
     duplicate: Option<OwnedFd>,
 }

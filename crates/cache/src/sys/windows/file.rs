@@ -18,7 +18,7 @@ use windows_sys::Win32::Storage::FileSystem::{
 
 use crate::sys::identity::FileIdentity;
 
-/// The methods of std's trait for Unix. Here they also move the file's cursor, which the cache does not use.
+/// The Windows counterpart of `std::os::unix::fs::FileExt`. These methods also move the file cursor, which the cache does not use.
 pub(crate) trait FileExt {
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize>;
@@ -39,7 +39,7 @@ impl FileExt for File {
     }
 }
 
-/// Windows runs the calls on one handle in turn, so each read borrows a separate one. There is at most one for each reading thread.
+/// A pool of read handles for one file, at most one per reading thread. Needed because Windows serialises the calls on a single handle.
 #[derive(Debug, Default)]
 pub(crate) struct ReadHandles {
     idle: Mutex<Vec<File>>,
@@ -113,7 +113,7 @@ pub(crate) fn length(file: &File) -> io::Result<(u64, bool)> {
     Ok((file.metadata()?.len(), false))
 }
 
-/// Extends the file to `size` bytes. A file is not sparse unless it asks for that, so its length is allocated.
+/// Extends the file to `size` bytes. This also allocates the space, because Windows files are not sparse by default.
 pub(crate) fn allocate(file: &File, _from: u64, size: u64) -> io::Result<()> {
     file.set_len(size)
 }

@@ -5,7 +5,8 @@ use std::io;
 
 use crate::zero_copy::FileRange;
 
-/// A joined mapping, which cannot be made on Windows, so callers take a body part by part, or copy it.
+/// An uninhabited stand-in for a contiguous mapping of several file ranges, which is unsupported on Windows. Callers read a body part by
+/// part, or copy it.
 #[derive(Debug)]
 pub(crate) struct JoinedMapping(Infallible);
 

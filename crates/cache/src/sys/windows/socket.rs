@@ -23,7 +23,7 @@ pub(crate) fn duplicate_raw(raw: RawSocket) -> io::Result<OwnedSocket> {
     unsafe { BorrowedSocket::borrow_raw(raw) }.try_clone_to_owned()
 }
 
-/// Whether a send may wait. Windows does not tell, so any socket may be blocking.
+/// Whether a send may block. Always true, because Windows cannot report whether a socket is non-blocking.
 pub(crate) fn may_wait(_: BorrowedSocket<'_>, _by_sendfile: bool) -> io::Result<bool> {
     Ok(true)
 }
