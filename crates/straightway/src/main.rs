@@ -4,8 +4,7 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 
-/// Replaces the allocator of glibc. A request behind a route allocates a few larger blocks, for which glibc takes a quarter of the
-/// request's processor time.
+/// Replaces glibc's allocator, which spends a quarter of a proxied request's CPU time on a few large allocations.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

@@ -14,9 +14,9 @@ pub(crate) struct ListedMirror {
     pub(crate) origin: String,
     /// The mirror's URL, without a slash at its end.
     pub(crate) url: String,
-    /// The line that makes a client use the mirror.
+    /// The configuration line that points a client at the mirror.
     pub(crate) setting: String,
-    /// The line that says where the token goes, if the mirror is private.
+    /// Instructions for giving the client a token, or `None` if the mirror is public.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) login: Option<String>,
 }
@@ -60,12 +60,12 @@ impl ListedMirror {
     }
 }
 
-/// Whether the usual clients of a route cannot put a prefix before its path, as with the `/v2/` of a registry.
+/// Whether the route's clients require it at a fixed path and cannot add a prefix, as with a container registry's `/v2/`.
 pub(crate) fn needs_root(route: &RouteSettings) -> bool {
     route.mirror.as_ref().is_some_and(|mirror| mirror.preset.about().has_fixed_path)
 }
 
-/// The routes that requests can reach.
+/// Returns the routes that are not completely shadowed by an earlier route.
 pub(crate) fn reachable<'a>(
     routes: impl IntoIterator<Item = &'a RouteSettings>,
 ) -> Vec<&'a RouteSettings> {
@@ -78,7 +78,8 @@ pub(crate) fn reachable<'a>(
     found
 }
 
-/// The origins of a route. Their addresses never hold credentials, but some services have a secret in the path.
+/// Formats the route's origins as a comma-separated list. URL paths are included only if `with_paths` is set, because some services put a
+/// secret there. The URLs never contain a user name or password.
 pub(crate) fn origins(route: &RouteSettings, with_paths: bool) -> String {
     let shown = |origin: &OriginAddress| match origin {
         OriginAddress::Server { scheme, authority, path } => {

@@ -10,8 +10,8 @@ use crate::state::NodeState;
 
 pub(crate) const X_FORWARDED_PREFIX: &str = "x-forwarded-prefix";
 
-/// The address for the clients' settings: `public_url`, or else `guess`, a host and port of the first data listener, under a name that
-/// the present certificate has. `None`: the guess is no host.
+/// Returns the URL that clients should be configured with. This is the `public_url` setting, if set. Otherwise it is built from `guess`
+/// (`HOST:PORT`), with the host replaced if the TLS certificate does not cover it. Returns `None` if the host is invalid.
 pub(crate) fn suggested(node: &NodeState, guess: &str) -> Option<PublicUrl> {
     if let Some(url) = &node.requests.public_url {
         return Some(url.clone());
@@ -29,7 +29,8 @@ fn is_local(name: &str) -> bool {
     matches!(name, "localhost" | "127.0.0.1" | "[::1]")
 }
 
-/// Leaves out the loopback names if there are others. The dashboard is opened by one, but its settings are for the whole team.
+/// Removes loopback names such as `localhost`, unless that would leave no name. The dashboard is often opened through `localhost`, but the
+/// client settings that it shows must work on other machines.
 fn for_other_machines(mut names: Vec<String>) -> Vec<String> {
     if !names.iter().all(|name| is_local(name)) {
         names.retain(|name| !is_local(name));
@@ -37,7 +38,7 @@ fn for_other_machines(mut names: Vec<String>) -> Vec<String> {
     names
 }
 
-/// `host` if a certificate with these names is valid for it, or else the most useful one for which it is.
+/// Returns `host` if the certificate's `names` cover it, and otherwise the most suitable of those names.
 fn certified(host: &str, names: &[String]) -> String {
     let is_address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
     let label = host.split('.').next().filter(|_| !is_address).unwrap_or("mirror");
@@ -48,12 +49,12 @@ fn certified(host: &str, names: &[String]) -> String {
     best.map_or_else(|| host.to_owned(), filled)
 }
 
-/// Whether `warm` itself asks. With `Via`, the sender is another node that is being warmed.
+/// Whether the request comes directly from the `warm` command. A `Via` header means that another node forwarded it.
 pub(crate) fn is_warm_command(headers: &HeaderMap) -> bool {
     headers.contains_key(WARMING) && !headers.contains_key(VIA)
 }
 
-/// How a request has reached the node.
+/// The request properties that determine the base URL for links in the response.
 pub(crate) struct RequestAddress<'a> {
     /// The scheme and host that the request names.
     pub(crate) named: PublicUrl,
@@ -67,7 +68,8 @@ pub(crate) struct RequestAddress<'a> {
 }
 
 impl RequestAddress<'_> {
-    /// The address for the links in the answer, given the setting `public_url`. `None`: the one that it names.
+    /// Returns the base URL for links in the response. `setting` is the configured `public_url`. Returns `None` if the request's own scheme
+    /// and host are already right.
     pub(crate) fn public_url(&self, setting: Option<&PublicUrl>) -> Option<PublicUrl> {
         let shows_prefix = self.had_prefix || self.headers.contains_key(X_FORWARDED_PREFIX);
         let url = match setting.filter(|url| self.uses(url)) {
@@ -81,9 +83,9 @@ impl RequestAddress<'_> {
         (url != self.named).then_some(url)
     }
 
-    /// Whether the setting `public_url` applies to this request. A proxy may leave no sign in a request, so the setting is for all clients.
-    /// The exceptions are a route for another host, and `warm` at another address, because it follows only links to the address that it was
-    /// given.
+    /// Whether the configured public `url` applies to this request. By default it does, because a reverse proxy may be undetectable. It
+    /// does not apply to a route for another host. Nor does it apply to a `warm` command that uses another address, because `warm` follows
+    /// only links to that address.
     fn uses(&self, url: &PublicUrl) -> bool {
         let host = split_port(url.authority()).0;
         let pattern = self.route.and_then(|route| route.host.as_ref());

@@ -12,7 +12,8 @@ use self::share::RateLimit;
 use self::table::AllowanceTable;
 use crate::config::settings::ClientLimits;
 
-/// How far ahead of its bandwidth a client may be. It bridges the time by which timers are late.
+/// The burst allowance of the bandwidth limit: a client may receive this much time's worth of bytes early. It compensates for timers that
+/// fire late.
 const BYTES_AHEAD: Duration = Duration::from_millis(100);
 
 /// The rate limits of a node, and what its clients have used.
@@ -39,7 +40,8 @@ impl RateLimiter {
         has_limits.then(|| Box::new(Self { requests, bytes, used: AllowanceTable::new() }))
     }
 
-    /// Counts a request. If the client has to wait before the next one, returns for how long, and does not count it.
+    /// Counts a request against the client's rate limit. If the limit is exceeded, the request is not counted, and the error is the time to
+    /// wait.
     pub(crate) fn ask(&self, client: IpAddr, now_ns: u64) -> Result<(), Duration> {
         let Some(share) = &self.requests else { return Ok(()) };
         self.used.with(client, |used| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 pub(crate) use straightway_proxy::Served;
 use straightway_proxy::{Reason, RouteId};
 
-/// Which route has answered a request, how, and why not with a hit.
+/// The outcome of a proxied request: its route, how it was served, and the reason if it was not a cache hit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RouteOutcome {
     pub(crate) route: RouteId,
@@ -13,18 +13,18 @@ pub(crate) struct RouteOutcome {
     pub(crate) reason: Option<Reason>,
 }
 
-/// How the current request of a connection was answered, if it is behind a route. Written by one thread.
+/// Holds the outcome of a connection's current request, if that request was proxied. Only one thread writes it.
 #[derive(Debug, Default)]
 pub(crate) struct ServedNote {
-    /// A packed [`RouteOutcome`], from the lowest byte: the number of the result plus one, that of the reason plus one, and the route. 0:
-    /// there is no route.
+    /// A [`RouteOutcome`] packed as `(how + 1) | (reason + 1) << 8 | route << 16`. The reason byte is 0 without a reason, and the whole
+    /// value is 0 without a route.
     outcome: AtomicU32,
     /// How long the request waited for its origin; 0: not at all.
     origin_ns: AtomicU64,
 }
 
 impl ServedNote {
-    /// Notes how the current request was answered. `origin` is how long the request waited for its origin.
+    /// Records how the current request was answered. `origin` is how long the request waited for its origin.
     pub(crate) fn set(&self, outcome: RouteOutcome, origin: Option<Duration>) {
         let RouteOutcome { route, how, reason } = outcome;
         let reason = reason.map_or(0, |reason| reason as u32 + 1);

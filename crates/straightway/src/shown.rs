@@ -54,7 +54,8 @@ pub(crate) fn harmless_json(json: &str) -> String {
     })
 }
 
-/// A key without its secrets. The place of a URL's user holds the origin's address there, which is no secret and is needed to purge.
+/// Redacts the secrets in a cache key for display. The part before `@` is kept, because in a key it holds the origin's address instead of
+/// credentials, and users need it to purge the key.
 pub(crate) fn redacted_key(key: &str) -> String {
     match key.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https")) {
         Some((scheme, rest)) => format!("{scheme}://{}", redacted(rest)),

@@ -45,21 +45,21 @@ pub struct NodeState {
     /// The URL of the data listener.
     pub(crate) url: String,
     pub(crate) addresses: addresses::NodeAddresses,
-    /// `None`: the node has no TLS.
+    /// The current TLS certificate, or `None` if the node does not use TLS.
     pub(crate) certificate: Option<ServedCertificate>,
     cluster: Option<Cluster>,
-    /// Whether this member is not ready because it still copies kept files.
+    /// True while this new member is still copying its replicas of kept files. The node reports "not ready" meanwhile.
     pub(crate) lacks_share: AtomicBool,
     pub(crate) tokens: Tokens,
     pub(crate) client_lists: ClientLists,
     pub(crate) feed: Feed,
     pub(crate) access: AccessLogger,
-    /// Origins of the web pages that may use the data and admin listeners, besides the node's own pages.
+    /// The origins allowed by CORS on the data and admin listeners, in addition to the node's own origin.
     pages: ArcSwap<Vec<String>>,
     /// Whether `pages` is not empty, so that most requests need not load it.
     has_pages: AtomicBool,
     limits: ArcSwap<ConnectionLimits>,
-    /// Connections that the data listeners may have open.
+    /// Enforces the limit on open connections to the data listeners.
     pub(crate) slots: ConnectionSlots,
     pub(crate) listeners: ListenerSettings,
     pub(crate) requests: RequestSettings,
@@ -67,11 +67,11 @@ pub struct NodeState {
     pub(crate) objects: Objects,
     /// The node's artifacts, with the keeps that protect them from eviction.
     pub(crate) artifacts: Arc<Artifacts>,
-    /// The protocols that are enabled for the node's own objects, by key prefix. `None`: there are none.
+    /// The protocols (such as Bazel or `--web`) enabled for uploaded objects, by key prefix. `None` if no protocol is enabled.
     protocols: ArcSwapOption<ProtocolTable>,
     /// Whether `protocols` is set, so that most requests need not load it.
     has_protocols: AtomicBool,
-    /// The proxy that answers requests behind routes. It is created with the first route that has an origin.
+    /// The caching proxy for requests that match a route. Created when the first route with an origin is configured.
     proxied: OnceLock<Arc<Proxy>>,
     /// The handle for requesting a reload of the settings.
     pub(crate) reloads: ReloadHandle,
@@ -84,7 +84,8 @@ pub struct NodeState {
     pub(crate) troubles: RecentTroubles,
     pub(crate) catalogue: catalogue::SharedRows,
     pub(crate) warm_jobs: warm_jobs::WarmJobs,
-    /// The event loop of the first network thread, for the node's own requests. Its tasks end with that thread.
+    /// The runtime of the first network thread, which runs the requests that the node makes on its own behalf. Those tasks end with the
+    /// thread.
     pub(crate) first_thread: OnceLock<tokio::runtime::Handle>,
     started: Instant,
     boundary: Boundary,
@@ -99,7 +100,7 @@ pub(crate) struct NodeParts {
     pub(crate) cluster: Option<Cluster>,
     pub(crate) feed: Feed,
     pub(crate) access: AccessLogger,
-    /// Which certificates of origins are trusted.
+    /// The TLS client configuration for connections to origins.
     pub(crate) tls: Arc<rustls::ClientConfig>,
     pub(crate) reloads: ReloadHandle,
     pub(crate) artifacts: Arc<Artifacts>,
@@ -164,7 +165,7 @@ impl NodeState {
         node
     }
 
-    /// Sends requests along these routes from now on. `tls` trusts the certificates of their origins.
+    /// Replaces the routing table. `tls` is the client configuration for connections to the routes' origins.
     pub(crate) fn set_routes(&self, routes: Vec<RouteSettings>, tls: &Arc<rustls::ClientConfig>) {
         let has_origins = routes.iter().any(|route| !route.origins.is_empty());
         if !has_origins && self.proxied.get().is_none() {
@@ -182,7 +183,7 @@ impl NodeState {
         origins.set_routes(routes, tls);
     }
 
-    /// Answers requests for the node's own objects as these settings say.
+    /// Updates which protocols (such as Bazel or `--web`) are enabled for uploaded objects.
     pub(crate) fn set_protocols(&self, routing: &RoutingSettings) {
         let protocols = ProtocolTable::new(routing).map(Arc::new);
         let has_protocols = protocols.is_some();
@@ -190,7 +191,7 @@ impl NodeState {
         self.has_protocols.store(has_protocols, Ordering::Release);
     }
 
-    /// The protocols that are enabled for the node's own objects, by key prefix. `None`: there are none.
+    /// Returns the protocols enabled for uploaded objects, by key prefix, or `None` if no protocol is enabled.
     pub(crate) fn protocols(&self) -> Option<Arc<ProtocolTable>> {
         if self.has_protocols.load(Ordering::Acquire) { self.protocols.load_full() } else { None }
     }
@@ -200,7 +201,7 @@ impl NodeState {
         self.protocols().map(|protocols| protocols.of(key)).unwrap_or_default()
     }
 
-    /// The proxy that answers requests behind routes. `None`: there were no routes since the start.
+    /// Returns the caching proxy, or `None` if no route with an origin has been configured since startup.
     pub(crate) fn proxied(&self) -> Option<&Arc<Proxy>> {
         self.proxied.get()
     }
@@ -210,19 +211,20 @@ impl NodeState {
         self.proxied().map_or(0, |origins| origins.routes.load().to_origins())
     }
 
-    /// The origins of pages that may talk to the node; `None` if there are none.
+    /// Returns the origins allowed by CORS, or `None` if the list is empty.
     pub(crate) fn pages(&self) -> Option<Arc<Vec<String>>> {
         if self.has_pages.load(Ordering::Acquire) { Some(self.pages.load_full()) } else { None }
     }
 
-    /// Allows the web pages of these origins to use the node, and no others.
+    /// Replaces the list of origins allowed by CORS.
     pub(crate) fn set_pages(&self, pages: Vec<String>) {
         let has_pages = !pages.is_empty();
         self.pages.store(Arc::new(pages));
         self.has_pages.store(has_pages, Ordering::Release);
     }
 
-    /// Replaces all tokens and the list of private paths by those of the settings. Requests that were admitted go on.
+    /// Replaces the node's tokens and private paths with the values in `settings` and `more`. Requests that are already authorized
+    /// continue.
     pub fn swap_tokens(&self, settings: &NodeSettings, more: &MoreSettings) {
         self.tokens.replace(&Settings::new(settings.clone(), more.clone()).live.access);
     }
@@ -238,7 +240,7 @@ impl NodeState {
         self.slots.set_limit(limits.max_connections);
     }
 
-    /// The cache that the node serves from. Of several disks it is the first one, which must then not be changed.
+    /// Returns the cache that the node serves from. With several disks, this is only the first disk, and the caller must not modify it.
     pub fn cache(&self) -> &Disk {
         self.storage.first_disk()
     }
@@ -267,7 +269,7 @@ impl NodeState {
         total
     }
 
-    /// The counters of requests behind routes, added up over the network threads.
+    /// The counters of proxied requests, added up over the network threads.
     pub(crate) fn served_stats(&self) -> ServedStats {
         let mut total = ServedStats::default();
         for shard in &self.shards {
@@ -309,7 +311,8 @@ impl NodeState {
     }
 }
 
-/// Delimiters of multipart bodies: a random part, so that no stored object can contain one on purpose, and a count.
+/// Generates multipart boundaries from a random value and a counter. The random part keeps an uploader from embedding a boundary in an
+/// object.
 #[derive(Debug)]
 struct Boundary {
     random: u64,

@@ -21,22 +21,23 @@ use straightway_proxy::{MissedPurges, ResponseStore, TimedWriter};
 use crate::config::groups::{self, Settings};
 use crate::config::settings::DiskSettings;
 
-/// After the disk has not finished an operation for this long, the node is not ready, and changes of its own objects fail. Longer than
-/// the proxy's timeout, because these requests have no other way.
+/// A disk counts as stalled if it completes no operation for this long. The node then reports "not ready", and uploads and deletes fail.
+/// Longer than the proxy's disk timeout, because those requests cannot fall back to an origin.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// An upload of more bytes, or of an unknown length, is costly to repeat. Once it has begun, it outlasts a longer stall.
+/// An upload larger than this, or of unknown length, gets the longer [`LONG_UPLOAD_TIMEOUT`] for disk stalls, because it is costly to
+/// retry.
 const LONG_UPLOAD_BYTES: u64 = 16 << 20;
 const LONG_UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// The name of the file in the data folder that records overdue purges of responses.
+/// The name of a marker file in the data folder. It records that a purge of cached responses did not reach the disk in time.
 const PURGE_MARKER: &str = "overdue-purges";
-/// The name of the file that records which disks the node has run without.
+/// The name of the file in the data folder that records which disks were missing while the node ran.
 const DISKS: &str = "disks";
 /// The name of the file with the soft purges.
 const SOFT_PURGES: &str = "soft-purges";
-/// The key of the copy of the soft purges in the cache file of a stopped node, so that a backup of that file has them. No client's key
-/// begins like it.
+/// The cache key under which the soft purges are saved at shutdown, so that a backup of the cache file includes them. Client keys cannot
+/// start with U+0001.
 const SOFT_PURGES_KEY: &str = "\u{1}soft-purges";
-/// The lifetime of the object under [`SOFT_PURGES_KEY`], in the place of `--ttl`.
+/// The TTL of the object under [`SOFT_PURGES_KEY`]. It overrides `--ttl`, so that the object never expires in practice.
 const SOFT_PURGES_TTL: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// One cache file or block device.
@@ -54,7 +55,7 @@ pub(crate) struct Storage {
     opener: Arc<Opener>,
 }
 
-/// Opens each disk with the settings of the start.
+/// Holds the startup settings with which every disk is opened, including disks added later.
 #[derive(Debug)]
 struct Opener {
     files: groups::StorageSettings,
@@ -63,7 +64,7 @@ struct Opener {
     observer: Arc<dyn Observer>,
 }
 
-/// The space for keeps.
+/// The cache space that kept files use, and its limit.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeepRoom {
     /// The bytes that keeps protect from eviction.
@@ -72,7 +73,7 @@ pub(crate) struct KeepRoom {
 }
 
 impl Opener {
-    /// The builder that opens one disk. `sizes` has the size for a disk that has none of its own.
+    /// Creates the cache builder for `disk`. `sizes` supplies the default size if `disk` specifies no size.
     fn builder(&self, disk: &DiskSettings, sizes: &groups::StorageSettings) -> CacheBuilder {
         let files = &self.files;
         let mut builder = Disk::builder(&disk.path)
@@ -142,7 +143,7 @@ impl Storage {
         Ok(storage)
     }
 
-    /// Begins to use the disks of `files` that are not in use, and forgets the absent ones that it does not name.
+    /// Opens the disks in `files` that are not in use yet, and forgets missing disks that `files` no longer lists.
     pub(crate) async fn add_disks(
         &self,
         files: &groups::StorageSettings,
@@ -154,7 +155,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Makes up for the purges in the data folder of the last run, which lay beside another first disk.
+    /// Handles a new first disk, which moves the default data folder and so loses the purges recorded there. Marks all cached responses as
+    /// stale, and makes up for any purges that were still pending.
     async fn replace_data_folder(&self, files: &groups::StorageSettings) -> Result<(), CacheError> {
         tracing::warn!(
             "the default --data-dir has changed with the first disk, so all responses are stale; name one that outlasts the disks"
@@ -172,7 +174,7 @@ impl Storage {
         Ok(())
     }
 
-    /// Applies the soft purges that the last stop has left in the cache file, and removes them there.
+    /// Restores the soft purges that the last shutdown saved in the cache file, and deletes the saved copy.
     async fn take_soft_purges(&self) {
         let disk = self.disk_of(SOFT_PURGES_KEY);
         let copy = match disk.contains(SOFT_PURGES_KEY).await {
@@ -188,7 +190,7 @@ impl Storage {
         }
     }
 
-    /// Copies the soft purges into the cache file. Not done earlier, because the copy could be evicted or purged.
+    /// Saves the soft purges in the cache file. Done only at shutdown, because a running node could evict or purge the copy.
     async fn leave_soft_purges(&self) -> Result<(), CacheError> {
         let Some(copy) = self.responses.export_soft_purges() else { return Ok(()) };
         let options = StoreOptions { ttl: Some(SOFT_PURGES_TTL), ..StoreOptions::default() };
@@ -212,7 +214,7 @@ impl Storage {
         Ok(())
     }
 
-    /// Sets the memory for the bodies of large objects, which the disks share. `None`: the default.
+    /// Sets the size of the in-memory cache for large bodies, which all disks share. `None` selects the default.
     pub(crate) fn set_memory(&self, bytes: Option<u64>) {
         self.disks.set_memory(bytes);
     }
@@ -222,12 +224,12 @@ impl Storage {
         Sha256::new_with_prefix("identity").chain_update(self.disks.secret()).finalize().into()
     }
 
-    /// The responses of origins.
+    /// Returns the store of cached origin responses.
     pub(crate) fn responses(&self) -> &ResponseStore {
         &self.responses
     }
 
-    /// The disk that programs which embed a node are given.
+    /// Returns the first disk, which the public API exposes to programs that embed a node.
     pub(crate) fn first_disk(&self) -> &Disk {
         self.disks.first()
     }
@@ -240,7 +242,7 @@ impl Storage {
         self.disks.disk_of(key)
     }
 
-    /// Whether a key may have an object, or an upload that gives it one. Never waits for the disk.
+    /// Whether an object may exist or be uploading under `key`. Never waits for the disk.
     pub(crate) fn may_hold(&self, key: &str) -> bool {
         self.disks.may_hold(key)
     }
@@ -253,12 +255,12 @@ impl Storage {
         self.disk_of(key).open(key)
     }
 
-    /// As [`Self::open`], for the precondition of a change.
+    /// Like [`Self::open`], but times out if the disk stalls. Used to check a write's precondition.
     pub(crate) async fn open_to_change(&self, key: &str) -> Result<Option<Object>, CacheError> {
         self.watch.limit(STALL_TIMEOUT, || self.open(key)).await
     }
 
-    /// The metadata and the attributes of an object. Does not count as a use.
+    /// Returns an object's metadata and attributes, without marking it as recently used.
     pub(crate) async fn describe(
         &self,
         key: &str,
@@ -266,12 +268,12 @@ impl Storage {
         self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).describe(key)).await
     }
 
-    /// The metadata of an object that lists show, such as a stale response. Does not count as a use.
+    /// Returns an object's metadata for a listing, even if it is a stale response. Does not mark it as recently used.
     pub(crate) async fn listed(&self, key: &str) -> Result<Option<ObjectMeta>, CacheError> {
         self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).listed(key)).await
     }
 
-    /// Whether a key has an object, which then counts as used.
+    /// Returns whether an object exists under `key`, and marks it as recently used.
     pub(crate) async fn touch(&self, key: &str) -> Result<bool, CacheError> {
         self.watch.limit(STALL_TIMEOUT, || self.disk_of(key).touch(key)).await
     }
@@ -301,7 +303,7 @@ impl Storage {
         self.watch.limit(STALL_TIMEOUT, renew).await.map(drop)
     }
 
-    /// Removes an object durably, if `expect` holds. `false`: there was none.
+    /// Durably removes the object under `key` if the precondition `expect` holds. Returns `false` if there was no object.
     pub(crate) async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
         self.watch.limit(STALL_TIMEOUT, || self.disks.remove_if(key, expect)).await
     }
@@ -314,13 +316,13 @@ impl Storage {
         self.watch.limit(STALL_TIMEOUT, || self.disks.discard(keys)).await
     }
 
-    /// Returns once the changes are visible that the disks have accepted so far.
+    /// Waits until all changes that the disks have accepted so far are visible to readers.
     pub(crate) async fn wait_for_changes(&self) -> Result<(), CacheError> {
         self.watch.limit(STALL_TIMEOUT, || self.disks.wait_for_changes()).await
     }
 
-    /// Visits the objects below some prefixes with the bytes that they take, as [`RawDiskCache::measure`]. Blocks. `false`: objects were
-    /// missed, because a disk failed.
+    /// Calls `visit` with the key, size and attributes of each object under `prefixes`, like [`RawDiskCache::measure`]. Blocks the thread.
+    /// Returns `false` if a disk failure made the scan incomplete.
     pub(crate) fn measure(
         &self,
         prefixes: &[String],
@@ -335,17 +337,19 @@ impl Storage {
         self.disks.walk()
     }
 
-    /// Walks from `cursor` on over the objects whose keys begin with `prefix`. Others may be among them.
+    /// Iterates over the objects whose keys start with `prefix`, beginning at `cursor`. May also yield other objects, so the caller must
+    /// filter.
     pub(crate) async fn walk_prefix(&self, prefix: &str, cursor: u64) -> DiskWalk {
         self.disks.walk_prefix(prefix, cursor).await
     }
 
-    /// As [`Self::walk_prefix`], for the objects with a tag.
+    /// Like [`Self::walk_prefix`], for the objects with a tag.
     pub(crate) async fn walk_tag(&self, tag: &str, cursor: u64) -> DiskWalk {
         self.disks.walk_tag(tag, cursor).await
     }
 
-    /// At most `at_most` keys that begin with `prefix` and come after `after`, in order. `None`: they are being collected after a crash.
+    /// Returns up to `at_most` sorted keys that start with `prefix` and come after `after`. Returns `None` while the key index is being
+    /// rebuilt after a crash.
     pub(crate) async fn sorted_keys(
         &self,
         prefix: &str,
@@ -356,9 +360,9 @@ impl Storage {
     }
 }
 
-/// Keeps, as in [`RawDiskCache::keep`].
+/// Operations for keeps, which protect objects from eviction. See [`RawDiskCache::keep`].
 impl Storage {
-    /// The disks, for the table of keeps.
+    /// Returns the storage handles needed to manage keeps.
     pub(crate) fn for_keeps(&self) -> KeepStorage {
         let disks = self.disks.clone();
         let watch = self.watch.clone();
@@ -380,20 +384,20 @@ impl Storage {
     }
 }
 
-/// Sending. A mapped slice belongs to a disk by its address.
+/// Sending to sockets. The address of a memory-mapped slice identifies its disk.
 impl Storage {
     /// Whether a slice lies in the mapping of a cache file.
     pub(crate) fn is_mapped(&self, slice: &[u8]) -> bool {
         self.disks.is_mapped(slice)
     }
 
-    /// Whether a slice lies in a frame.
+    /// Whether `slice` points into a frame, one of the cache's in-memory buffers for large bodies.
     pub(crate) fn is_in_frame(&self, slice: &[u8]) -> bool {
         self.disks.is_in_frame(slice)
     }
 
-    /// Sends slices to a socket without waiting for it or for the disk; may send less. Mapped bytes leave only verified. `object` is
-    /// the one that they are expected to belong to.
+    /// Writes `slices` to `socket` without blocking on the socket or the disk, so the write may be partial. Memory-mapped bytes are
+    /// verified before they are sent. `object` is the object that the slices are expected to belong to.
     pub(crate) fn send(
         &self,
         object: Option<&Object>,
@@ -404,7 +408,7 @@ impl Storage {
         self.disks.send_verified(object, socket, slices, way)
     }
 
-    /// A verified copy of the first bytes of a mapped slice, which pins nothing. `object` is as for [`Self::send`].
+    /// Copies the start of a memory-mapped `slice` and verifies it. The copy does not pin any cache space. See [`Self::send`] for `object`.
     pub(crate) fn copy_mapped(
         &self,
         object: Option<Object>,
@@ -413,12 +417,12 @@ impl Storage {
         self.disks.copy_mapped(object, slice)
     }
 
-    /// Whether stores wait because all space of a disk is pinned.
+    /// Whether writes to any disk are waiting because readers have pinned all its space.
     pub(crate) fn is_short_of_space(&self) -> bool {
         self.disks.each().any(Disk::is_short_of_space)
     }
 
-    /// Thresholds and choices of the zero-copy paths, on the disk of an object or on any.
+    /// Returns the manager that chooses the zero-copy send method for `object`'s disk, or for an arbitrary disk if `object` is `None`.
     pub(crate) fn zero_copy<'a>(&'a self, object: Option<&'a Object>) -> &'a ZeroCopyManager {
         self.disks.zero_copy(object)
     }
@@ -440,7 +444,7 @@ impl Storage {
         self.disks.stats()
     }
 
-    /// The state of the memory for the bodies of large objects.
+    /// Returns statistics of the in-memory cache for large bodies.
     pub(crate) fn memory_stats(&self) -> MemoryStats {
         self.disks.memory_stats()
     }
@@ -468,7 +472,7 @@ impl Storage {
         self.disks.reports(STALL_TIMEOUT)
     }
 
-    /// Whether the node has one disk, and knows of no other one that it has had.
+    /// Whether the node has exactly one disk, and no record of ever having had another.
     pub(crate) fn has_been_alone(&self) -> bool {
         self.disks.has_been_alone()
     }
@@ -488,12 +492,12 @@ impl Storage {
         self.disks.each().for_each(Disk::probe_disk);
     }
 
-    /// Gives up disks that keep failing, as [`Disks::check`].
+    /// Takes repeatedly failing disks out of service. See [`Disks::check`].
     pub(crate) async fn check(&self) {
         self.disks.check().await;
     }
 
-    /// The watch of the disks, for reads that have a deadline of their own.
+    /// Returns the disk stall detector, for reads that apply their own timeout.
     pub(crate) fn watch(&self) -> &DiskWatch {
         &self.watch
     }

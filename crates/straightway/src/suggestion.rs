@@ -1,10 +1,11 @@
 //! Decides which commands, flags, settings and variables may be suggested for a mistyped one.
 
-/// The names that remove data or switch a safeguard off. Users take a suggestion without reading what it does.
+/// Commands and options that remove data or disable a safeguard. They are never suggested for a typo, because users accept suggestions
+/// without checking them.
 const DESTRUCTIVE: [&str; 10] =
     ["all", "delete", "force", "format", "insecure", "prune", "purge", "remove", "rm", "yes"];
 
-/// Whether a name is harmless. It may be spelled as a command, a flag, a setting or a variable.
+/// Whether `name` is safe to suggest for a typo. It may be a command, a flag, a setting or an environment variable.
 pub(crate) fn may_suggest(name: &str) -> bool {
     let name = name.trim_start_matches('-').trim_start_matches("STRAIGHTWAY_");
     !DESTRUCTIVE.iter().any(|destructive| name.eq_ignore_ascii_case(destructive))

@@ -14,16 +14,16 @@ use self::sampler::Sampler;
 pub(crate) use self::sketch::{KEPT, UrlCounts};
 use self::sketch::{STEPS, Sketch};
 
-/// The window moves in steps of this length.
+/// The length of one time bucket in the sliding window of the hottest-URL statistics.
 const STEP_MS: u64 = 5000;
-/// The length of the window, in seconds.
+/// The length of the sliding window over which the hottest URLs are counted, in seconds.
 pub(crate) const WINDOW_S: u64 = STEP_MS * STEPS as u64 / 1000;
-/// How often the sampler adapts to the rate of requests.
+/// The interval at which the sampling probability is adjusted to the request rate.
 const PERIOD_MS: u64 = 1000;
-/// Most bytes of a URL's host and target that are kept.
+/// Maximum stored length of a URL's host and target together. Longer URLs are truncated.
 const MAX_URL_BYTES: usize = 320;
-/// A body of up to this length is counted whole when it begins. A longer one is counted as it is sent, because that may take longer
-/// than the window, and clients often stop in the middle.
+/// A body up to this size is counted in full when the response starts. A larger body is counted as it is sent, because the transfer may
+/// outlast the statistics window or be aborted.
 const SHORT_BODY_BYTES: u64 = 1 << 20;
 
 /// The hottest URLs of one network thread, in at most 0.4 MiB. Only that thread writes them.
@@ -32,14 +32,14 @@ pub(crate) struct HottestUrls {
     sampler: Sampler,
     /// The counts for each URL. Locked for sampled requests only. Readers hold it while they copy it.
     sketch: Mutex<Sketch<Arc<RequestedUrl>>>,
-    /// When the sampler's period began, by the thread's clock.
+    /// When the current sampling period began, on the network thread's clock.
     period_ms: AtomicU64,
 }
 
 /// A URL that a client has asked for, cut to at most [`MAX_URL_BYTES`].
 #[derive(Debug)]
 pub(crate) struct RequestedUrl {
-    /// The route that took the request. `None`: the URL names one of the node's own objects.
+    /// The route that matched the request, or `None` for an uploaded object.
     pub(crate) route: Option<RouteId>,
     pub(crate) is_https: bool,
     /// Whether the end of the URL is missing.
@@ -49,7 +49,7 @@ pub(crate) struct RequestedUrl {
     host_len: usize,
 }
 
-/// A request that was chosen to be counted.
+/// A request that was sampled for the hottest-URL statistics.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SampledRequest {
     weight: u64,
@@ -57,7 +57,7 @@ pub(crate) struct SampledRequest {
     is_miss: bool,
 }
 
-/// A long body of a chosen request, while it is sent.
+/// Tracks the progress of a sampled request's large body, so that its bytes are counted as they are sent.
 #[derive(Debug)]
 pub(crate) struct SampledTransfer {
     hash: u64,
@@ -69,14 +69,15 @@ pub(crate) struct SampledTransfer {
 }
 
 impl HottestUrls {
-    /// Decides whether a request is counted. `len` is that of its answer's body, if it is known.
+    /// Decides whether to sample a request, and returns `None` to skip it. `len` is the response body's length, if known.
     #[inline]
     pub(crate) fn sample(&self, len: Option<u64>, is_miss: bool) -> Option<SampledRequest> {
         let weight = self.sampler.weight(len, is_miss)?;
         Some(SampledRequest { weight, len, is_miss })
     }
 
-    /// Counts a request for the URL with this hash. Returns a transfer if the bytes are left to [`Self::count_progress`].
+    /// Counts a sampled request for the URL with this `hash`. For a large body, returns a tracker that the caller must pass to
+    /// [`Self::count_progress`] as bytes are sent.
     pub(crate) fn count(
         &self,
         SampledRequest { weight, len, is_miss }: SampledRequest,
@@ -98,7 +99,7 @@ impl HottestUrls {
         Some(SampledTransfer { hash, url: sketch.item(hash)?.clone(), weight, len, counted: 0 })
     }
 
-    /// Counts the bytes since the last call. `sent` includes the head, so the length of the body limits it.
+    /// Counts the bytes sent since the last call. The total `sent` includes the response head, so it is capped at the body's length.
     pub(crate) fn count_progress(&self, transfer: &mut SampledTransfer, sent: u64) {
         let more = sent.min(transfer.len).saturating_sub(transfer.counted);
         if more > 0 {
@@ -108,7 +109,7 @@ impl HottestUrls {
         }
     }
 
-    /// Moves the window and adapts the sampler. The thread calls this several times a second.
+    /// Advances the sliding window and adjusts the sampling probability. The network thread calls this several times a second.
     pub(crate) fn tick(&self, now_ms: u64) {
         let began_ms = self.period_ms.load(Ordering::Relaxed);
         if now_ms < began_ms + PERIOD_MS {
@@ -128,7 +129,7 @@ impl HottestUrls {
 }
 
 impl RequestedUrl {
-    /// Keeps the start of a URL.
+    /// Creates the entry for a URL, truncated to [`MAX_URL_BYTES`].
     pub(crate) fn new(route: Option<RouteId>, is_https: bool, host: &str, target: &str) -> Self {
         let is_cut = host.len() + target.len() > MAX_URL_BYTES;
         let mut host = host;
@@ -143,7 +144,7 @@ impl RequestedUrl {
         Self { route, is_https, is_cut, text, host_len: host.len() }
     }
 
-    /// The host, and the target with any secrets that it has.
+    /// Returns the host and the target. The target is not redacted, and may contain secrets.
     pub(crate) fn host_and_target(&self) -> (&str, &str) {
         self.text.split_at(self.host_len)
     }

@@ -2,8 +2,8 @@
 use http::HeaderMap;
 use http::header::ACCEPT;
 
-/// The weight of a media type that the client names, in thousandths (RFC 9110 §12.4.2). 0: it does not name the type. Wildcards
-/// are ignored, so that a client that accepts everything gets the same answer as without the header.
+/// Returns the `q` value that the `Accept` header gives `media_type`, in thousandths (RFC 9110 §12.4.2), or 0 if the type is not listed.
+/// Wildcards are ignored, so `Accept: */*` has the same effect as no header.
 pub(crate) fn quality(headers: &HeaderMap, media_type: &str) -> u16 {
     named(headers, media_type).unwrap_or(0)
 }

@@ -32,14 +32,15 @@ pub(super) fn examine(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem
     too_many(exchange).or_else(|| check_reader(exchange, parts))
 }
 
-/// As [`examine`], for a request whose rights depend on the paths that it is translated to.
+/// Identifies the client and checks its rate limit. Unlike [`examine`], this skips the read permission, which the caller must check once it
+/// has translated the request into paths.
 pub(super) fn examine_client(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     identify(exchange, parts);
     too_many(exchange)
 }
 
-/// Identifies another member and its client, if [`examine`] had no reason to. Only requests behind a route need this, and it is a
-/// step of its own so that plain hits do not pay for it.
+/// Detects whether another cluster member sent the request, and for which client, in case [`examine`] skipped that. This is a separate step
+/// because only proxied requests need it, and plain hits should not pay for it.
 pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
     let node = exchange.node();
     if node.cluster().is_some() && node.requests.trust_proxy.is_empty() && node.rates.is_none() {
@@ -47,7 +48,7 @@ pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
     }
 }
 
-/// Notes the client of the request.
+/// Determines the request's client, using the forwarding headers of trusted proxies and members, and records it in `exchange`.
 fn identify(exchange: &Exchange, parts: &Parts) {
     let node = exchange.node();
     let headers = &parts.headers;
@@ -75,8 +76,8 @@ fn too_many(exchange: &Exchange) -> Option<Problem> {
     Some(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail).with(RETRY_AFTER, seconds.into()))
 }
 
-/// 401 or 403 for a path that the request may not read. The path of the health check is left to `get`, because load balancers
-/// have no token.
+/// Returns a 401 or 403 error if the client may not read the requested path. The health check path is exempt and left to the `GET` handler,
+/// because load balancers have no token.
 pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     let node = exchange.node();
     let is_listed = node.client_lists.are_used().then(|| listing(exchange, parts)).flatten();
@@ -107,21 +108,23 @@ fn asks_about_its_token(node: &NodeState, parts: &Parts) -> bool {
             .is_some_and(|route| route.is_whoami(&parts.method, parts.uri.path()))
 }
 
-/// Whether another member reads from the mirror of a hub, which needs no check here. That member has checked its client's rights. It may
-/// need other paths for the answer, such as the commit of a branch, which a single node would not check either.
+/// Whether this is a read that another cluster member relays to a model hub mirror. Such a read needs no permission check here, because the
+/// relaying member has checked its client. It may also need auxiliary paths, such as a branch's commit, which a single node would not check
+/// either.
 fn is_relayed_hub_read(node: &NodeState, parts: &Parts) -> bool {
     matches!(parts.method, Method::GET | Method::HEAD)
         && is_member(&parts.headers, node.cluster())
         && route_of(node, parts).and_then(|route| route.preset()).is_some_and(Preset::is_hub)
 }
 
-/// The route that takes a valid request.
+/// Returns the route that matches the request, or `None` if no route matches or the request is invalid.
 pub(super) fn route_of(node: &NodeState, parts: &Parts) -> Option<Arc<Route>> {
     proxied::route(node, node.proxied()?, parts).ok()?
 }
 
-/// Whether `allow_clients` lists the client of a request. `None`: no list decides. Outside routes the result is never `Some(true)`, because
-/// the node's list opens none of its own private objects.
+/// Checks the client's address against `allow_clients`. `Some(true)`: the route's list admits the client. `Some(false)`: the client is not
+/// listed. `None`: the lists do not decide. Without a route the result is never `Some(true)`, because the node-wide list gives no access to
+/// private objects.
 fn listing(exchange: &Exchange, parts: &Parts) -> Option<bool> {
     let node = exchange.node();
     let host = proxied::host_of(&parts.uri, &parts.headers);
@@ -162,8 +165,8 @@ fn private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
         || aliases.iter().any(|alias| node.tokens.make_private(alias)))
 }
 
-/// Translates a Xet request into the request for the file that its Xet token stands for, with the node's token to which that was granted.
-/// `None`: this is no such request.
+/// Translates a request of Xet, Hugging Face's download protocol, into a plain request for the underlying file. The result carries the node
+/// token for which the Xet token was issued. Returns `None` for other requests.
 fn redeemed(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
     let origins = node.proxied().filter(|_| parts.uri.path().contains(XET_FOLDER))?;
     let route = proxied::route(node, origins, parts).ok()??;
@@ -173,7 +176,8 @@ fn redeemed(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
     Some(Box::new(redeemed))
 }
 
-/// Whether the request proves that another member of the cluster has sent it. Its address does not, because clients can share it.
+/// Whether the headers carry valid proof that another cluster member sent the request. The source address is no proof, because clients can
+/// share it.
 fn is_member(headers: &HeaderMap, cluster: Option<&Cluster>) -> bool {
     cluster.is_some_and(|cluster| {
         let proof = headers.get(FROM_MEMBER).and_then(|proof| proof.to_str().ok());

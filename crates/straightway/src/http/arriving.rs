@@ -27,11 +27,11 @@ pub struct ArrivingBody {
     /// The offset at which the body last switched to another source.
     resumed: Option<u64>,
     fallback: Option<FallbackSource>,
-    /// The current wait for a stored body that has a fallback.
+    /// Tracks how long the current disk read has been pending, so that the body can switch to `fallback` if the disk stalls.
     wait: DiskWait,
 }
 
-/// Makes the source for the rest of a stored body that the cache fails to send, given the number of bytes sent.
+/// Creates a replacement source when reading from the cache fails mid-response. The argument is the number of bytes already sent.
 pub(super) type FallbackSource = Box<dyn FnOnce(u64) -> Option<Box<dyn BodySource>> + Send>;
 
 /// The source of the next bytes.
@@ -49,7 +49,7 @@ impl fmt::Debug for ArrivingBody {
 }
 
 impl ArrivingBody {
-    /// A body of this range of an object, whose `first` bytes have come.
+    /// Creates a body for `range` from a transfer whose first chunk has already arrived.
     pub(crate) fn new(exchange: Arc<Exchange>, range: Range<u64>, begun: ArrivingObject) -> Self {
         let first = Some(begun.first);
         let way = Way::Arriving(begun.source);
@@ -64,7 +64,7 @@ impl ArrivingBody {
         }
     }
 
-    /// A body of this range, from a source that has sent nothing yet. `end` is left out if it is not known.
+    /// Creates a body for the bytes `start..end` from a source that has sent nothing yet. `end` is `None` if the length is unknown.
     pub(super) fn begin(
         exchange: Arc<Exchange>,
         start: u64,
@@ -83,7 +83,7 @@ impl ArrivingBody {
         }
     }
 
-    /// A stored body that goes on from another source if the cache fails.
+    /// Wraps a cached `body` so that it continues from `fallback` if reading from the cache fails.
     pub(super) fn stored(
         exchange: Arc<Exchange>,
         body: Box<ObjectBody>,
@@ -102,7 +102,7 @@ impl ArrivingBody {
         }
     }
 
-    /// Bytes that are still to be sent, if that is known.
+    /// Number of bytes still to be sent, if that is known.
     pub(super) fn remaining(&self) -> Option<u64> {
         (self.rest.end != u64::MAX).then(|| self.rest.end - self.rest.start)
     }

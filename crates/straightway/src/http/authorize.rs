@@ -12,8 +12,8 @@ use super::{forwarded, host, key};
 use crate::auth::{GuardedAction, TokenRefusal};
 use crate::state::NodeState;
 
-/// Refuses an operation that needs a token, unless the request has one that allows it. A node without tokens refuses changes
-/// by foreign web pages instead.
+/// Checks that the request has a token that allows `act`, if `act` needs one. A node without tokens instead rejects writes that a browser
+/// sends from an untrusted site.
 pub(crate) fn authorize(
     node: &NodeState,
     headers: &HeaderMap,
@@ -29,7 +29,7 @@ pub(crate) fn authorize(
     judge(node, headers, act).map_err(|refused| refusal(node, refused, act))
 }
 
-/// The token name and client address of a request, as the ledger records them.
+/// Returns the request's token name and client address, which the change history records.
 pub(crate) fn requester(
     node: &NodeState,
     headers: &HeaderMap,
@@ -38,7 +38,7 @@ pub(crate) fn requester(
     Requester { token: node.tokens.name_in(headers), client }
 }
 
-/// As [`requester`], for a request to the admin listener, whose peer may be a trusted proxy.
+/// Like [`requester`], for a request to the admin listener, whose peer may be a trusted proxy.
 pub(crate) fn admin_requester(
     node: &NodeState,
     headers: &HeaderMap,
@@ -48,7 +48,8 @@ pub(crate) fn admin_requester(
     requester(node, headers, client)
 }
 
-/// Refuses an operation on a resource that has several paths if one of them is private, unless the token allows it on one of them.
+/// Checks access to a resource that is reachable under several `paths`. If any path is private, the token must allow `act` on at least one
+/// of the paths.
 pub(super) fn authorize_aliases<'a>(
     node: &NodeState,
     headers: &HeaderMap,
@@ -62,13 +63,15 @@ pub(super) fn authorize_aliases<'a>(
     judged.map_err(|refused| refusal(node, refused, act(private)))
 }
 
-/// Whether `allow_clients` of a route has the client. `None`: there is no such list. Another member has checked its client itself.
+/// Whether the client is in the route's `allow_clients` list, or `None` if the route has no list. Other cluster members always count as
+/// listed, because they check their clients themselves.
 pub(super) fn is_listed(exchange: &Exchange, route: &Route) -> Option<bool> {
     let is_listed = route.settings.lists_client(exchange.peer())?;
     Some(is_listed || exchange.client.is_member())
 }
 
-/// Refuses to purge what a route has stored for a target. The query may choose another host, so its path alone does not decide.
+/// Checks that the request may purge the response stored for `target`. Checking the path is not enough, because the query may select
+/// another host, so the target's aliases are checked too.
 pub(super) fn authorize_purge(
     node: &NodeState,
     headers: &HeaderMap,
@@ -100,14 +103,15 @@ fn refusal(node: &NodeState, refused: TokenRefusal, act: GuardedAction<'_>) -> P
     }
 }
 
-/// Whether a request may read the object with this key. For answers about other objects than the one that the request names.
+/// Whether the request may read the object under `key`. Used when a response reveals objects other than the requested one, as a listing
+/// does.
 pub(crate) fn may_read(node: &NodeState, headers: &HeaderMap, key: &str) -> bool {
     !node.tokens.guard_reads()
         || authorize(node, headers, GuardedAction::Read(&path_of(key))).is_ok()
 }
 
-/// Refuses to list the folder with this key, or to show the object with this key in a list. `--web` opens lists to every client.
-/// Elsewhere, a client without a token can only read objects whose keys it knows.
+/// Checks that the client may list the folder `key`, or see the object `key` in a listing. With `--web`, every client may. Otherwise a
+/// client without a token can only read objects whose keys it already knows.
 pub(super) fn authorize_list(
     node: &NodeState,
     headers: &HeaderMap,
@@ -120,21 +124,22 @@ pub(super) fn authorize_list(
     }
 }
 
-/// Whether a list may show the object or folder with this key. The key of a folder ends with a slash, and its name gives away no key.
+/// Whether a listing may show `key` to this client. An object needs both read and list permission. A folder (a key ending in `/`) needs
+/// only read permission, because its name reveals no object key.
 pub(super) fn may_show(node: &NodeState, headers: &HeaderMap, key: &str) -> bool {
     may_read(node, headers, key)
         && (key.ends_with('/') || authorize_list(node, headers, key).is_ok())
 }
 
-/// Refuses a request to change the node itself without a token that allows it.
+/// Checks that the request has a token that may administer the node.
 pub(crate) fn require_token(node: &NodeState, headers: &HeaderMap) -> Result<(), Problem> {
     authorize(node, headers, GuardedAction::Manage)
 }
 
-/// Whether a browser has sent the request for a page that is neither listed nor the node's own.
+/// Whether a browser sent the request from a web page that is neither allowed by `--allow-origin` nor served by this node.
 ///
-/// Browsers name the page in `Origin` of every request that can change something. After DNS rebinding, a foreign page has the same
-/// origin as the node and needs no preflight, so a page counts as the node's own only under a trusted host.
+/// Browsers send `Origin` with every state-changing request. After DNS rebinding, an attacker's page has the same origin as the node and
+/// needs no preflight, so a same-origin page is accepted only if `Host` is trusted.
 fn is_foreign_page(node: &NodeState, headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return false };
     let Ok(origin) = origin.to_str() else { return true };
@@ -145,7 +150,8 @@ fn is_foreign_page(node: &NodeState, headers: &HeaderMap) -> bool {
     !is_own && !node.pages().is_some_and(|pages| pages.iter().any(is_listed))
 }
 
-/// Judges an operation on its path, and on the key that the node uses if the path has no object ([`key::resolved`]).
+/// Checks that the request's token allows `act` both on the given path and on its normalized form ([`key::resolved`]), which the node falls
+/// back to if the path has no object.
 fn judge(
     node: &NodeState,
     headers: &HeaderMap,
@@ -171,7 +177,7 @@ fn judge(
     node.tokens.judge(headers, act)
 }
 
-/// A path that names a key.
+/// Converts a key to a request path: prepends `/`, and percent-encodes `%` and `?`.
 fn path_of(key: &str) -> String {
     format!("/{}", key.replace('%', "%25").replace('?', "%3F"))
 }

@@ -19,10 +19,10 @@ const LONGEST: u64 = 1 << 31;
 #[error("max-age is not a number of seconds; send max-age=60, or leave it out")]
 pub(crate) struct MalformedAge;
 
-/// The lifetime that a PUT sets; `None`: it sets none.
+/// Returns the TTL that a PUT's caching headers set, if any.
 ///
-/// `CDN-Cache-Control` speaks to caches like this one, and replaces `Cache-Control` where it is valid (RFC 9213 §2.2). In both,
-/// `s-maxage` comes before `max-age`, as for any shared cache (RFC 9111 §5.2.2.10).
+/// A valid `CDN-Cache-Control` overrides `Cache-Control` (RFC 9213 §2.2). In both headers, `s-maxage` overrides `max-age`, as for any
+/// shared cache (RFC 9111 §5.2.2.10).
 pub(crate) fn lifetime(headers: &HeaderMap) -> Result<Option<Duration>, MalformedAge> {
     let seconds = match targeted(headers) {
         Some(seconds) => seconds,
@@ -53,18 +53,18 @@ fn general(headers: &HeaderMap) -> Result<u64, MalformedAge> {
     Ok(shared.or(private).unwrap_or(0))
 }
 
-/// The lifetime that the lines of `Cache-Control` give to the caches of readers, their own or shared ones.
+/// Returns the freshness lifetime that these `Cache-Control` values give downstream caches: `max-age`, or else `s-maxage`.
 pub(crate) fn reader_lifetime<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Option<Duration> {
     let ages = Ages::read(lines).ok()?;
     let seconds = ages.private.or(ages.shared)?;
     Some(Duration::from_secs(seconds.min(LONGEST)))
 }
 
-/// Directives that tell readers how long they may keep an answer, or that they are to ask each time.
+/// The `Cache-Control` directives that set a freshness lifetime, require revalidation or forbid caching.
 const LIFETIMES: [&[u8]; 5] =
     [b"max-age", b"s-maxage", b"no-cache", b"no-store", b"must-revalidate"];
 
-/// Whether a line of `Cache-Control` tells readers how long they may keep an answer.
+/// Whether a `Cache-Control` value contains one of the [`LIFETIMES`] directives.
 pub(crate) fn says_lifetime(line: &[u8]) -> bool {
     structured::members(line).any(|directive| {
         let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default();

@@ -7,8 +7,8 @@ pub const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 /// The object was served from the cache.
 pub const HIT: HeaderValue = HeaderValue::from_static("straightway; hit");
 
-/// Nothing was stored, and the request went on to another server. An answer that the node makes itself names no forwarding
-/// (RFC 9211 §2).
+/// The `Cache-Status` value for a miss that was forwarded to another server. Not for responses that the node generates itself, which must
+/// not have `fwd` (RFC 9211 §2).
 pub const MISS: HeaderValue = HeaderValue::from_static("straightway; fwd=miss");
 
 /// The object was served from the cache of another member of the cluster.

@@ -17,15 +17,15 @@ pub(crate) struct ConnectionClient {
 struct ReportedClient {
     /// The client that a PROXY header names for the whole connection.
     connection: Option<SocketAddr>,
-    /// The client that the headers of the current request name, if it differs from that of the connection.
+    /// The client address from the current request's forwarding headers, if it differs from the connection's client address.
     request: Option<IpAddr>,
     /// Whether the client speaks HTTPS to the first proxy. `None`: no proxy says so.
     is_https: Option<bool>,
-    /// Whether another member of the cluster asks, for clients that it has counted itself.
+    /// Whether another cluster member sent the request. That member has already applied the rate limits to its client.
     is_member: bool,
     /// Whether a trusted proxy or a member has sent the current request, so that other clients use the connection too.
     is_shared: bool,
-    /// The state of this connection's login at an origin. It is created on first use.
+    /// The state of a connection-based authentication handshake with an origin. Created on first use.
     handshake: Option<LoginHandshake>,
 }
 
@@ -41,7 +41,7 @@ impl ConnectionClient {
         Self { peer, reported: Mutex::default() }
     }
 
-    /// The client of a stream of an HTTP/2 connection.
+    /// Creates the client state for a new HTTP/2 stream, which inherits the addresses of `connection`.
     pub(super) fn of_stream(connection: &Self) -> Self {
         let reported = ReportedClient {
             connection: connection.reported.lock().connection,
@@ -55,12 +55,12 @@ impl ConnectionClient {
         self.peer
     }
 
-    /// Notes the client whose connection a proxy passes on.
+    /// Records the client address from the connection's PROXY protocol header.
     pub(crate) fn passed_on(&self, client: SocketAddr) {
         self.reported.lock().connection = Some(client);
     }
 
-    /// The client's address. Where a proxy has named it without a port, that is 0.
+    /// The client's address. The port is 0 if the address comes from a forwarding header.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         let reported = self.reported.lock();
         let request = reported.request.map(|address| SocketAddr::new(address, 0));
@@ -72,7 +72,7 @@ impl ConnectionClient {
         self.reported.lock().connection.or(self.peer).map(|peer| peer.ip())
     }
 
-    /// Notes the client of the current request. `forwarded` is left out unless a trusted proxy or a member has sent it.
+    /// Records the client of the current request. `forwarded` must be `None` unless a trusted proxy or a cluster member sent the request.
     pub(super) fn identify(&self, forwarded: Option<ForwardedClient>, is_member: bool) {
         let mut reported = self.reported.lock();
         let connected = reported.connection.or(self.peer).map(|peer| peer.ip().to_canonical());
@@ -93,8 +93,8 @@ impl ConnectionClient {
         self.reported.lock().is_member
     }
 
-    /// The state of this connection's login at an origin. `None`: the connection is that of a proxy or a member, which many clients
-    /// share.
+    /// Returns the state of this connection's authentication handshake with an origin. Returns `None` for a connection from a proxy or a
+    /// cluster member, because many clients share it.
     pub(super) fn handshake(&self) -> Option<LoginHandshake> {
         let mut reported = self.reported.lock();
         (!reported.is_shared).then(|| reported.handshake.get_or_insert_default().clone())

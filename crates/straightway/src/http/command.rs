@@ -20,27 +20,29 @@ use super::{admission, delete, proxied, purge, warming};
 use crate::auth::GuardedAction;
 use crate::objects::names::is_url;
 
-/// Marks the request of a command, with [`NAME`] or [`OWN`]. In the answer to `OPTIONS` it says that the node knows this field.
+/// The header that marks a request from the `straightway` CLI, with a value such as [`NAME`] or [`OWN`]. The node also sends it in
+/// `OPTIONS` responses, to show that it supports the header.
 pub(crate) const COMMAND: &str = "straightway-command";
-/// Value of [`COMMAND`]: the key is a name as an operator has typed it.
+/// Value of [`COMMAND`]: the request path holds a name typed by the user (a path, URL or key), which the node must resolve.
 pub(crate) const NAME: &str = "name";
-/// Value of [`COMMAND`]: the key is that of one of the node's own objects.
+/// Value of [`COMMAND`]: the request is for an object uploaded to this node, and must not go to an origin.
 pub(crate) const OWN: &str = "own";
-/// Value of [`COMMAND`] in an `OPTIONS` that asks which kept artifacts a `DELETE` with [`NAME`] would take. Any answer but 200 names none.
+/// Value of [`COMMAND`] for a dry run: an `OPTIONS` request asks which kept artifacts a `DELETE` with [`NAME`] would remove. A status other
+/// than 200 means that it would remove none.
 pub(crate) const PREVIEW: &str = "preview";
-/// The header in the answer to `OPTIONS` that says where a plain `PUT` of the path would go: [`TO_CACHE`] or [`TO_ORIGIN`]. A node that
-/// sends this field answers 409 to a `PUT` or `HEAD` with [`OWN`] whose path a route takes.
+/// The `OPTIONS` response header that says where a plain `PUT` to the path would go: [`TO_CACHE`] or [`TO_ORIGIN`]. A node that sends this
+/// header also rejects a `PUT` or `HEAD` marked [`OWN`] with 409 if the path matches a route.
 pub(crate) const PUT_GOES: &str = "straightway-put";
 pub(crate) const TO_CACHE: &str = "cache";
 pub(crate) const TO_ORIGIN: &str = "origin";
-/// The message that refuses a command's `PUT` to a path that a route takes.
+/// The error message for a CLI upload to a path that matches a route.
 pub(crate) const ROUTED: &str = "a route takes this path, so the file would be sent to the origin; choose a key outside the routes";
-/// The response header that names the `Host` with which a command must repeat its read.
+/// The response header that tells the CLI which `Host` to use when it retries a read.
 pub(crate) const AT_HOST: &str = "straightway-host";
-/// The response header that names the path and query with which a command must repeat its read.
+/// The response header that tells the CLI which path and query to use when it retries a read.
 pub(crate) const AT_TARGET: &str = "straightway-target";
 
-/// Answers `OPTIONS`, with this value of [`PUT_GOES`].
+/// Builds the 204 response to the CLI's `OPTIONS` request, with the [`PUT_GOES`] header set to `put_goes`.
 pub(super) fn known(put_goes: &'static str) -> Response<Body> {
     let mut response = empty(StatusCode::NO_CONTENT);
     response.headers_mut().insert(COMMAND, HeaderValue::from_static(NAME));
@@ -48,7 +50,7 @@ pub(super) fn known(put_goes: &'static str) -> Response<Body> {
     response
 }
 
-/// Answers a request with [`COMMAND`]. `None`: it is answered like any other.
+/// Handles a request that has the [`COMMAND`] header. Returns `None` if the caller should handle it as an ordinary request.
 pub(super) async fn answer(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,
@@ -131,7 +133,8 @@ pub(super) async fn answer(
     Err(Problem::not_found())
 }
 
-/// Tells another member what its `GET` would get here. `None`: no member asks, or no route takes the request.
+/// Reports to another cluster member, as JSON, how this node would serve a `GET` for the same URL. Returns `None` if the sender is not a
+/// member or no route matches.
 async fn explain(
     exchange: &Exchange,
     origins: &Arc<Proxy>,
@@ -147,8 +150,8 @@ async fn explain(
     Some(Response::new(Body::from(Bytes::from(serde_json::to_vec(&finding).ok()?))))
 }
 
-/// The 421 that tells a command to repeat its read at another host and target. The node does not serve the other request itself, because a
-/// proxy in front may guard that host or path.
+/// Builds a 421 response that tells the CLI to retry its read with the host and target in `found`. The node does not serve that URL
+/// directly, because this could bypass the access rules of a reverse proxy.
 fn send_again(found: &ResolvedKey) -> Result<Response<Body>, Problem> {
     let mut response = empty(StatusCode::MISDIRECTED_REQUEST);
     for (name, text) in [(AT_HOST, &found.host), (AT_TARGET, &found.target)] {

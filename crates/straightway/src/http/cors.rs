@@ -14,24 +14,24 @@ use straightway_caching::structured::members;
 use super::body::Body;
 use crate::state::NodeState;
 
-/// Headers that scripts may read besides `Cache-Control`, `Content-Type` and the like. The star stands for headers that a `PUT` had; older
-/// browsers do not know it.
+/// The `Access-Control-Expose-Headers` value. `*` covers custom headers stored by a `PUT`. The others are listed by name because older
+/// browsers do not support `*`.
 const EXPOSED: HeaderValue = HeaderValue::from_static(
     "accept-ranges, age, cache-status, content-digest, content-disposition, content-encoding, content-length, content-range, date, \
      digest, etag, link, location, repr-digest, retry-after, www-authenticate, *",
 );
-/// How long a browser may cache the permission: the longest time that any browser accepts.
+/// The `Access-Control-Max-Age` value: how many seconds a browser may cache a preflight result. Chromium accepts no more than this.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("7200");
-/// The methods for pages that are allowed by `*`.
+/// The methods allowed for an origin that matches only the `*` wildcard.
 const READ: HeaderValue = HeaderValue::from_static("GET, HEAD");
 const ANY: HeaderValue = HeaderValue::from_static("*");
 
 /// The data for the CORS headers of a response.
 #[derive(Debug)]
 pub(super) struct CorsContext {
-    /// The site that the answer names; `None`: the request comes from no page that is allowed.
+    /// The `Access-Control-Allow-Origin` value, or `None` if the request's origin is not allowed.
     allowed: Option<HeaderValue>,
-    /// Whether answers to other pages differ.
+    /// Whether the response depends on the `Origin` header, and so needs `Vary: origin`.
     varies: bool,
     question: Option<Preflight>,
 }
@@ -44,7 +44,7 @@ struct Preflight {
 }
 
 impl CorsContext {
-    /// The CORS data for a request. `None`: the node allows no pages. `*` allows all pages to read.
+    /// Evaluates the request against the allowed origins, among which `*` lets any site read. Returns `None` if no origins are configured.
     pub(super) fn of(node: &NodeState, parts: &Parts) -> Option<Box<Self>> {
         // Boxed: the requests of other nodes do not carry its state.
         node.pages().map(|allowed| Box::new(Self::among(&allowed, parts)))
@@ -67,7 +67,7 @@ impl CorsContext {
         Self { allowed: named.or(open), varies, question }
     }
 
-    /// Adds the CORS headers, unless the origin of a route has done so by its own rules.
+    /// Adds the CORS headers to `response`, unless the upstream server has already set its own.
     pub(super) fn add_to(self, response: &mut Response<Body>) {
         if response.headers().contains_key(ACCESS_CONTROL_ALLOW_ORIGIN) {
             return;
@@ -96,7 +96,8 @@ impl CorsContext {
     }
 }
 
-/// Adds `Vary: origin`. Otherwise a browser that has cached the answer for an image would use it for a script.
+/// Adds `Vary: origin`. Otherwise a browser could reuse a cached response without CORS headers, such as for an `<img>`, for a script's
+/// request.
 fn vary(headers: &mut HeaderMap) {
     let has_origin = headers
         .get_all(VARY)

@@ -29,7 +29,7 @@ pub(crate) fn value(now_ms: u64) -> HeaderValue {
     })
 }
 
-/// Adds `Date` to an answer that does not have it.
+/// Adds `Date` to a response that does not have it.
 pub(crate) fn stamp(headers: &mut HeaderMap) {
     // Comparing the few names costs less than hashing one.
     if !headers.keys().any(|name| name == DATE) {

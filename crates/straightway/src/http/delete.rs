@@ -12,7 +12,7 @@ use super::problem::Problem;
 use crate::auth::GuardedAction;
 use crate::objects::{ObjectError, WriteCondition};
 
-/// Answers DELETE.
+/// Handles DELETE.
 pub(crate) async fn answer(
     exchange: &Arc<Exchange>,
     parts: Parts,

@@ -19,7 +19,7 @@ pub(super) struct UploadDescription {
     pub(super) content_type: Option<String>,
     pub(super) ttl: Option<Duration>,
     pub(super) tags: Vec<String>,
-    /// Further headers for readers.
+    /// Additional headers to store with the object and return when it is read.
     pub(super) fields: StoredFields,
     pub(super) announced: AnnouncedDigests,
 }

@@ -28,12 +28,12 @@ const LENIENT: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// A digest header that names SHA-256 and holds something else.
+/// The error for a digest header whose SHA-256 value is malformed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the sha-256 digest is not 32 bytes in base64 between colons; send sha-256=:...:")]
 pub struct MalformedDigest;
 
-/// A digest header that names MD5 and holds something else.
+/// The error for a digest header whose MD5 value is malformed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the MD5 is not 16 bytes in base64; send Content-MD5: ...")]
 pub(crate) struct MalformedMd5;
@@ -82,7 +82,7 @@ fn of_older_field<'a>(
     })
 }
 
-/// A byte sequence without its colons and parameters.
+/// Extracts the text between the colons of a structured-field byte sequence, dropping any parameters.
 fn between_colons(text: &[u8]) -> Option<&[u8]> {
     let inside = text.strip_prefix(b":")?;
     let end = inside.iter().position(|byte| *byte == b':')?;
@@ -100,7 +100,7 @@ pub(crate) struct AnnouncedDigests {
     pub(crate) md5: Vec<[u8; 16]>,
 }
 
-/// Hashes a body: always by SHA-256, by MD5 where that was announced.
+/// Computes a body's SHA-256, and also its MD5 if the request declared one.
 pub(crate) struct BodyHasher {
     sha256: Sha256,
     md5: Option<Md5>,
@@ -111,7 +111,7 @@ impl AnnouncedDigests {
         BodyHasher { sha256: Sha256::new(), md5: (!self.md5.is_empty()).then(Md5::new) }
     }
 
-    /// The SHA-256 of the body; `None`: it is not the body that was announced.
+    /// Returns the body's SHA-256, or `None` if the body does not match the digests that the request declared.
     pub(crate) fn verify(&self, hasher: BodyHasher) -> Option<[u8; 32]> {
         let sha256: [u8; 32] = hasher.sha256.finalize().into();
         let md5: Option<[u8; 16]> = hasher.md5.map(|md5| md5.finalize().into());

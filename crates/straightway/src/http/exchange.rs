@@ -36,19 +36,20 @@ use crate::served::ServedNote;
 use crate::state::NodeState;
 use crate::top::SampledTransfer;
 
-/// From this body length on, the cost of sending is always measured. Below it is sampled, because reading the clock twice takes
+/// Bodies of at least this size always have their send time measured. Smaller ones are only sampled, because reading the clock twice takes
 /// 50 ns.
 const ALWAYS_MEASURED_BYTES: u64 = 16 * 1024;
-/// One in this many small transfers is measured, unless the way of sending changes.
+/// The send time is measured for one in this many small bodies, and also whenever the send method changes.
 const SAMPLE_EVERY: u64 = 8;
-/// A copy into a socket costs one more nanosecond for each this many bytes after the system call has returned, because its pages must be
-/// freed and it has emptied the CPU's caches.
+/// Copying `len` bytes into a socket has a deferred cost of about `len / COPIED_BYTES_FOR_NS` nanoseconds. It arises after the system call
+/// returns, from freeing pages and refilling the CPU caches.
 const COPIED_BYTES_FOR_NS: u64 = 5;
 /// How long the rest of a refused body is read and discarded before the connection is closed.
 pub(crate) const LINGER: Duration = Duration::from_secs(2);
-/// The most bytes in one flush of an idle HTTP/2 connection that count as control frames, and so do not restart its idle timeout.
+/// On an idle HTTP/2 connection, a flush of up to this many bytes is assumed to hold only control frames, and does not reset the idle
+/// timeout.
 const CONTROL_BYTES: u64 = 1024;
-/// A client that connected less than this long ago gets an answer to its first request from a node that stops.
+/// During shutdown, a connection younger than this stays open so that its first request can be served.
 const NEW: Duration = Duration::from_secs(1);
 /// A tunnel is closed after this time without a byte from either side.
 const IDLE_TUNNEL: Duration = Duration::from_hours(1);
@@ -71,7 +72,7 @@ pub(crate) enum Phase {
     Lingering,
     /// The connection is a tunnel to an origin.
     Tunnelling,
-    /// An HTTP/2 connection on which no request is open. Frames that come are not about requests.
+    /// An HTTP/2 connection with no open streams. Only control frames arrive in this phase.
     Waiting,
 }
 
@@ -90,18 +91,18 @@ impl Phase {
     }
 }
 
-/// A read from the disk, with the number of bytes that were sent after it.
+/// A future that reads from the disk, sends the data, and resolves to the number of bytes sent.
 pub(crate) type DiskRead = Pin<Box<dyn Future<Output = io::Result<usize>> + Send>>;
 
-/// The record that service, socket and sweep share for one connection.
+/// Per-connection state shared by the request handler, the socket and the periodic timeout check (the sweep).
 #[derive(Debug)]
 pub(crate) struct Exchange {
     node: Arc<NodeState>,
     worker: usize,
-    /// The worker's clock in milliseconds, moved by its sweep.
+    /// The network thread's coarse clock in milliseconds, updated at each periodic timeout check.
     clock_ms: Arc<AtomicU64>,
     encrypted: bool,
-    /// Whether this is a stream of an HTTP/2 connection, which has a record of its own.
+    /// Whether this `Exchange` belongs to a single HTTP/2 stream rather than a whole connection.
     is_stream: bool,
     /// Set for the connections of the S3 listener.
     s3: Option<Box<Mutex<s3::S3Note>>>,
@@ -109,7 +110,7 @@ pub(crate) struct Exchange {
     pub(crate) client: ConnectionClient,
     phase: AtomicU8,
     since_ms: AtomicU64,
-    /// Since when the socket has refused bytes, on the worker's clock. 0: it takes them.
+    /// The `clock_ms` time at which writes to the socket began to block, or 0 if they are not blocked.
     stalled_ms: AtomicU64,
     /// When the latest request began, in nanoseconds since the node's start; 0: there was none.
     started_ns: AtomicU64,
@@ -128,12 +129,12 @@ pub(crate) struct Exchange {
     sending: Mutex<Option<Object>>,
     /// Whether the sender should release the body's object. See [`Self::is_asked_to_unpin`].
     unpin: AtomicBool,
-    /// The record of the request, which is handed on once the response was sent.
+    /// The request's access log record, which is published once the response has been sent.
     record: Mutex<Option<Box<RequestRecord>>>,
     /// Whether `record` is set, so that most requests need not take its lock.
     has_record: AtomicBool,
     route: ServedNote,
-    /// The current body, if it is counted among the hottest URLs while it is sent.
+    /// The current body's progress, if the request was sampled for the hottest-URL statistics.
     transfer: Mutex<Option<SampledTransfer>>,
     /// Whether `transfer` is set, so that most requests need not take its lock.
     has_transfer: AtomicBool,
@@ -197,7 +198,7 @@ impl Exchange {
         }
     }
 
-    /// A record for a new stream of an HTTP/2 connection.
+    /// Creates the `Exchange` for a new HTTP/2 stream of `connection`.
     pub(crate) fn stream_of(connection: &Self) -> Self {
         let Self { node, worker, clock_ms, encrypted, client, .. } = connection;
         let mut stream =
@@ -228,8 +229,8 @@ impl Exchange {
         if self.copies() { Reason::Encrypt } else { Reason::SmallRead }
     }
 
-    /// Whether bodies are copied, because user code reads them: it encrypts them or puts them into frames. Mapped slices must not be
-    /// sent then.
+    /// Whether bodies must be copied out of the cache, because TLS or HTTP/2 framing reads them in user space. If so, memory-mapped slices
+    /// must not be sent.
     pub(crate) fn copies(&self) -> bool {
         self.encrypted || self.is_stream
     }
@@ -244,7 +245,7 @@ impl Exchange {
         self.client.address().map(|client| client.ip().to_canonical())
     }
 
-    /// Whether the client speaks HTTPS, to this node, or to a trusted proxy or a member before it.
+    /// Whether the client connected with HTTPS, either directly or to a trusted proxy or cluster member in front of this node.
     pub(crate) fn is_https(&self) -> bool {
         self.client.is_https().unwrap_or(self.encrypted)
     }
@@ -258,7 +259,7 @@ impl Exchange {
         self.since_ms.store(self.clock_ms.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// Notes that bytes came in from the client.
+    /// Records that bytes came in from the client.
     pub(crate) fn received(&self) {
         match self.phase() {
             Phase::Idle => self.enter(Phase::Head),
@@ -268,7 +269,7 @@ impl Exchange {
         }
     }
 
-    /// Notes that a request head is complete.
+    /// Records that a request head is complete.
     pub(crate) fn start_request(&self) {
         self.enter(Phase::Handling);
         self.linger.store(false, Ordering::Relaxed);
@@ -290,12 +291,13 @@ impl Exchange {
         Duration::from_millis(now_ms.saturating_sub(self.since_ms.load(Ordering::Relaxed)))
     }
 
-    /// Whether the connection should give up its buffers now.
+    /// Whether the connection is idle and should be parked now, which frees its buffers until the next request.
     pub(crate) fn is_to_be_parked(&self) -> bool {
         self.parking.is_due() && self.phase() == Phase::Idle
     }
 
-    /// Notes that a parked connection takes buffers again, and whether it may keep them between requests.
+    /// Records that an idle (parked) connection has allocated its buffers again. If `may_keep` is set and the pause was short, it will keep
+    /// them between requests.
     pub(crate) fn unparked(&self, may_keep: bool) {
         self.parking.set_busy(may_keep && self.had_request() && self.time_in_phase() < PAUSE);
     }
@@ -318,8 +320,8 @@ impl Exchange {
         carrier.into_parts().0.extensions
     }
 
-    /// Notes that a body of `len` bytes is being sent this way. The object stays pinned until its last byte was sent, unless the
-    /// sweep finds that the cache needs the space.
+    /// Records the start of a body of `len` bytes, sent by the method `way`. `object` stays pinned until the last byte is sent, unless the
+    /// cache needs its space earlier.
     pub(crate) fn start_body(&self, way: ReadPath, len: u64, object: Option<Object>) {
         let code = way as u8 + 1;
         let turn = self.turns.load(Ordering::Relaxed);
@@ -339,7 +341,8 @@ impl Exchange {
         }
     }
 
-    /// Switches the body's statistics to `Pread` if `bytes` are a copy and not in a memory frame. The cache counts copies itself.
+    /// Counts the current body as copied (`Pread`) if `bytes` lie outside the cache's in-memory frames. The cache counts copied bytes
+    /// itself.
     pub(crate) fn note_framed(&self, bytes: &[u8]) {
         if !self.node.storage.is_in_frame(bytes) {
             self.way.store(ReadPath::Pread as u8 + 1, Ordering::Relaxed);
@@ -366,12 +369,12 @@ impl Exchange {
         self.phase() == Phase::Handling && self.sent.load(Ordering::Relaxed) < self.body_len()
     }
 
-    /// Whether [`Self::sent`] needs the cost of sending.
+    /// Whether the caller should time its writes and pass the duration to [`Self::sent`].
     pub(crate) fn is_measured(&self) -> bool {
         self.measured.load(Ordering::Relaxed)
     }
 
-    /// Notes that the kernel took `bytes`, in a call that cost `cost_ns`, or 0 if it was not measured.
+    /// Records that the kernel took `bytes`, in a call that cost `cost_ns`, or 0 if it was not measured.
     pub(crate) fn sent(&self, bytes: usize, cost_ns: u64) {
         bump(&self.sent, bytes as u64);
         if cost_ns > 0 {
@@ -382,7 +385,7 @@ impl Exchange {
         }
     }
 
-    /// Notes that the kernel took no bytes, which starts the send timeout.
+    /// Records that the kernel took no bytes, which starts the send timeout.
     pub(crate) fn refused(&self) {
         if self.stalled_ms.load(Ordering::Relaxed) == 0 {
             self.stalled_ms.store(self.clock_ms.load(Ordering::Relaxed).max(1), Ordering::Relaxed);
@@ -394,7 +397,7 @@ impl Exchange {
         self.stalled_ms.store(0, Ordering::Relaxed);
     }
 
-    /// Notes that part of the current body has to be read from the disk.
+    /// Records that part of the current body has to be read from the disk.
     pub(crate) fn note_cold(&self) {
         self.cold.store(true, Ordering::Relaxed);
     }
@@ -404,7 +407,7 @@ impl Exchange {
         self.cold.load(Ordering::Relaxed)
     }
 
-    /// Notes that the write buffers are empty. Ends the exchange when the answer was complete.
+    /// Records that the write buffers are empty. If the response is complete, logs the request and marks the connection idle.
     pub(crate) fn flushed(&self) {
         match self.phase() {
             Phase::Flushing => {}
@@ -463,7 +466,7 @@ impl Exchange {
         }
     }
 
-    /// After the answer, the rest of the request's body is to be read and thrown away.
+    /// Requests a lingering close: after the response, the rest of the request body is read and discarded.
     pub(crate) fn linger(&self) {
         self.linger.store(true, Ordering::Relaxed);
     }
@@ -473,17 +476,17 @@ impl Exchange {
         self.linger.load(Ordering::Relaxed)
     }
 
-    /// Has the connection continue as a tunnel to an origin after the current answer.
+    /// Turns the connection into a tunnel to `origin` once the current response has been sent.
     pub(crate) fn tunnel_to(&self, origin: OnUpgrade) {
         *self.tunnel.lock() = Some(origin);
     }
 
-    /// The origin that the connection is to be a tunnel to, once hyper has ended.
+    /// Takes the origin connection set by [`Self::tunnel_to`], if any. Called after hyper has released the client's socket.
     pub(crate) fn take_tunnel(&self) -> Option<OnUpgrade> {
         self.tunnel.lock().take()
     }
 
-    /// Stores the waker for the sweep or the node to end this connection.
+    /// Stores the connection task's waker, so that a timeout or a shutdown can wake the task.
     pub(crate) fn register(&self, waker: &Waker) {
         *self.waker.lock() = Some(waker.clone());
     }
@@ -495,7 +498,7 @@ impl Exchange {
         }
     }
 
-    /// Why the connection must end now, if it must.
+    /// Returns the reason to close the connection now, or `None` if it may stay open.
     pub(crate) fn cut(&self) -> Option<CutReason> {
         match self.cut.load(Ordering::Relaxed) {
             NOT_CUT => None,
@@ -549,7 +552,8 @@ impl Exchange {
         self.wake();
     }
 
-    /// Whether the request has long waited for an origin, for the head or for more of a body that may never end.
+    /// Whether the client has been sent nothing for a while because the origin is silent. Applies only while waiting for the response head,
+    /// or for more of a body of unknown length.
     fn is_silent(&self, now_ms: u64) -> bool {
         let load = |number: &AtomicU64| number.load(Ordering::Relaxed);
         let is_open_ended = self.interim.is_open() || load(&self.body_len) == 0;
@@ -567,7 +571,7 @@ impl Drop for Exchange {
     }
 }
 
-/// The cost of sending `len` bytes with system calls that have taken `calls_ns`.
+/// Estimates the total nanoseconds spent on sending `len` bytes: the system call time `calls_ns` plus the deferred cost of copying.
 fn whole_cost_ns(way: ReadPath, len: u64, calls_ns: u64) -> u64 {
     let later_ns = if way == ReadPath::Sendfile { 0 } else { len / COPIED_BYTES_FOR_NS };
     calls_ns + later_ns

@@ -10,10 +10,10 @@ use crate::config::settings::Network;
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
-/// The address that the request comes from. `peer` has sent it to this node.
+/// Returns the original client's address for a request received from `peer`.
 ///
-/// Each proxy appends the address that it was sent the request from. So the list is believed from its end for as long as the address
-/// before is that of a trusted proxy. Anything before that may be made up by the client.
+/// Each proxy appends its own peer's address to the forwarding header. This walks the list backwards from `peer`, and stops at the first
+/// address that is not in `trusted`. Earlier entries could be forged by the client.
 pub(super) fn client(headers: &HeaderMap, peer: IpAddr, trusted: &[Network]) -> IpAddr {
     let is_trusted = |address| trusted.iter().any(|network| network.contains(address));
     let mut client = peer.to_canonical();
@@ -26,12 +26,14 @@ pub(super) fn client(headers: &HeaderMap, peer: IpAddr, trusted: &[Network]) -> 
     client
 }
 
-/// The client that another member names. A member replaces the list, so any further entries are those of proxies between members.
+/// Returns the client address forwarded by another cluster member, which is the first entry of the forwarding header. A member overwrites
+/// that header, so later entries come from proxies between the members.
 pub(super) fn client_of_member(headers: &HeaderMap) -> Option<IpAddr> {
     *listed_addresses(headers).first()?
 }
 
-/// Whether the client speaks HTTPS, if the first proxy says so. The caller trusts the peer.
+/// Whether the client used HTTPS, according to `X-Forwarded-Proto` or `Forwarded`. Returns `None` if neither says. Call this only for a
+/// trusted peer.
 pub(super) fn is_https(headers: &HeaderMap) -> Option<bool> {
     let first = |name| headers.get(name).and_then(|line| members(line.as_bytes()).next());
     let scheme = first(X_FORWARDED_PROTO)
@@ -39,9 +41,10 @@ pub(super) fn is_https(headers: &HeaderMap) -> Option<bool> {
     scheme.map(|scheme| scheme.trim_ascii().eq_ignore_ascii_case(b"https"))
 }
 
-/// The addresses that proxies have listed in the headers, in order; `None` for an entry that is not an address.
+/// Parses the addresses in the forwarding header, in order. An invalid entry becomes `None`.
 ///
-/// Most proxies know `X-Forwarded-For` only and pass a `Forwarded` of the client on unchanged, so that goes last.
+/// `X-Forwarded-For` takes precedence over `Forwarded`, because most proxies set only the former and pass a client's `Forwarded` on
+/// unchanged.
 fn listed_addresses(headers: &HeaderMap) -> Vec<Option<IpAddr>> {
     let all = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
     if headers.contains_key(X_FORWARDED_FOR) {
@@ -53,7 +56,7 @@ fn listed_addresses(headers: &HeaderMap) -> Vec<Option<IpAddr>> {
     all(FORWARDED).flat_map(members).map(|element| address(parameter(element, b"for")?)).collect()
 }
 
-/// The value of a parameter of an element of `Forwarded`.
+/// Returns the value of the parameter `name` in one `Forwarded` element, such as `for=192.0.2.1;proto=https`.
 fn parameter<'a>(element: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     split(element, b';').find_map(|pair| {
         let at = pair.iter().position(|byte| *byte == b'=')?;

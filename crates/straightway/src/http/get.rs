@@ -14,7 +14,7 @@ use super::problem::Problem;
 use super::{health, key, object, protocols};
 use crate::auth::GuardedAction;
 
-/// Answers GET and HEAD.
+/// Handles GET and HEAD.
 pub(crate) async fn answer(
     exchange: &Arc<Exchange>,
     parts: &mut Parts,
@@ -42,7 +42,7 @@ pub(crate) async fn answer(
     }
 }
 
-/// Counts a read of one of the node's own objects among the hottest URLs.
+/// Adds a read of an uploaded (not proxied) object to the hottest-URL statistics.
 pub(super) fn count_url(exchange: &Exchange, uri: &Uri, answer: &Result<Response<Body>, Problem>) {
     let (status, len) = match answer {
         Ok(response) => (response.status(), response.body().size_hint().exact()),

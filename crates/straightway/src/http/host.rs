@@ -13,7 +13,7 @@ use http::{StatusCode, Uri, Version};
 use super::problem::Problem;
 use crate::config::settings::ServedHost;
 
-/// Whether the node answers for a target: it has no host, or one that leads to this machine.
+/// Whether the request target is addressed to this node: it has no host, or its host is this machine or one of the names in `further`.
 pub(crate) fn is_served(target: &Uri, further: &[ServedHost]) -> bool {
     // The target of CONNECT has a host and no scheme: it is no resource.
     let (Some(_), Some(host)) = (target.scheme(), target.host()) else { return true };
@@ -26,7 +26,7 @@ pub(super) fn names_one(parts: &Parts) -> bool {
     parts.version != Version::HTTP_11 || (hosts.next().is_some() && hosts.next().is_none())
 }
 
-/// 421 for a target with a host that the node is not, and that no route names.
+/// Builds the 421 error for a request whose host matches neither this node nor any route.
 pub(super) fn misdirected() -> Problem {
     let detail = "this node is no proxy for other hosts; if the host is a name of the node, list it with --host";
     Problem::new(StatusCode::MISDIRECTED_REQUEST, detail)
@@ -38,7 +38,7 @@ pub(crate) fn is_unambiguous(host: &str) -> bool {
     is_localhost(host) || address(host).is_some()
 }
 
-/// Whether the page that `Origin` names came from the `host` that the request is sent to.
+/// Whether the request is same-origin: the host and port in its `Origin` header equal its `Host` header.
 pub(crate) fn is_own(origin: &str, host: Option<&str>) -> bool {
     let authority = origin.parse::<Uri>().ok().and_then(|origin| origin.authority().cloned());
     match (authority, host) {
@@ -47,7 +47,7 @@ pub(crate) fn is_own(origin: &str, host: Option<&str>) -> bool {
     }
 }
 
-/// Whether a `Host` is one that a foreign site cannot have: an address, `localhost`, the machine's name or one of `further`.
+/// Whether `host` is safe from DNS rebinding: it is an IP address, `localhost`, the machine's name or one of the names in `further`.
 pub(super) fn is_trusted(host: &str, further: &[ServedHost]) -> bool {
     host.parse::<Authority>().is_ok_and(|authority| {
         address(authority.host()).is_some() || is_named(authority.host(), further, &machine_name())

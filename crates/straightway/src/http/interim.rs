@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 
-/// Most bytes that wait for a client. Further interim responses are dropped: they are only hints.
+/// Maximum number of bytes queued for a client. Further interim responses are dropped, because they are only hints.
 const MAX_BYTES: usize = 16 * 1024;
 
 /// The heads of interim responses that wait to be written to a connection's socket.
@@ -29,7 +29,7 @@ struct Queue {
 }
 
 impl InterimResponses {
-    /// Takes interim responses from now on, for a request that has just begun.
+    /// Starts accepting interim responses for a new request.
     pub(crate) fn open(&self) {
         self.is_open.store(true, Ordering::Release);
     }
@@ -39,7 +39,7 @@ impl InterimResponses {
         self.is_open.load(Ordering::Acquire)
     }
 
-    /// Queues the head of an interim response. 100 and 101 are about a connection, and are not sent on.
+    /// Queues an interim response. Drops 100 and 101, which apply only to the connection with the origin.
     pub(crate) fn push(&self, status: StatusCode, headers: &HeaderMap) {
         if !self.is_open() || matches!(status.as_u16(), 100 | 101) {
             return;
@@ -66,7 +66,7 @@ impl InterimResponses {
         self.waits.load(Ordering::Acquire)
     }
 
-    /// Hands the bytes that are still to be written to the socket, which returns how many it took.
+    /// Flushes the queued bytes through `write`, which returns how many bytes it has written.
     pub(crate) fn write<E>(
         &self,
         mut write: impl FnMut(&[u8]) -> Poll<Result<usize, E>>,

@@ -29,7 +29,7 @@ const USER_METADATA: &str = "x-amz-meta-";
 /// A content coding that belongs to an upload's framing, not to the object.
 const AWS_CHUNKED: &[u8] = b"aws-chunked";
 
-/// The headers to keep, in their order.
+/// Returns the request headers to store with the object, in their original order.
 pub(crate) fn of_request(
     headers: &HeaderMap,
     further: &KeptHeaders,
@@ -54,13 +54,13 @@ pub(crate) fn of_request(
         .collect()
 }
 
-/// Whether a coding changes nothing; it is then not named to readers (RFC 9110 §8.4).
+/// Whether `coding` is empty or `identity`. Such a `Content-Encoding` is not sent to clients (RFC 9110 §8.4).
 fn is_plain(coding: &HeaderValue) -> bool {
     let coding = coding.as_bytes().trim_ascii();
     coding.is_empty() || coding.eq_ignore_ascii_case(b"identity")
 }
 
-/// Whether the body comes in S3's framing, which would be stored as a part of the object.
+/// Whether the body uses S3's `aws-chunked` encoding. The node does not decode it, so the chunk framing would end up in the object.
 pub(crate) fn is_framed(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(CONTENT_ENCODING).iter();
     lines

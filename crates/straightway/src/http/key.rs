@@ -12,7 +12,7 @@ use crate::objects::names::is_object_key;
 /// Longest key in bytes, after decoding.
 pub const MAX_KEY_BYTES: usize = 2048;
 
-/// Why a path names no object.
+/// The reason why a request path is not a valid object key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum KeyError {
     /// Nothing follows the slash.
@@ -64,14 +64,14 @@ pub fn from_target<'a>(path: &'a str, query: Option<&str>) -> Result<Cow<'a, str
     }
 }
 
-/// The alternative to a `key` without an object: dot segments resolved (RFC 3986 §5.2.4), slashes merged. `None`: that gives the
-/// same key.
+/// Normalizes `key` by resolving dot segments (RFC 3986 §5.2.4) and merging repeated slashes. The result is tried when `key` itself has no
+/// object. Returns `None` if `key` is already normalized.
 pub(crate) fn resolved(key: &str) -> Option<String> {
     resolve(key)
         .filter(|other| !other.is_empty() && !other.starts_with('?') && !is_object_key(other))
 }
 
-/// The path with dot segments resolved and slashes merged, empty if it leads to the top; `None`: there is nothing to resolve.
+/// Resolves dot segments and merges repeated slashes. Returns an empty string for the root, and `None` if the path is already normalized.
 fn resolve(key: &str) -> Option<String> {
     let (path, query) = key.find('?').map_or((key, ""), |at| key.split_at(at));
     let end = path.split('/').count() - 1;
@@ -97,7 +97,7 @@ fn resolve(key: &str) -> Option<String> {
     Some(format!("{}{slash}{query}", segments.join("/")))
 }
 
-/// As [`resolved`], for a key prefix. The text after the last slash may be an incomplete segment, so it is left unchanged.
+/// Like [`resolved`], for a key prefix. The text after the last slash may be an incomplete segment, so it is left unchanged.
 pub(crate) fn resolved_prefix(prefix: &str) -> Option<String> {
     let (folder, rest) = prefix.split_at(prefix.rfind('/')? + 1);
     Some(resolve(folder)? + rest).filter(|other| !other.is_empty() && !is_object_key(other))

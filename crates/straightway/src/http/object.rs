@@ -26,7 +26,7 @@ use crate::objects::{ArrivingObject, ObjectLocation, RemoteObject};
 /// Number of lookups before giving up on an object that keeps disappearing while it is being fetched.
 const TRIES: usize = 3;
 
-/// Answers with the object of a key. `None`: there is none.
+/// Serves the object stored under `key`. Returns `None` if there is no such object.
 pub(super) async fn of_key(
     exchange: &Arc<Exchange>,
     method: &Method,
@@ -75,8 +75,8 @@ pub(super) async fn of_key(
     ))
 }
 
-/// The answer for an object that other members hold. `None`: this node holds it now. Conditions and ranges are evaluated with its
-/// description, so no bytes are fetched if none are needed.
+/// Serves an object that only other cluster members hold. Conditions and ranges are evaluated on its metadata first, to avoid a needless
+/// transfer. Returns `None` if the object is now stored locally, so the caller should look it up again.
 async fn elsewhere(
     exchange: &Arc<Exchange>,
     remote: &RemoteObject,
@@ -121,8 +121,8 @@ fn plan(method: &Method, headers: &HeaderMap, known: DescribedObject<'_>) -> Rea
     object_headers::of(known, |head| plan::of(method, headers, known.0.len(), head, now_ms()))
 }
 
-/// Makes the response. A repeated hit clones cached headers. Other responses reuse the request's map, because hyper parses the next request
-/// into it. On an error, `headers` is unchanged.
+/// Builds the response for a locally stored object. A repeated hit clones a cached header map. Other responses reuse the request's
+/// `headers` map, which hyper then recycles for the next request. On an error, `headers` is unchanged.
 async fn send(
     exchange: &Arc<Exchange>,
     known: DescribedObject<'_>,
@@ -203,7 +203,7 @@ fn refuse(problem: Problem, headers: &mut HeaderMap) -> Response<Body> {
     response
 }
 
-/// The body of one range, with its first bytes ready to go.
+/// Creates the response body for one byte range of `object`, and prepares its first bytes for sending.
 pub(super) async fn single(
     exchange: &Arc<Exchange>,
     object: &Object,
@@ -255,7 +255,7 @@ pub(super) async fn single(
     })
 }
 
-/// The body of several ranges (RFC 9110 §14.6).
+/// Creates a `multipart/byteranges` body for several ranges of `object` (RFC 9110 §14.6).
 fn several(
     exchange: &Arc<Exchange>,
     object: &Object,
@@ -276,7 +276,7 @@ fn several(
     Body::Object(Box::new(ObjectBody::several(exchange.clone(), object.clone(), form, pieces)))
 }
 
-/// How to send `len` bytes of the object, without a copy if that can be done.
+/// Chooses how to send `len` bytes of `object`, preferring a zero-copy method.
 fn way_out(exchange: &Exchange, object: &Object, len: u64) -> (ReadPath, BodyForm) {
     let copied = (ReadPath::Pread, BodyForm::Copied);
     if exchange.copies() || object.is_better_copied() {

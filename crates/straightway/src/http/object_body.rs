@@ -18,9 +18,9 @@ use straightway_cluster::ClusterError;
 
 use super::exchange::{Exchange, Phase};
 
-/// Bytes that are checked and handed on together; the cache verifies in steps of the same size.
+/// The size of the chunks (windows) in which a body is verified and sent. Matches the size in which the cache verifies checksums.
 pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
-/// Bytes that are copied at a time, if the body has to be copied. This is the size of the largest pooled buffer.
+/// Number of bytes copied at a time, if the body has to be copied. This is the size of the largest pooled buffer.
 pub(crate) const COPY_BYTES: u64 = 64 * 1024;
 
 /// Why a body broke off. hyper closes the connection then.
@@ -69,18 +69,18 @@ pub(crate) enum BodyPiece {
     Span(Range<u64>),
 }
 
-/// The form in which a body is handed on.
+/// How an object's bytes are passed to the socket: from the cache's memory frames, memory-mapped, or copied.
 #[derive(Debug)]
 pub(crate) enum BodyForm {
     Framed,
     Mapped(Slices),
-    /// Short pieces that user code may read. They are copies, unless they lie in a frame.
+    /// Short chunks that are safe to read in user space. They are copies, unless the cache already holds them in a memory frame.
     Copied,
 }
 
 type Job = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
 
-/// An object on its way out, piece by piece.
+/// A response body that streams a cached object in chunks.
 pub struct ObjectBody {
     exchange: Arc<Exchange>,
     object: Object,
@@ -88,7 +88,7 @@ pub struct ObjectBody {
     span: Range<u64>,
     rest: VecDeque<BodyPiece>,
     pub(super) remaining: u64,
-    /// The window in preparation: always the next one to go out.
+    /// The pending read of the next chunk to send.
     job: Option<Job>,
     /// The offset up to which the cache was asked to read ahead.
     ahead: u64,
@@ -127,7 +127,7 @@ impl ObjectBody {
         }
     }
 
-    /// Begins with these bytes of the range, if some are given.
+    /// Uses `first`, if given, as the body's first chunk, so that it is not read again.
     pub(crate) fn starting_with(mut self, first: Option<Bytes>) -> Self {
         self.job = first.map(|first| Box::pin(std::future::ready(Ok(first))) as Job);
         self
@@ -178,7 +178,7 @@ impl ObjectBody {
         Poll::Ready(Some(Ok(bytes)))
     }
 
-    /// The window's bytes once they are verified, or those of them that lie in one frame.
+    /// Polls for the verified bytes of the range `window`. Returns only a prefix if the range spans several of the cache's memory frames.
     fn poll_window(
         &mut self,
         cx: &mut Context<'_>,
@@ -220,13 +220,13 @@ impl ObjectBody {
         }
     }
 
-    /// Has the next windows read and verified while this one is being sent.
+    /// Starts reading and verifying the next chunks in the background while the current chunk is sent.
     fn look_ahead(&mut self) {
         self.ahead = self.object.read_ahead(&self.span, self.ahead, self.exchange.is_cold());
     }
 
-    /// The first part of a span, ending where the cache ends what it verifies together, or at a multiple of what is copied at
-    /// a time.
+    /// Returns the prefix of `span` to send next. For a mapped body it ends at the cache's next checksum boundary, and for a copied body at
+    /// the next multiple of [`COPY_BYTES`].
     fn window(&self, span: &Range<u64>) -> Range<u64> {
         let end = match self.form {
             BodyForm::Framed => span.end,

@@ -21,9 +21,10 @@ use super::{cache_control, date, digest, etag};
 use crate::objects::ObjectDescription;
 use crate::objects::fields::{CDN_CACHE_CONTROL, StoredFields};
 
-/// Objects whose headers a network thread remembers; a power of two.
+/// Number of slots in each network thread's header cache. Must be a power of two.
 const SLOTS: usize = 1024;
-/// Objects with longer attributes are not remembered: their headers would hold them in memory.
+/// An object's headers are not cached if its stored attributes exceed this size, because the cached values would keep the attributes in
+/// memory.
 const MAX_ATTRIBUTES_BYTES: usize = 2048;
 
 thread_local! {
@@ -67,22 +68,22 @@ pub(crate) struct ObjectHeaders {
     content_type: HeaderValue,
     repr_digest: Option<HeaderValue>,
     length: HeaderValue,
-    /// The whole lifetime, counted from the time of storing. Clients subtract `Age` to get the remaining lifetime (RFC 9111 §4.2).
+    /// A `Cache-Control: max-age` value with the object's full TTL. Clients subtract `Age` to get the remaining time (RFC 9111 §4.2).
     lifetime: Option<HeaderValue>,
-    /// Fields that came with the object, those that 304 repeats first.
+    /// The headers stored with the object. The ones that a 304 response must include come first.
     kept: Vec<(HeaderName, HeaderValue)>,
     /// The number of leading entries of `kept` that a 304 repeats.
     repeated: usize,
     shared_second: bool,
-    /// Whether clients get the object's lifetime in this node, together with its age. Otherwise they get a separate lifetime that starts
-    /// with each response, because the node is the object's origin.
+    /// Whether `Age` reports the time since the object was stored. If false, `Age` is always 0: the uploader set a client lifetime that
+    /// differs from the TTL, and that lifetime restarts with each response, as from an origin server.
     ages: bool,
     stored_ms: u64,
     last_modified_ms: u64,
-    /// The second that `age` and `hit` are right for.
+    /// The Unix time in seconds for which `age` and `hit` were computed.
     second: u64,
     age: HeaderValue,
-    /// All headers of a hit with the whole body.
+    /// The cached header map for a 200 response with the full body.
     hit: Option<Box<HeaderMap>>,
 }
 
@@ -134,12 +135,13 @@ impl ObjectHeaders {
         Self::new(None, &description.meta(), description.fields())
     }
 
-    /// The object as conditional requests see it.
+    /// Returns the validators (`ETag` and modification time) for evaluating conditional requests.
     pub(crate) fn current(&self) -> Current<'_> {
         Current { etag: self.etag.as_bytes(), last_modified_ms: self.last_modified_ms }
     }
 
-    /// Whether the date of the last change names one version of the object (RFC 9110 §8.8.2.2).
+    /// Whether `Last-Modified` is a strong validator, because no other version of the object was stored in the same second (RFC 9110
+    /// §8.8.2.2).
     pub(crate) fn has_strong_date(&self) -> bool {
         !self.shared_second
     }
@@ -186,8 +188,8 @@ impl ObjectHeaders {
         headers.insert(CONTENT_LENGTH, self.length.clone());
     }
 
-    /// All headers of a hit with the whole body, if the object was already served in this second. Cloning a map takes a third of the time
-    /// of filling one. The map is cached only on a repeated hit, so that a single hit does not both fill and clone it.
+    /// Returns the cached header map for a 200 response, or `None` if the object has not been served yet in this second. Cloning the map
+    /// takes a third of the time of building it. It is cached only on a repeated hit, so that a single hit does not pay for both.
     pub(crate) fn repeated_hit(&mut self, now_ms: u64) -> Option<&HeaderMap> {
         if now_ms / 1000 != self.second {
             return None;
@@ -213,7 +215,7 @@ impl ObjectHeaders {
     }
 }
 
-/// Kept fields that 304 repeats, since they may have changed for a reader that has the same bytes (RFC 9110 §15.4.5).
+/// The stored headers that a 304 response includes, because they may change while the body stays the same (RFC 9110 §15.4.5).
 static REPEATED: [HeaderName; 5] =
     [CACHE_CONTROL, CDN_CACHE_CONTROL, EXPIRES, VARY, CONTENT_LOCATION];
 
@@ -227,7 +229,7 @@ const OCTET_STREAM: HeaderValue = HeaderValue::from_static("application/octet-st
 const BYTES: HeaderValue = HeaderValue::from_static("bytes");
 const ZERO: HeaderValue = HeaderValue::from_static("0");
 
-/// A header value from text. Text that is invalid in a header (a stored content type, at worst) becomes the default type.
+/// Converts `text` to a header value. Invalid text, which only a stored content type can be, becomes `application/octet-stream`.
 fn value(text: String) -> HeaderValue {
     HeaderValue::from_maybe_shared(Bytes::from(text)).unwrap_or(OCTET_STREAM)
 }

@@ -5,23 +5,24 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// A connection with shorter pauses between its requests is busy.
+/// A connection counts as busy, and keeps its buffers, if the gaps between its requests are shorter than this.
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
 
-/// The state that decides whether a connection may give up its buffers. Service, socket and sweep use it on the same thread.
+/// Tracks whether an idle connection can be parked, which frees its buffers. The request handler, the socket and the timeout check all use
+/// this on the same thread.
 #[derive(Debug, Default)]
 pub(crate) struct ParkingState {
     is_busy: AtomicBool,
     /// Whether the last use of the socket was a read that found no bytes.
     is_starved: AtomicBool,
-    /// The number of the latest request with a body.
+    /// Counts the requests with a body. The count serves as the latest body's sequence number.
     bodies: AtomicU64,
-    /// The number of the latest request's body until that body has ended, otherwise 0.
+    /// The sequence number of the request body that is still being read, or 0 if there is none.
     open_body: AtomicU64,
 }
 
 impl ParkingState {
-    /// Notes whether the connection is busy, and returns whether it was.
+    /// Records whether the connection is busy, and returns whether it was.
     pub(super) fn set_busy(&self, is_busy: bool) -> bool {
         self.is_busy.swap(is_busy, Relaxed)
     }
@@ -30,27 +31,27 @@ impl ParkingState {
         self.is_starved.store(is_starved, Relaxed);
     }
 
-    /// Notes a request without a body. hyper is done with all earlier ones.
+    /// Records a request without a body, which implies that hyper has finished reading all earlier bodies.
     pub(super) fn no_body(&self) {
         self.open_body.store(0, Relaxed);
     }
 
-    /// Notes a request with a body, and returns the number for [`Self::body_ended`].
+    /// Records a request with a body, and returns the number for [`Self::body_ended`].
     pub(super) fn body_began(&self) -> u64 {
         let number = self.bodies.fetch_add(1, Relaxed) + 1;
         self.open_body.store(number, Relaxed);
         number
     }
 
-    /// Notes the end of a body. Its reader may get there only after the next request has begun.
+    /// Records that the body with this sequence number has ended. Has no effect if the next request has already begun.
     pub(super) fn body_ended(&self, number: u64) {
         if self.open_body.load(Relaxed) == number {
             self.no_body();
         }
     }
 
-    /// Whether a connection that has sent its answer is to be parked. hyper must be waiting for a head: a new parser would take the rest of
-    /// a body for a request.
+    /// Whether the connection may free its parser and buffers after a response. hyper must be waiting for the next request head, because a
+    /// new parser would mistake the rest of a body for a request.
     pub(super) fn is_due(&self) -> bool {
         !self.is_busy.load(Relaxed)
             && self.is_starved.load(Relaxed)

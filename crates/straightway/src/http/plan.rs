@@ -7,7 +7,7 @@ use straightway_proxy::read_plan::ReadPlan;
 
 use super::object_headers::ObjectHeaders;
 
-/// Judges conditions and ranges for an object of `len` bytes.
+/// Evaluates the request's conditional and `Range` headers against an object of `len` bytes.
 pub(crate) fn of(
     method: &Method,
     headers: &HeaderMap,
@@ -22,7 +22,7 @@ pub(crate) fn of(
     }
 }
 
-/// Whether a request has neither conditions nor ranges, and so needs no plan. That is true of most.
+/// Whether the request has no conditional or `Range` headers, so the whole object is sent. This is the common case.
 pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
     !headers.keys().any(|name| {
         name == IF_NONE_MATCH

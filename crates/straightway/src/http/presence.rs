@@ -3,15 +3,17 @@
 //! The end of the client's bytes alone does not show that, because a client may close its half of the connection and still read.
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-/// How long nothing is sent to a client before its socket is examined, in milliseconds.
+/// After this many milliseconds without sending anything, the node checks whether the client has disconnected.
 const SILENCE_MS: u64 = 1500;
 
-/// Tracks how long nothing was sent to a client whose request waits for an origin. The sweep and the socket use it on the same thread.
+/// Tracks how long a client that waits for an origin has been sent nothing, to decide when to check for a disconnect. Used only on the
+/// connection's thread.
 #[derive(Debug, Default)]
 pub(crate) struct SilenceWatch {
     /// The start time of the last request that went to an origin.
     request: AtomicU64,
-    /// The bytes that had been sent at the last sweep. `since_ms` is when a sweep last saw this number change, or 0 before the first one.
+    /// The number of bytes sent as of the last periodic check. `since_ms` is when a check last saw this number change, or 0 before the
+    /// first check.
     sent: AtomicU64,
     since_ms: AtomicU64,
     is_due: AtomicBool,
@@ -19,7 +21,7 @@ pub(crate) struct SilenceWatch {
 }
 
 impl SilenceWatch {
-    /// Watches the request that began at this time.
+    /// Starts watching a request, which is identified by its start time `request`.
     pub(super) fn watch(&self, request: u64) {
         self.request.store(request, Relaxed);
         self.since_ms.store(0, Relaxed);
@@ -39,7 +41,7 @@ impl SilenceWatch {
         is_silent
     }
 
-    /// Whether the socket is to be examined now.
+    /// Returns whether it is time to check the socket for a disconnect, and clears that flag.
     pub(crate) fn take_due(&self) -> bool {
         self.is_due.load(Relaxed) && self.is_due.swap(false, Relaxed)
     }

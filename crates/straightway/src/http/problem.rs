@@ -13,13 +13,13 @@ use straightway_proxy::ranges::unsatisfied_range;
 use super::key::KeyError;
 use crate::objects::ObjectError;
 
-/// The media type of every error answer.
+/// The media type of every error response.
 pub const PROBLEM_JSON: HeaderValue = HeaderValue::from_static("application/problem+json");
 
-/// Longest explanation in a header. Proxies in front limit the size of a head.
+/// Maximum length of the error message in a response header, because reverse proxies limit header sizes.
 const MAX_MESSAGE_CHARS: usize = 1024;
 
-/// An error answer: a status and a sentence that says what to do.
+/// An error response: a status and a sentence that says what to do.
 #[derive(Debug, Clone)]
 pub struct Problem {
     status: StatusCode,
@@ -36,12 +36,12 @@ struct Document<'a> {
 }
 
 impl Problem {
-    /// An answer with this status and explanation.
+    /// A response with this status and explanation.
     pub fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         Self { status, detail: detail.into(), extra: Vec::new() }
     }
 
-    /// The same answer with a further fact.
+    /// Appends `fact` to the error message.
     pub(crate) fn besides(self, fact: &str) -> Self {
         Self { detail: format!("{}. Besides, {fact}", self.detail), ..self }
     }
@@ -59,14 +59,15 @@ impl Problem {
         )
     }
 
-    /// 401, with the challenge that it needs.
+    /// A 401 error with a `Bearer` challenge.
     pub fn unauthorized() -> Self {
         let detail = "this method needs the node's token; send Authorization: Bearer TOKEN, or the token as the password of any user";
         let challenge = HeaderValue::from_static("Bearer realm=\"straightway\"");
         Self::new(StatusCode::UNAUTHORIZED, detail).with(WWW_AUTHENTICATE, challenge)
     }
 
-    /// 401 for reading. Browsers, git and others that know only names and passwords send one if they are asked for it by `Basic`.
+    /// A 401 error for a read, with both a `Bearer` and a `Basic` challenge. `Basic` makes browsers, git and similar clients send a
+    /// password.
     pub(crate) fn login() -> Self {
         let detail = "this path needs a token; send Authorization: Bearer TOKEN, or the token as the password of any user";
         let [bearer, basic] = ["Bearer realm=\"straightway\"", "Basic realm=\"straightway\""]
@@ -76,7 +77,7 @@ impl Problem {
             .with(WWW_AUTHENTICATE, basic)
     }
 
-    /// As [`Self::login`], for clients that misread a `Bearer` challenge.
+    /// Like [`Self::login`], for clients that misread a `Bearer` challenge.
     pub(crate) fn basic_login() -> Self {
         let detail = "this path needs a token; log in with the token as the password of any user";
         let challenge = HeaderValue::from_static("Basic realm=\"straightway\"");
@@ -146,7 +147,7 @@ impl Problem {
         self
     }
 
-    /// Repeats the explanation in `X-Error-Message`, which the clients of a model hub show, also after a `HEAD`.
+    /// Copies the error message into the `X-Error-Message` header. Model hub clients display that header, even for a `HEAD` request.
     pub(super) fn with_message_field(mut self) -> Self {
         if self.status == StatusCode::UNAUTHORIZED {
             self.detail.push_str(". For hf, set HF_TOKEN to a token of this node");
@@ -164,17 +165,17 @@ impl Problem {
         self.status
     }
 
-    /// The value of the answer's `Retry-After`.
+    /// The value of the response's `Retry-After`.
     pub(super) fn retry_after(&self) -> Option<HeaderValue> {
         self.extra.iter().find(|(name, _)| name == RETRY_AFTER).map(|(_, value)| value.clone())
     }
 
-    /// The explanation.
+    /// Returns the error message.
     pub(crate) fn into_detail(self) -> String {
         self.detail
     }
 
-    /// The answer with the explanation as plain text, for clients that cannot show a problem document.
+    /// Converts the error into a plain text response, for clients that cannot display `application/problem+json`.
     pub(super) fn into_text_response<B: From<Bytes>>(self) -> Response<B> {
         let text = B::from(Bytes::from(self.detail.clone()));
         let plain = self.with(CONTENT_TYPE, HeaderValue::from_static("text/plain"));

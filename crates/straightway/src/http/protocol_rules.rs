@@ -15,7 +15,8 @@ use crate::state::NodeState;
 
 type MayServe<'a> = Pin<Box<dyn Future<Output = Result<bool, Problem>> + Send + 'a>>;
 
-/// Asks whether the object of a key may be served. `None`: it may, because no protocol that checks objects is enabled for the key.
+/// Returns a future that checks whether the protocol enabled for `key` allows serving the object. Returns `None` if no check is needed,
+/// which is the case for all protocols but Bazel.
 pub(super) fn may_serve<'a>(exchange: &'a Arc<Exchange>, key: &'a str) -> Option<MayServe<'a>> {
     let is_bazel = exchange.node().manner(key).protocol == Some(Protocol::Bazel);
     is_bazel.then(|| Box::pin(bazel::is_complete(exchange, key)) as MayServe<'_>)

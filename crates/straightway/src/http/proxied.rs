@@ -28,10 +28,11 @@ pub(super) use request::{host_of, request, route};
 use straightway_proxy::{Proxy, ProxyRequest, ReadOnlyClient, Route};
 use upload::ForwardedBody;
 
-/// Times that a stored response may turn out to be unreadable before the origin alone answers.
+/// Maximum number of attempts to serve a request through the cache. If the stored response is unreadable each time, the request bypasses
+/// the cache.
 const TRIES: usize = 3;
 
-/// Answers a request that a route takes.
+/// Handles a request that matches `route`, from the cache or the origin.
 pub(super) async fn answer(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,
@@ -97,8 +98,8 @@ pub(super) async fn answer(
     Ok(response)
 }
 
-/// Fails with 504 if a `HEAD` with `only-if-cached`, as `stat` sends it, names a file that is not stored completely. A mirror would
-/// otherwise answer from a stored name, which may outlive its file.
+/// Fails with 504 if a `HEAD` request has `only-if-cached` (as `straightway stat` sends) and the file is not fully cached. Without this
+/// check, a mirror would respond from cached metadata, which can outlive the file.
 async fn require_stored(
     exchange: &Exchange,
     origins: &Proxy,
@@ -119,8 +120,8 @@ async fn require_stored(
     }
 }
 
-/// Checks the right to forward a request. A client may read or change a private path through the origin only if it may do so on this node,
-/// under whichever name.
+/// Checks that the client may have this request forwarded to the origin. If the path or any alias of it is private, the client needs the
+/// same read or write permission as for local access.
 fn may_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Problem> {
     let path = parts.uri.path();
     let headers = &parts.headers;
@@ -134,7 +135,8 @@ fn may_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Pro
     authorize_aliases(node, headers, &aliases, GuardedAction::Write)
 }
 
-/// Refuses a request to a bucket that the proxy would not sign, before it counts as a failure of the origin.
+/// Rejects a request that the proxy would refuse to sign for an S3 bucket origin. Rejecting it early keeps it from being counted as an
+/// origin failure.
 fn fits_bucket(route: &Route, parts: &Parts, is_forwarded: bool) -> Result<(), Problem> {
     if is_forwarded && route.settings.bucket.is_some() {
         return Err(Problem::method("GET, HEAD"));
@@ -158,8 +160,8 @@ fn is_supported(parts: &Parts) -> Result<(), Problem> {
     Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail))
 }
 
-/// The extensions that link a request to an origin with the client's connection: the receiver of interim responses, and the state of a
-/// login.
+/// Builds the extensions that tie the upstream request to the client's connection: a callback that forwards 1xx responses, and the state of
+/// any authentication handshake.
 fn extensions(exchange: &Arc<Exchange>, request: &ProxyRequest, version: Version) -> Extensions {
     // Older clients do not know them (RFC 9110 §15.2).
     let mut extensions =

@@ -12,8 +12,8 @@ use super::proxied::host_of;
 use crate::public_address::{RequestAddress, X_FORWARDED_PREFIX, is_warm_command};
 use crate::state::NodeState;
 
-/// Takes off the prefix of `public_url` that a proxy has left before the path of a route, and returns whether there was one. Rights
-/// must be checked afterwards.
+/// Strips the path prefix of `public_url` from the request if a reverse proxy has not done so. Returns `true` if the path changed. Call
+/// this before checking permissions.
 pub(super) fn strip_prefix(node: &NodeState, parts: &mut Parts) -> bool {
     let Some(uri) = without_prefix(node, parts) else { return false };
     parts.uri = uri;
@@ -37,7 +37,7 @@ fn without_prefix(node: &NodeState, parts: &Parts) -> Option<Uri> {
     has_prefix.then_some(shorter)
 }
 
-/// Adds the public address to the request's extensions, unless it is the one that the request names.
+/// Stores the node's public URL in the request's extensions, for building links. Does nothing if the request already uses that URL.
 pub(super) fn note(exchange: &Exchange, parts: &mut Parts, had_prefix: bool) {
     let node = exchange.node();
     let setting = node.requests.public_url.as_ref();
@@ -70,7 +70,8 @@ fn may_differ(node: &NodeState, headers: &HeaderMap) -> bool {
         || !node.requests.trust_proxy.is_empty() && headers.contains_key(X_FORWARDED_PREFIX)
 }
 
-/// Whether a request claims to be of a member or of `warm`, and so may get links without the public address.
+/// Whether the request claims to come from a cluster member or the `warm` command. The links in responses to those senders may not use the
+/// public URL.
 pub(super) fn may_be_skipped(node: &NodeState, headers: &HeaderMap) -> bool {
     may_differ(node, headers) && (headers.contains_key(FROM_MEMBER) || is_warm_command(headers))
 }
@@ -80,7 +81,7 @@ pub(super) fn vary_by_sender(fields: &mut HeaderMap) {
     fields.append(VARY, HeaderValue::from_static("straightway-member, straightway-warm"));
 }
 
-/// The public address that [`note`] has found.
+/// Returns the public URL that [`note`] stored in the request, if any.
 pub(super) fn noted(parts: &Parts) -> Option<&PublicUrl> {
     parts.extensions.get::<Arc<PublicUrl>>().map(Arc::as_ref)
 }

@@ -22,15 +22,15 @@ use crate::auth::GuardedAction;
 use crate::objects::ObjectCount;
 use crate::state::NodeState;
 
-/// How long a purge in a cluster waits for the count of the responses that it is about to remove.
+/// Maximum time by which a cluster-wide purge is delayed so that the affected responses can be counted first.
 const MAX_DELAY: Duration = Duration::from_millis(500);
-/// The fields that ask for a soft purge, as users of Fastly and Varnish know them.
+/// The request headers that select a soft purge, following the conventions of Fastly and Varnish.
 const SOFT: [&str; 2] = ["fastly-soft-purge", "soft-purge"];
-/// The note in each answer to a soft purge.
+/// The note in each response to a soft purge.
 pub(crate) const OWN_OBJECTS_STAY: &str =
     "the node's own objects have no origin, and are left as they are";
 
-/// Answers PURGE with 200, also if there was no object.
+/// Handles PURGE with 200, also if there was no object.
 pub(crate) async fn answer(
     exchange: &Arc<Exchange>,
     parts: Parts,
@@ -41,7 +41,7 @@ pub(crate) async fn answer(
     answer_key(exchange, &parts.headers, key).await
 }
 
-/// Purges a key for a request that may do so.
+/// Purges `key` and builds the response. The caller must have authorized the request.
 pub(super) async fn answer_key(
     exchange: &Exchange,
     headers: &HeaderMap,
@@ -57,14 +57,14 @@ pub(super) async fn answer_key(
     Ok(response_with(&document))
 }
 
-/// 200 with the answer to a purge.
+/// Builds a 200 response with the purge result `document` as its JSON body.
 pub(super) fn response_with(document: &serde_json::Value) -> Response<Body> {
     let mut response = Response::new(Body::from(Bytes::from(document.to_string())));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
-/// The kept artifacts that [`purge`] would take. Changes nothing.
+/// Returns the kept artifacts that [`purge`] would remove, without changing anything.
 pub(crate) async fn preview(node: &NodeState, what: Purge) -> Result<KeptNames, Problem> {
     let meant = meant_by(&what);
     let kept = node.artifacts.preview_purge(what).await?;
@@ -74,15 +74,15 @@ pub(crate) async fn preview(node: &NodeState, what: Purge) -> Result<KeptNames, 
     }
 }
 
-/// The answer to a dry run.
+/// Builds the JSON result of a purge dry run.
 pub(crate) fn preview_document(kept: &KeptNames) -> serde_json::Value {
     let mut document = json!(kept);
     document["dry_run"] = true.into();
     document
 }
 
-/// Purges on this node, or on all members of its cluster, and returns the answer for the client. If the key has no object, the
-/// resolved key is purged ([`key::resolved`]).
+/// Purges on this node, or on all members of its cluster, and returns the response for the client. If the key has no object, the resolved
+/// key is purged ([`key::resolved`]).
 pub(crate) async fn purge(
     node: &Arc<NodeState>,
     what: Purge,
@@ -144,7 +144,7 @@ fn meant_by(what: &Purge) -> Option<Purge> {
     }
 }
 
-/// As [`purge`], but only makes responses of origins stale.
+/// Like [`purge`], but marks cached origin responses as stale instead of removing them. Uploaded objects are not affected.
 pub(crate) async fn purge_softly(
     node: &NodeState,
     what: Purge,

@@ -20,7 +20,7 @@ use crate::auth::GuardedAction;
 use crate::counters::bump;
 use crate::objects::{ObjectOptions, ObjectUpload, WriteCondition};
 
-/// Answers PUT.
+/// Handles PUT.
 pub(crate) async fn answer(
     exchange: &Arc<Exchange>,
     mut parts: Parts,
@@ -68,7 +68,7 @@ async fn store(
     Ok(created(replaced, &digest))
 }
 
-/// Streams the body in; its SHA-256 is the result. Fails if the body is not the one that was announced.
+/// Streams the request body into `storing` and returns its SHA-256. Fails if the body does not match the `announced` digests.
 async fn take_in(
     exchange: &Arc<Exchange>,
     upload: &mut Upload,

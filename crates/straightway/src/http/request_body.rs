@@ -36,7 +36,7 @@ pub(crate) struct Http1Body {
 #[derive(Debug)]
 pub(crate) struct Http2Body {
     stream: RecvStream,
-    /// Bytes that are announced and not read yet.
+    /// The number of unread bytes according to `Content-Length`, or `None` without that header.
     remaining: Option<u64>,
     /// The bytes that [`RequestBody::look_ahead`] has read.
     ahead: Option<Bytes>,

@@ -146,7 +146,7 @@ async fn respond(
     }
 }
 
-/// The problem in the form that the clients of a mirror show to their users.
+/// Adds an `X-Error-Message` header to `problem` if the route mirrors a model hub, whose clients display that header.
 fn readable(problem: Problem, preset: Option<&dyn Preset>) -> Problem {
     if preset.is_some_and(Preset::is_hub) { problem.with_message_field() } else { problem }
 }
@@ -155,7 +155,8 @@ fn take_head(parts: &mut Parts) -> Parts {
     replace(parts, Request::new(()).into_parts().0)
 }
 
-/// Finds out whether a request has content, within the time limit of uploads. The cache answers only requests without any.
+/// Waits for the first byte or the end of the request body, subject to the upload timeout. Needed because only requests with an empty body
+/// can be served from the cache.
 async fn look_ahead(exchange: &Exchange, body: &mut RequestBody) -> Result<(), Problem> {
     exchange.enter(Phase::Receiving);
     let result = body.look_ahead().await;
@@ -164,7 +165,7 @@ async fn look_ahead(exchange: &Exchange, body: &mut RequestBody) -> Result<(), P
         .map_err(|_| Problem::new(StatusCode::BAD_REQUEST, "the request broke off; send it again"))
 }
 
-/// Counts and logs an answer, and notes when it is complete on this side.
+/// Adds the final headers to `response`, counts it and stores its log record. Marks the response as complete unless its body is streamed.
 fn finish(
     exchange: &Exchange,
     method: &Method,
@@ -186,7 +187,7 @@ fn finish(
     }
 }
 
-/// The refusal of a request whose host is missing, repeated or not served by this node. `None`: the host is acceptable.
+/// Returns an error if the request's host is missing, repeated or not served by this node.
 fn refuse(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     if !host::names_one(parts) {
         return Some(Problem::new(StatusCode::BAD_REQUEST, "send one Host header"));

@@ -9,18 +9,18 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_e
 const IN_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const IN_PATH: &AsciiSet = &IN_SEGMENT.remove(b'/');
 
-/// A name as a segment of a URL's path.
+/// Percent-encodes `name` as one URL path segment.
 pub(super) fn segment(name: &str) -> PercentEncode<'_> {
     utf8_percent_encode(name, IN_SEGMENT)
 }
 
-/// A key as the path of a URL, without its first slash.
+/// Percent-encodes `key` as a URL path, leaving its slashes as they are. Adds no leading slash.
 pub(super) fn path(key: &str) -> PercentEncode<'_> {
     utf8_percent_encode(key, IN_PATH)
 }
 
-/// Text for HTML and XML, in elements and in quoted attributes. Control characters become a replacement character: XML cannot
-/// express them, and a line break would end a line of a list.
+/// Escapes `text` for HTML or XML content and quoted attributes. Control characters become U+FFFD, because XML cannot express them and a
+/// line break would split a listing's row.
 pub(super) fn escaped(text: &str) -> Cow<'_, str> {
     let is_special = |char: char| char.is_control() || "&<>\"'\u{fffe}\u{ffff}".contains(char);
     if !text.contains(is_special) {

@@ -22,8 +22,8 @@ use crate::counters::CutReason;
 
 const WEBSOCKET: HeaderValue = HeaderValue::from_static("websocket");
 
-/// Whether a request begins a WebSocket connection. Other protocols are not tunnelled: with `h2c`, requests would pass the node
-/// unseen, and with them everything that routes keep apart.
+/// Whether the request is a WebSocket upgrade. Other upgrades are not tunnelled, because an `h2c` tunnel would let requests bypass the
+/// node's routing and access rules.
 pub(super) fn is_asked_for(parts: &Parts) -> bool {
     let names = |field, wanted: &HeaderValue| {
         let lines = parts.headers.get_all(field).iter();
@@ -45,7 +45,7 @@ pub(super) fn add_fields(headers: &mut HeaderMap) {
     headers.insert(UPGRADE, WEBSOCKET);
 }
 
-/// If the origin has agreed, has the connection continue as a tunnel after this response.
+/// If the origin responded with 101, turns the connection into a tunnel once `response` has been sent.
 pub(super) fn open(exchange: &Arc<Exchange>, response: &mut Response<Body>) {
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         add_fields(response.headers_mut());

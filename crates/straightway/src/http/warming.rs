@@ -19,7 +19,8 @@ use super::{admission, proxied};
 use crate::auth::GuardedAction;
 use crate::state::NodeState;
 
-/// Answers the `OPTIONS` of a command. `None`: it has none of these questions, or the node has nothing to say.
+/// Handles the `OPTIONS` queries of `straightway warm`: a mirror's path, a bucket listing, or whether a response is cached. Returns `None`
+/// for other requests, or if no suitable route matches.
 pub(super) async fn answer(
     exchange: &Exchange,
     proxy: &Arc<Proxy>,
@@ -70,7 +71,7 @@ pub(crate) async fn check(node: &NodeState, proxy: &Proxy, request: &Arc<ProxyRe
     serde_json::to_vec(&report).unwrap_or_default().into()
 }
 
-/// A [`BucketPage`](straightway_proxy::BucketPage) as JSON. `next` is empty for the first one.
+/// Lists one [`BucketPage`](straightway_proxy::BucketPage) as JSON. `next` is the continuation token, which is empty for the first page.
 pub(crate) async fn list(
     proxy: &Proxy,
     request: &ProxyRequest,
@@ -82,18 +83,19 @@ pub(crate) async fn list(
     Ok(serde_json::to_vec(&page).unwrap_or_default().into())
 }
 
-/// Where the list of a bucket is to go on, if a request asks for one.
+/// Returns the continuation token if the request asks for a bucket listing. The token is empty for the first page.
 pub(crate) fn page_asked_for(headers: &HeaderMap) -> Option<String> {
     let next = headers.get(QUESTION.0)?.to_str().ok()?.strip_prefix(LIST_FROM)?;
     Some(percent_decode_str(next).decode_utf8_lossy().into_owned())
 }
 
-/// The kind of mirror whose path a request asks for.
+/// If the request asks for a mirror's path, returns the type of mirror that it is looking for.
 pub(crate) fn kind_asked_for(headers: &HeaderMap) -> Option<&'static dyn Preset> {
     named(headers.get(QUESTION.0)?.to_str().ok()?.strip_prefix(WHERE_IS)?)
 }
 
-/// The path of the mirror of a kind that requests for `host` can reach. The one at the usual path goes before the first one.
+/// Finds the path of a mirror of type `kind` that is reachable under `host`. Prefers the type's default path, then the first matching
+/// route.
 pub(crate) fn mirror_path(proxy: &Proxy, host: &str, kind: &dyn Preset) -> Option<String> {
     let routes = proxy.routes.load();
     let about = kind.about();
@@ -112,7 +114,7 @@ pub(crate) fn mirror_path(proxy: &Proxy, host: &str, kind: &dyn Preset) -> Optio
     [about.path].into_iter().chain(paths).find(leads_there).map(str::to_owned)
 }
 
-/// The answer to the question for the path of a mirror.
+/// Builds a 204 response that reports a mirror's `path` in a header. The header is omitted if `path` is `None`.
 pub(crate) fn with_path(path: Option<String>) -> Response<()> {
     let mut response = Response::new(());
     *response.status_mut() = StatusCode::NO_CONTENT;

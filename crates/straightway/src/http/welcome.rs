@@ -12,8 +12,8 @@ use super::problem::Problem;
 use super::{admission, proxied, public};
 use crate::mirror_list::{ListedMirror, origins, reachable};
 
-/// The welcome page, with the mirrors that this client may read. `refused` is the answer that the path would get by itself. `None`: the
-/// request is for something else, or there is no such mirror.
+/// Builds the welcome page for `GET /`, which lists the mirrors that this client may read. `refused` is the error that the request would
+/// otherwise get, if any. Returns `None` if the page does not apply or would be empty.
 #[cold]
 pub(super) fn answer(
     exchange: &Exchange,
@@ -63,7 +63,7 @@ pub(super) fn answer(
     (!is_empty).then_some(response)
 }
 
-/// Adds the right setting to the 404 of a request that is meant for a hub, but lacks the path of its mirror.
+/// Adds a configuration hint to a 404 error if the request looks like a Hugging Face request without the mirror's path prefix.
 #[cold]
 pub(super) fn with_hub_setting(exchange: &Exchange, parts: &Parts, problem: Problem) -> Problem {
     let marks = ["/resolve/", "/api/models", "/api/datasets", "/api/spaces", "/api/whoami-v2"];

@@ -9,7 +9,7 @@ use crate::server::is_loopback;
 use crate::server::tls::LoadedCertificate;
 use crate::storage::Storage;
 
-/// Adds the faults that a start with this file would meet. Opens neither the cache nor a listener.
+/// Runs the startup checks on the configuration and records the findings in `file`. Opens neither the cache nor a listener.
 pub(crate) fn check_start(file: &mut ConfigFile) {
     file.check_token_files();
     let (Ok(node), Ok(more)) = (file.options.settings(), file.more.settings()) else { return };
@@ -52,7 +52,8 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
     file.add_finding(setting, error.to_string(), true);
 }
 
-/// Refuses tokens and private paths that do not fit together, and listeners beyond loopback that no token protects.
+/// Validates the access settings. Rejects private paths without a token, read tokens that cover no private path, and non-loopback listeners
+/// without a token (unless `--insecure` is set).
 pub(super) fn check_exposure(
     listeners: &ListenerSettings,
     access: &AccessSettings,

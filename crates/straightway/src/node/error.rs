@@ -12,7 +12,7 @@ use crate::server::tls::TlsError;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// An address beyond loopback without a token.
+    /// A listener has a non-loopback address, but no token is configured.
     #[error(
         "{address} can be reached from other machines and no token is set; give --token-file, or --insecure if that is meant"
     )]
@@ -20,10 +20,10 @@ pub enum NodeError {
         /// The address.
         address: SocketAddr,
     },
-    /// Reading needs a token, and there is none.
+    /// Private paths are configured, but there is no token to read them with.
     #[error("private paths cannot be read, because no token is set; give --token-file")]
     Unreadable,
-    /// A token allows nothing but reading what needs no token.
+    /// A read-only token covers no private path, so it has no effect.
     #[error(
         "a token allows only reading, but its paths can be read without one; list them with --private, such as --private /"
     )]
@@ -51,13 +51,13 @@ pub enum NodeError {
     /// Certificate or key is unusable.
     #[error("TLS cannot be set up")]
     Tls(#[source] TlsError),
-    /// The certificates of origins cannot be checked.
+    /// TLS certificate verification for origins could not be set up.
     #[error("requests cannot be sent to the origins")]
     Origins(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The live feed could not be started.
     #[error("the live feed could not be started")]
     Feed(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The node cannot be a member of its cluster.
+    /// The node could not start as a cluster member.
     #[error("the node could not start as a cluster member")]
     Cluster(#[source] ClusterError),
     /// The node was a member of its cluster and cannot be that any longer.
@@ -66,7 +66,7 @@ pub enum NodeError {
         /// Why the membership ended.
         reason: String,
     },
-    /// A thread, timer or signal handler was refused.
+    /// The operating system failed to provide a resource, such as a thread, timer or signal handler.
     #[error("the system refused {what}")]
     System {
         /// The refused resource.

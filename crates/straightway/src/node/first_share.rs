@@ -9,16 +9,17 @@ use crate::config::groups::Settings;
 use crate::state::NodeState;
 use crate::storage::Storage;
 
-/// A file in the data folder that carries the wait over a restart.
+/// The name of a marker file in the data folder. It exists while a new member is copying its replicas, so that the member stays unready
+/// even after a restart.
 const MARKER: &str = "copying";
 
-/// A member's pending copy of its share of the kept files. Holds the path of the [`MARKER`] file.
+/// A new member's pending initial copy of the kept files that it must replicate. Holds the path of the [`MARKER`] file.
 #[derive(Debug)]
 pub(super) struct FirstShare(PathBuf);
 
 impl FirstShare {
-    /// Writes the marker if the member has yet to copy its share. `None`: it need not. Must be called before the member follows the
-    /// cluster's keeps.
+    /// Creates the marker file and returns `Some` if this member still has to copy its initial replicas. Must be called before the member
+    /// applies the cluster's keeps.
     pub(super) fn due(settings: &Settings, storage: &Storage) -> Option<Self> {
         let folder = &settings.storage.data_dir;
         let marker = folder.join(MARKER);
@@ -31,7 +32,8 @@ impl FirstShare {
         Some(Self(marker))
     }
 
-    /// Copies the share and removes the marker. The node is not ready from now on, until the future has ended.
+    /// Returns a future that copies this member's replicas and then removes the marker file. The node reports "not ready" from this call
+    /// until the future completes.
     pub(super) fn copy(self, node: Arc<NodeState>) -> impl Future<Output = ()> {
         node.lacks_share.store(true, Ordering::Relaxed);
         async move {

@@ -35,12 +35,13 @@ pub struct Membership {
 /// How long a starting member waits for the cluster. After that it reports that it is ready, but answers 503 to requests that
 /// need a majority.
 const FIRST_WORD: Duration = Duration::from_secs(5);
-/// After [`FIRST_WORD`], how long a starting member waits for the first heartbeats of the others, of which one may be down.
+/// How long a starting member waits for a first heartbeat from every other member, after the wait of [`FIRST_WORD`]. Bounded because a
+/// member may be down.
 const FIRST_HEARTBEATS: Duration = Duration::from_secs(2);
 const HEARTBEAT_CHECK: Duration = Duration::from_millis(10);
-/// The lifetime of the first ticket.
+/// How long the join ticket that the first node prints at startup is valid.
 const TICKET_LIFETIME: Duration = Duration::from_hours(1);
-/// The number of the member that has founded its cluster.
+/// The member ID of the node that founded the cluster.
 const FOUNDER: u64 = 1;
 /// Threads for the cluster's connections.
 const CLUSTER_THREADS: usize = 2;
@@ -97,12 +98,12 @@ pub(super) fn cluster_config(
     }
 }
 
-/// A file in a member's data folder, there if its cache may hold responses of origins. It has the identity of that cache, or is
-/// empty.
+/// The name of a marker file in the data folder, which exists if the member's cache may hold origin responses. It contains that cache's
+/// identity digest, or is empty.
 const ROUTES_MARKER: &str = "routes";
 
-/// Makes the cluster's purges apply to the stored responses, also while the member has no routes. If `marker` shows that the member last
-/// ran with another cache, treats the purges so far as missed.
+/// Applies cluster-wide purges to cached origin responses from now on, even if the member currently has no routes. If the `marker` file
+/// shows that the last run used a different cache, assumes that this cache has missed all earlier purges.
 async fn follow_purges(
     marker: &Path,
     has_routes: bool,
@@ -212,22 +213,23 @@ async fn member(
     Ok((cluster, membership))
 }
 
-/// Waits until all members are known to answer. A member asks only such members for the kept files that it lacks, and the leader's first
-/// message may come before any heartbeat.
+/// Waits until every member is known to be reachable. This matters because missing kept files are requested only from reachable members,
+/// and the cluster can be ready before the first heartbeats arrive.
 async fn hear_all(cluster: &Cluster) {
     while !cluster.catalogue().members().iter().all(|member| cluster.answers(member.id)) {
         tokio::time::sleep(HEARTBEAT_CHECK).await;
     }
 }
 
-/// Limits the catalogue. Called after the import, so that the default has room for the imported objects too.
+/// Sets the memory limit of the cluster's object catalogue. Call it after importing existing objects, so that the default limit leaves room
+/// for them.
 pub(super) fn limit_catalogue(cluster: &Cluster, setting: Option<u64>, storage: &Storage) {
     let default = || default_catalogue_limit(storage.info().capacity, cluster.catalogue().memory());
     cluster.set_catalogue_limit(setting.unwrap_or_else(default));
 }
 
-/// The default limit on the catalogue in bytes: a sixteenth of `capacity`, between 16 MiB and 1 GiB. If the `found` catalogue is larger, it
-/// is kept whole. Its size is rounded up, so that members that start at different times get the same limit.
+/// Returns the catalogue's default memory limit: `capacity / 16`, clamped to between 16 MiB and 1 GiB. If the existing catalogue (`found`
+/// bytes) is larger, its size is rounded up to a power of two instead, so that members that start at different times get the same limit.
 fn default_catalogue_limit(capacity: u64, found: u64) -> u64 {
     // Puts in flight exceed the limit a little, which must not raise it at the next start.
     const EXCESS_BYTES: u64 = 4 << 20;

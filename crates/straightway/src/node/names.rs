@@ -13,12 +13,12 @@ pub(super) fn url(data: &[SocketAddr], tls: bool) -> String {
     data.first().map_or_else(String::new, |data| format!("{scheme}://{data}"))
 }
 
-/// The name of a node whose settings have none: that of the machine.
+/// Returns the machine's host name, which is the default node name.
 pub(super) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// The address that the start suggests to the clients of the first listener.
+/// Returns the URL that the startup output tells clients to use for `listener`.
 pub(super) fn public_url(node: &NodeState, listener: Option<&SocketAddr>) -> Option<PublicUrl> {
     public_address::suggested(node, &authority(*listener?, &node.requests.hosts))
 }

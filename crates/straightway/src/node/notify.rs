@@ -14,7 +14,7 @@ pub(super) fn ready() {
     send(&[NotifyState::Ready]);
 }
 
-/// Notifies the service manager that the node reads its settings again; [`ready`] ends that.
+/// Notifies the service manager that a configuration reload has begun. Call [`ready`] when it is done.
 pub(super) fn reloading() {
     // systemd 253 and later takes the message only with the time in it.
     match NotifyState::monotonic_usec_now() {

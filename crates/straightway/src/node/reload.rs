@@ -21,20 +21,20 @@ use crate::state::NodeState;
 use crate::state::reload::{ReloadError, ReloadOutcome, ReloadReport};
 use straightway_proxy::tls_config;
 
-/// How often the files of the certificate are looked at.
+/// The interval at which the certificate files are checked for changes.
 const CERTIFICATE_CHECK: Duration = Duration::from_secs(5);
 
-/// Reads settings again, one reload after the other.
+/// Performs configuration reloads, one at a time.
 #[derive(Debug)]
 pub(super) struct Reloader {
     reader: Arc<Reader>,
-    /// The settings in force, as text. Those that need a restart are as they were at the start.
+    /// The active settings as TOML. Settings that need a restart keep their startup values.
     text: toml::Table,
-    /// The disks that the node uses, or would if they worked.
+    /// The disks in the active configuration, including failed ones.
     disks: Vec<DiskSettings>,
     /// The tokens in force.
     tokens: Vec<TokenSettings>,
-    /// The digests of the files that `text` names, from when they came into force.
+    /// The digests of the files that the active settings refer to, taken when each file was last applied.
     contents: Contents,
 }
 
@@ -49,7 +49,7 @@ fn contents_of(text: &toml::Table) -> Contents {
 /// Reads and checks settings. It may wait for files, so it runs on a thread of its own.
 #[derive(Debug)]
 struct Reader {
-    /// Where the settings are read from. `None`: the node was started by a program that holds its settings.
+    /// Where the settings are read from. `None` if an embedding program passed them in directly.
     sources: Option<ConfigSources>,
     certificate: Option<Arc<RenewableCertificate>>,
     /// The addresses on which the node listens. They do not change, even if the settings do.
@@ -168,7 +168,8 @@ impl Reloader {
         self.apply(&node, checked, tokens)
     }
 
-    /// Whether `files` keeps all working disks, and has the same first disk, beside which the data folder lies by default.
+    /// Whether the new storage settings `files` can be applied without a restart. They must keep every working disk, and the same first
+    /// disk, which determines the default data folder.
     fn only_adds_disks(&self, node: &NodeState, files: &groups::StorageSettings) -> bool {
         let reports = node.storage.reports();
         let is_absent = |disk: &DiskSettings| {
@@ -237,13 +238,13 @@ impl Reloader {
         Ok(ReloadReport { changed: applied, needs_restart: pending, tokens, files, warnings })
     }
 
-    /// The files whose content differs from that in force.
+    /// Returns the files whose digest in `contents` has changed since they were last applied.
     fn rewritten(&self, contents: &Contents) -> Vec<NamedFile> {
         let known = contents.keys().filter(|file| self.contents.contains_key(*file));
         known.filter(|file| self.contents.get(*file) != contents.get(*file)).cloned().collect()
     }
 
-    /// The names of the settings whose text differs from that in force.
+    /// Returns the names of the settings whose value in `text` differs from the active value.
     fn changed(&self, text: &toml::Table) -> BTreeSet<String> {
         let names = self.text.keys().chain(text.keys());
         names.filter(|name| self.text.get(*name) != text.get(*name)).cloned().collect()

@@ -13,7 +13,7 @@ use crate::config::sources::{ConfigSources, LoadedConfig};
 use crate::server::drain::{SignalAction, SignalHandlers};
 use crate::server::inherited::InheritedSockets;
 
-/// A client whose connection has been idle for less than this may be about to use it again, so a stop waits for that request.
+/// During shutdown, a connection stays open until it has been idle for this long, because its client may be about to send another request.
 const REUSE_GRACE: Duration = Duration::from_secs(2);
 
 /// Runs a node until SIGTERM or SIGINT, then drains it. `ready` is called once it serves. SIGHUP has it read its certificate again.
@@ -21,7 +21,7 @@ pub async fn run(settings: NodeSettings, ready: impl FnOnce(&Ready)) -> Result<(
     run_with(settings, MoreSettings::default(), ready).await
 }
 
-/// As [`run`], with further settings.
+/// Like [`run`], with further settings.
 pub async fn run_with(
     settings: NodeSettings,
     more: MoreSettings,
@@ -30,7 +30,7 @@ pub async fn run_with(
     run_until_stopped(Settings::new(settings, more), LaunchOptions::default(), ready).await
 }
 
-/// As [`run`], with settings that SIGHUP has the node read again, and with sockets of a service manager.
+/// Like [`run`], but SIGHUP reloads the settings from `sources`, and the node uses the sockets `inherited` from a service manager.
 pub(crate) async fn run_from(
     loaded: LoadedConfig,
     sources: ConfigSources,
@@ -75,7 +75,7 @@ async fn run_until_stopped(
     reason.map_or(Ok(()), |reason| Err(NodeError::Expelled { reason }))
 }
 
-/// Serves until a signal or the cluster ends the node. In the second case the result says why.
+/// Serves until a stop signal arrives, and returns `None`. If the node's cluster membership fails first, returns the reason.
 async fn wait_for_end(node: &Node, signals: &mut SignalHandlers) -> Option<String> {
     let expelled = async {
         match node.state().cluster() {
@@ -116,7 +116,7 @@ async fn wait_for_end(node: &Node, signals: &mut SignalHandlers) -> Option<Strin
     }
 }
 
-/// Has the system keep the program in memory if it allows that. A thread of its own, because the rest may first have to be read.
+/// Locks the executable in memory, if the system allows it. Runs on a separate thread, because pages may first have to be read from disk.
 fn keep_in_memory() {
     let lock = || match straightway_cache::lock_program() {
         Ok(bytes) => tracing::debug!(bytes, "the program is locked in memory"),

@@ -11,7 +11,7 @@ use crate::config::groups::ListenerSettings;
 use crate::server::inherited::InheritedSockets;
 use crate::server::listen;
 
-/// How long a start waits for an address that another process listens on.
+/// How long startup retries binding an address that is in use.
 const ADDRESS_WAIT: Duration = Duration::from_secs(1);
 
 /// Listening sockets.
@@ -94,7 +94,7 @@ impl EarlyListeners {
         Ok(Self { admin: StartupAdmin::begin(admin), monitor: monitor.map(StartupAdmin::begin) })
     }
 
-    /// Returns the admin listener and the monitoring listener.
+    /// Stops answering startup health checks, and returns the admin and monitoring sockets.
     pub(super) async fn end(self) -> Result<(TcpListener, Option<TcpListener>), NodeError> {
         let refused = |what| move |source| NodeError::System { what, source };
         let admin = self.admin.end().await.map_err(refused("the admin listener"))?;

@@ -44,9 +44,9 @@ use crate::storage::Storage;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Ready {
-    /// Data listeners, with the ports that were taken for port 0.
+    /// The bound addresses of the data listeners. A configured port 0 is replaced by the actual port.
     pub data: Vec<SocketAddr>,
-    /// The address for the clients' settings.
+    /// The URL that clients should be configured with.
     pub(crate) public_url: Option<PublicUrl>,
     /// Admin listener.
     pub admin: SocketAddr,
@@ -64,7 +64,7 @@ pub struct Ready {
     pub cache: CacheInfo,
     /// The number of disks in use.
     pub(crate) disks: usize,
-    /// The memory for the bodies of large objects, at the start.
+    /// The state of the in-memory cache for large bodies at startup.
     pub memory: MemoryStats,
     /// The cluster that the node is a member of.
     pub cluster: Option<Membership>,
@@ -77,14 +77,14 @@ pub struct Node {
     ready: Ready,
     pub(super) data: DataServer,
     admin: AdminServer,
-    /// The task that fetches lost files of keeps again.
+    /// The background task that refetches kept files after they are lost.
     keeping: JoinHandle<()>,
     pulls: Option<SavedTables>,
     /// The runtime of the cluster's connections.
     runtime: Option<ClusterRuntime>,
 }
 
-/// Further arguments for a node that is a process of its own.
+/// Additional startup options for a node that runs as a standalone process.
 #[derive(Debug, Default)]
 pub(super) struct LaunchOptions {
     /// The sources of the settings, and the settings as text.
@@ -98,12 +98,12 @@ impl Node {
         Self::start_with(settings, MoreSettings::default()).await
     }
 
-    /// As [`Self::start`], with further settings.
+    /// Like [`Self::start`], with further settings.
     pub async fn start_with(settings: NodeSettings, more: MoreSettings) -> Result<Self, NodeError> {
         Box::pin(Self::start_from(Settings::new(settings, more), LaunchOptions::default())).await
     }
 
-    /// As [`Self::start_with`], with the sources of the settings and the sockets of a service manager.
+    /// Like [`Self::start_with`], with the sources of the settings and the sockets of a service manager.
     pub(super) async fn start_from(
         mut settings: Settings,
         launch: LaunchOptions,
@@ -224,7 +224,7 @@ impl Node {
         Box::pin(self.stop_with(Duration::ZERO)).await
     }
 
-    /// As [`Self::stop`], but a connection stays open for one more request until it has been idle for `reuse_grace`.
+    /// Like [`Self::stop`], but a connection stays open for one more request until it has been idle for `reuse_grace`.
     pub(super) async fn stop_with(self, reuse_grace: Duration) -> Result<(), NodeError> {
         self.keeping.abort();
         let began = Instant::now();

@@ -14,11 +14,11 @@ pub(crate) trait BodySource: Send {
     /// Polls for the next bytes.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<SourceStep, ObjectError>>;
 
-    /// Finds the bytes of this range after the source said [`SourceStep::Elsewhere`].
+    /// Finds a new source for the remaining `range`, after this source has returned [`SourceStep::Elsewhere`].
     fn rest(self: Box<Self>, range: Range<u64>) -> RestSearch;
 }
 
-/// The next step of a source.
+/// The result of polling a [`BodySource`].
 pub(crate) enum SourceStep {
     /// The next bytes.
     Bytes(Bytes),
@@ -28,7 +28,7 @@ pub(crate) enum SourceStep {
     End,
 }
 
-/// The search for the rest of an object.
+/// A future that finds a new source for an object's remaining bytes.
 pub(crate) type RestSearch =
     Pin<Box<dyn Future<Output = Result<RestLocation, ObjectError>> + Send>>;
 

@@ -7,7 +7,7 @@ use super::ObjectError;
 use crate::validators::conditional::{self, Action, Current, Outcome};
 use crate::validators::etag;
 
-/// The condition in a request that changes an object, about the currently stored object.
+/// The preconditions of a write request: `If-Match`, `If-None-Match` and `If-Unmodified-Since`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WriteCondition<'a>(Option<&'a HeaderMap>);
 
@@ -18,12 +18,12 @@ impl<'a> WriteCondition<'a> {
         Self(names.iter().any(|name| headers.contains_key(name)).then_some(headers))
     }
 
-    /// Whether nothing is required, so that the write need not look the stored object up.
+    /// Whether the write is unconditional, so that the stored object need not be looked up.
     pub(super) fn is_any(self) -> bool {
         self.0.is_none()
     }
 
-    /// Judges the condition by the `stored` object; `None`: the key has none.
+    /// Evaluates the preconditions against the `stored` object, which is `None` if the key does not exist.
     ///
     /// # Errors
     /// [`ObjectError::Precondition`] if it does not hold. The caller must still make sure that this object is the one that it

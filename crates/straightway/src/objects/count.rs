@@ -11,11 +11,11 @@ use super::names::{common_key, is_url};
 use super::page::MissingMember;
 use crate::storage::Storage;
 
-/// Longest that a count may take.
+/// The time limit for counting the responses that a purge affects.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
-/// A batch ends after this time, so that a walk over many other objects still gives a result.
+/// The time limit for one batch, so that a scan over many non-matching objects still returns a partial result.
 const BATCH_TIME: Duration = Duration::from_millis(250);
-/// Most responses in a batch. As JSON, they fit into the answer to a member.
+/// Maximum number of responses in a batch, chosen so that the JSON fits into one cluster message.
 const BATCH_RESPONSES: usize = 3000;
 
 /// A number of responses or objects.
@@ -38,7 +38,7 @@ pub(crate) enum CountScope {
     Tag(String),
 }
 
-/// Some of the covered responses.
+/// One batch of the cached responses that match a [`CountScope`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct CountBatch {
     /// A hash for each response, which is the same on all members.
@@ -71,7 +71,7 @@ impl CountScope {
         ObjectCount { found, is_partial: cursor.is_some(), missing: Vec::new() }
     }
 
-    /// The batch that begins at `cursor`. The first one begins at 0.
+    /// Scans the next batch of matching responses, starting at `cursor`. Pass 0 for the first batch.
     pub(super) async fn next(
         &self,
         storage: &Storage,

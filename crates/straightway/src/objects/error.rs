@@ -14,7 +14,7 @@ pub(crate) enum ObjectError {
     /// The condition of a write does not hold for the object that it would change.
     #[error("a precondition does not hold; look the object up again")]
     Precondition,
-    /// The request cannot be carried out as it is, now or later.
+    /// The request is invalid, and retrying will not help.
     #[error("{0}")]
     Invalid(String),
     /// The cache moved the object on disk while a conditional write of it came in.
@@ -32,7 +32,7 @@ pub(crate) enum ObjectError {
     /// No member that was asked sent any bytes of the object.
     #[error("no member sent the object's bytes")]
     NoBytes,
-    /// The cache is collecting the keys after a crash, and has too many objects to sort them for one request.
+    /// Sorted listing is unavailable: the cache is rebuilding its key index after a crash, and has too many objects to sort on demand.
     #[error("the keys are being sorted after a crash; ask again in a minute")]
     Unsorted,
     /// A soft purge could not be written to its file.

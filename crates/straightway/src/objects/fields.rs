@@ -7,13 +7,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 use http::header::CONTENT_ENCODING;
 use http::{HeaderName, HeaderValue};
 
-/// Most bytes that the fields of one object take, encoded. This is the store's limit on attributes.
+/// Maximum encoded size of an object's stored headers. Equals the cache's size limit for attributes.
 pub(crate) const MAX_BYTES: usize = 16 * 1024;
 
 const VERSION: u8 = 1;
-/// The record kind of a field whose name stands in the payload: its length in one byte, the name in lower case, the value.
+/// The record kind for a header that is not in [`COMMON`]. The payload is the name's length (one byte), the lower-case name and the value.
 const NAMED: u8 = 0;
-/// Record kinds from here on are notes, not fields.
+/// The lowest record kind that holds internal metadata instead of a header.
 const NOTES: u8 = 0x80;
 /// The record kind that sets [`StoredFields::shared_second`]. It has no payload.
 const SHARED_SECOND: u8 = NOTES;
@@ -21,7 +21,8 @@ const SHARED_SECOND: u8 = NOTES;
 /// The header's name (RFC 9213); `http` has no constant for it.
 pub(crate) const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("cdn-cache-control");
 
-/// Fields with a kind of their own: the place in this list, counted from 1. Names are only ever added at its end.
+/// Common headers, which are encoded without their name: the record kind is `index + 1`. Only append to this list, because the kinds are
+/// stored on disk.
 static COMMON: [HeaderName; 8] = [
     http::header::CACHE_CONTROL,
     CDN_CACHE_CONTROL,
@@ -43,7 +44,7 @@ pub(crate) struct TooLong;
 /// The response fields that are stored with an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StoredFields {
-    /// Names and values; a name may stand several times.
+    /// Header names and values. A name may occur more than once.
     pub(crate) list: Vec<(HeaderName, HeaderValue)>,
     /// Another version of the object may have had the same `Last-Modified`.
     pub(crate) shared_second: bool,
@@ -87,7 +88,7 @@ impl StoredFields {
         fields
     }
 
-    /// The content codings, as one value; empty: none.
+    /// Returns all `Content-Encoding` values joined by commas, or an empty string if there are none.
     pub(crate) fn coding(&self) -> String {
         let lines = self.list.iter().filter(|(name, _)| *name == CONTENT_ENCODING);
         let lines: Vec<_> = lines.filter_map(|(_, coding)| coding.to_str().ok()).collect();

@@ -7,15 +7,16 @@ use tokio::time::Instant;
 use super::ObjectError;
 use super::front::Objects;
 
-/// Keys that are read at a time.
+/// Number of keys read per batch.
 const BATCH: usize = 1000;
-/// The number of keys that are tried first to see whether a folder exists. Nearly always, one of them still has an object.
+/// Number of keys in the quick first check of whether a folder exists. Listed keys can be stale, but one of these nearly always still has
+/// an object.
 const FEW: usize = 8;
-/// Longest that a page may take: each object may cost a read from the device.
+/// The time limit for building one page of a listing. Needed because each object may cost a disk read.
 const MAX_TIME: Duration = Duration::from_secs(5);
 /// The highest character, which sorts after all others in a key.
 const LAST: char = char::MAX;
-/// The key prefixes of responses of origins, which share the cache with the node's own objects.
+/// The key prefixes of cached origin responses, which share the cache with uploaded objects.
 const OF_RESPONSES: [&str; 3] = ["file:", "http:", "https:"];
 
 /// A page of a folder.
@@ -30,7 +31,7 @@ pub(crate) struct FolderPage {
 /// An object or a folder in a folder.
 #[derive(Debug)]
 pub(crate) struct FolderEntry {
-    /// The part of the key that follows the folder's, without a slash at its end.
+    /// The entry's name relative to its parent folder, without a trailing slash.
     pub(crate) name: String,
     /// The object; `None`: a folder.
     pub(crate) object: Option<ObjectMeta>,
@@ -88,7 +89,7 @@ impl Objects {
         }
     }
 
-    /// Whether there is a folder: an object in it, or a mark for it.
+    /// Whether the folder `prefix` exists: it contains an object, or a placeholder object is stored under `prefix` itself.
     pub(crate) async fn is_folder(&self, prefix: &str) -> Result<bool, ObjectError> {
         let keys = self.sorted_keys(prefix, None, FEW).await?;
         for key in &keys {
@@ -100,7 +101,8 @@ impl Objects {
     }
 }
 
-/// The key after which the page continues. For a folder, this is the last possible key in it.
+/// Converts the cursor `place` into the key after which a listing resumes. If `place` is a subfolder, returns the last possible key in it,
+/// so that its contents are skipped.
 fn end_of(prefix: &str, place: &str) -> String {
     let mut key = format!("{prefix}{place}");
     if place.ends_with('/') {

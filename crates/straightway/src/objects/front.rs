@@ -27,8 +27,8 @@ pub(crate) enum Objects {
 }
 
 impl Objects {
-    /// The objects of a node with this `storage`, or of its `cluster` if it is a member of one. `default_ttl` is the lifetime of the
-    /// cluster's objects that are stored without one; the cache has its own.
+    /// Creates the object store, backed by `cluster` if the node is a member and by `storage` alone otherwise. `default_ttl` applies only
+    /// to cluster objects stored without a TTL, because a standalone cache has its own default.
     pub(crate) fn new(
         storage: &Storage,
         cluster: Option<&Cluster>,
@@ -42,7 +42,7 @@ impl Objects {
         }
     }
 
-    /// Looks `key` up. A cluster reads from the `headers` of the request how recent the answer must be.
+    /// Looks up `key`. In a cluster, the request's `Consistency` header selects a local or a linearizable read.
     pub(crate) async fn find(
         &self,
         key: &str,
@@ -55,7 +55,7 @@ impl Objects {
         }
     }
 
-    /// The description of the object that `key` has. It is not counted as a use of the object.
+    /// Returns the metadata of the object under `key`, without marking it as recently used.
     pub(crate) async fn stat(&self, key: &str) -> Result<Option<ObjectMeta>, ObjectError> {
         match self {
             Self::Local(local) => local.stat(key).await,
@@ -63,7 +63,7 @@ impl Objects {
         }
     }
 
-    /// Whether `key` has an object, which then counts as used: it is evicted later.
+    /// Returns whether an object exists under `key`, and marks it as recently used, which delays its eviction.
     pub(crate) async fn touch(&self, key: &str) -> Result<bool, ObjectError> {
         match self {
             Self::Local(local) => local.touch(key).await,
@@ -120,7 +120,7 @@ impl Objects {
         }
     }
 
-    /// Lists objects whose keys begin with `prefix`: at most `limit`, from the end of the page before on. Objects that are stored or
+    /// Lists up to `limit` objects whose keys start with `prefix`, continuing at the previous page's `cursor`. Objects that are stored or
     /// removed meanwhile may or may not be listed.
     pub(crate) async fn list(
         &self,
@@ -134,7 +134,7 @@ impl Objects {
         }
     }
 
-    /// As [`Self::list`], on a node with routes. In a cluster, the members are asked for their responses.
+    /// Like [`Self::list`], but in a cluster also lists the origin responses cached on every member. Used on nodes with routes.
     pub(crate) async fn list_with_responses(
         &self,
         prefix: &str,
@@ -149,7 +149,8 @@ impl Objects {
         }
     }
 
-    /// Counts the responses of origins that a purge covers, within a few seconds. A key stands for all its variants and forms.
+    /// Counts the cached origin responses that the purge `what` affects, stopping after a few seconds. A key also matches all variants of
+    /// its URL.
     pub(crate) async fn count_responses(&self, what: &Purge) -> ObjectCount {
         match self {
             _ if !may_cover_responses(what) => ObjectCount::default(),
@@ -158,7 +159,7 @@ impl Objects {
         }
     }
 
-    /// Whether there may be objects besides the responses of origins.
+    /// Whether the node may hold uploaded objects, as opposed to only cached origin responses.
     pub(crate) async fn may_have_own(&self) -> bool {
         let mut after = None;
         // Each turn skips the keys of one scheme.
@@ -172,7 +173,7 @@ impl Objects {
         }
     }
 
-    /// At most `at_most` keys that begin with `prefix` and come after `after`, in order. Some may have no object any more.
+    /// Returns up to `at_most` keys that begin with `prefix` and come after `after`, in order. Some may have no object any more.
     pub(super) async fn sorted_keys(
         &self,
         prefix: &str,

@@ -34,9 +34,9 @@ pub(crate) use storing::ObjectUpload;
 
 /// The result of looking a key up: where its object is.
 pub(crate) enum ObjectLocation {
-    /// An object in this node's cache. One of a cluster comes with the description that its members agree on.
+    /// The object is in this node's cache. In a cluster, the second field holds its cluster-wide metadata.
     Here(straightway_cache::Object, Option<cluster::ObjectDescription>),
-    /// An object whose bytes must be fetched.
+    /// Only other cluster members hold the object.
     Elsewhere(cluster::RemoteObject),
     /// The key has no object.
     Nothing,

@@ -8,18 +8,18 @@ use straightway_proxy::key::{KeyForm, ResponseKey};
 /// The name prefix of the cluster's objects in the cache. No client's key starts with it.
 pub(crate) const MARK: &str = "\u{1}";
 
-/// The key prefix of the records of keeps among the cluster's objects.
+/// The key prefix under which keep records are stored in the cluster's catalogue.
 pub(crate) const KEEP_PREFIX: &str = "\u{1}keep:";
 
 /// A key that sorts after the names of all objects of the cluster, and before the keys of clients.
 pub(crate) const AFTER_OBJECTS: &str = "\u{1}\u{10ffff}";
 
-/// Under which name the cache keeps an object of the cluster.
+/// Returns the local cache key for a cluster object.
 pub(crate) fn object_key(object: ObjectId) -> String {
     format!("{MARK}{:016x}{:016x}", object.node, object.serial)
 }
 
-/// The object that is kept under a name, if it is the cluster's.
+/// Parses a local cache key into a cluster object ID. Returns `None` for other keys.
 pub(crate) fn object_of_key(key: &str) -> Option<ObjectId> {
     let digits = key.strip_prefix(MARK)?;
     let (node, serial) = digits.split_at_checked(16)?;
@@ -27,17 +27,17 @@ pub(crate) fn object_of_key(key: &str) -> Option<ObjectId> {
     Some(ObjectId { node: parse(node)?, serial: parse(serial)? })
 }
 
-/// Whether a name in the cache is that of a cluster's object.
+/// Whether `key` is in the cache's namespace for cluster objects.
 pub(crate) fn is_object_key(key: &str) -> bool {
     key.starts_with(MARK)
 }
 
-/// Whether a key is that of a response of an origin, or belongs to one.
+/// Whether `key` belongs to a cached origin response, or to a variant or slice of such a response.
 pub(crate) fn is_url(key: &str) -> bool {
     ResponseKey::of_response(key).is_some()
 }
 
-/// The URL that a response of an origin was stored for. Variants have more in their keys.
+/// Strips the variant suffix from a cached response's key, leaving the URL. Other keys are returned unchanged.
 pub(crate) fn url_of_key(key: &str) -> &str {
     let parsed = ResponseKey::of_response(key).filter(|parsed| !parsed.is_slice());
     parsed
@@ -45,15 +45,17 @@ pub(crate) fn url_of_key(key: &str) -> &str {
         .map_or(key, |variant| variant.list)
 }
 
-/// `URL#`, if the key is that of a variant or another form of a URL. The rest of such a key may differ between the members of a cluster.
-/// `None` for a mirror's blob, whose key is the same on all members and sorts after the other forms.
+/// Returns the prefix `URL#` that the keys of a URL's variants and other stored forms share. The rest of such a key may differ between
+/// cluster members. Returns `None` for other keys, including a mirror's blob keys, which are the same on all members and sort after the
+/// other forms.
 pub(super) fn family_of_key(key: &str) -> Option<&str> {
     key.get(
         ..=ResponseKey::of_response(key).filter(|parsed| parsed.form != KeyForm::Blob)?.url.len(),
     )
 }
 
-/// The key without the parts that each member chooses itself: the number of a list of variants, and a mirror's keyed hashes.
+/// Returns a form of `key` that is the same on all cluster members, by removing the member-specific parts: the variant list number and a
+/// mirror's keyed hashes.
 pub(super) fn common_key(key: &str) -> String {
     let Some(parsed) = ResponseKey::of_response(key).filter(|parsed| parsed.form != KeyForm::Blob)
     else {
@@ -64,7 +66,8 @@ pub(super) fn common_key(key: &str) -> String {
     format!("{}{selector}{}", parsed.without_hash(), &key[parsed.head.len()..])
 }
 
-/// The name of a cached object in events. `None`: it is one of the pieces of a large response, which has an event of its own.
+/// Returns the name to report for `key` in events. Returns `None` for a slice of a large response, because only the whole response is
+/// reported.
 pub(crate) fn name_of_key(key: &str) -> Option<&str> {
     ResponseKey::of_response(key).is_none_or(|parsed| !parsed.is_slice()).then(|| url_of_key(key))
 }

@@ -10,10 +10,10 @@ pub(crate) struct ObjectOptions {
     pub(crate) len: Option<u64>,
     /// MIME type.
     pub(crate) content_type: Option<String>,
-    /// The lifetime; `None`: that of the settings.
+    /// The time to live, or `None` for the configured default.
     pub(crate) ttl: Option<Duration>,
     /// Tags by which the object can be purged.
     pub(crate) tags: Vec<String>,
-    /// The response fields for the object's readers. Their `shared_second` is decided only when the object is stored.
+    /// The headers to return when the object is read. `fields.shared_second` is set later, when the object is stored.
     pub(crate) fields: StoredFields,
 }

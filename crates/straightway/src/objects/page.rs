@@ -11,7 +11,7 @@ pub(crate) struct ObjectPage {
     pub(crate) objects: Vec<ObjectMeta>,
     /// The cursor of the next page, or `None` on the last page.
     pub(crate) cursor: Option<PageCursor>,
-    /// The members whose responses are left out.
+    /// The cluster members that did not respond, so their cached responses are missing from the page.
     pub(crate) missing: Vec<MissingMember>,
 }
 
@@ -19,7 +19,7 @@ pub(crate) struct ObjectPage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub(crate) enum PageCursor {
-    /// A place in the index of the cache.
+    /// A position in the cache's index, on a standalone node.
     Place(u64),
     /// The key after which the page begins, in a cluster.
     Key(String),

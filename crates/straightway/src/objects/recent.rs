@@ -15,25 +15,25 @@ use tokio::time::timeout;
 /// How long a stored key is remembered at least: one second, plus a margin for the delay between checking this list and setting the
 /// object's timestamp.
 const WINDOW: Duration = Duration::from_secs(3);
-/// Keys that are remembered for each window. Further ones count as stored a moment ago.
+/// Maximum number of keys remembered per [`WINDOW`]. Once it is reached, every key is assumed to have been stored recently.
 const MAX_KEYS: usize = 100_000;
-/// Number of locks. Large enough that few keys share one.
+/// Number of striped locks that serialize writes to the same key. Large enough that few keys share a lock.
 const TURNS: usize = 4096;
-/// How long a version waits for an earlier one of its key. After this time, the earlier one has an older date in any case.
+/// The timeout for waiting on an earlier write to the same key. By then, the two versions get different timestamps anyway.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The keys that a node stored a moment ago.
+/// Tracks recently written keys, to detect two versions of an object with the same `Last-Modified` second.
 #[derive(Debug)]
 pub(super) struct RecentKeys {
     recent: Mutex<Recent>,
     turns: Box<[Turns<()>]>,
-    /// The end of the first second after the start, in which any key may have a version from the previous run with the same date. `None`:
-    /// the cache was empty.
+    /// One second after startup. Until then, any write may get the same timestamp as a version from the previous run. `None` if the cache
+    /// started empty.
     started: Option<Instant>,
 }
 
-/// A version of an object that is being stored. Further ones of its key wait until this is dropped, so versions are stored in the order in
-/// which they are noted.
+/// A guard held while an object version is committed. Other writes to the same key wait until it is dropped, so versions are stored in the
+/// order in which they were registered.
 #[derive(Debug)]
 pub(super) struct PendingVersion<'a> {
     /// Whether another version of the key may have been stored within the last second before.
@@ -42,7 +42,7 @@ pub(super) struct PendingVersion<'a> {
 }
 
 impl RecentKeys {
-    /// The keys of a node that starts now. `is_new`: its cache has no objects from an earlier run.
+    /// Creates an empty tracker at startup. `is_new` is true if the cache has no objects from an earlier run.
     pub(super) fn new(is_new: bool) -> Self {
         let now = Instant::now();
         Self {
@@ -67,7 +67,7 @@ impl RecentKeys {
     }
 }
 
-/// The keys of this window and of the one before.
+/// The hashes of the keys written in the current and the previous [`WINDOW`].
 #[derive(Debug)]
 struct Recent {
     began: Instant,

@@ -8,10 +8,10 @@ use super::error::ObjectError;
 use super::names::AFTER_OBJECTS;
 use crate::storage::Storage;
 
-/// Longest that a walk over all objects may take.
+/// The time limit for a scan of all objects.
 const MAX_TIME: Duration = Duration::from_secs(5);
 
-/// At most `at_most` keys that begin with `prefix` and come after `after`, in order. Some may have no object any more.
+/// Returns up to `at_most` keys that begin with `prefix` and come after `after`, in order. Some may have no object any more.
 pub(super) async fn keys(
     storage: &Storage,
     prefix: &str,
@@ -26,7 +26,7 @@ pub(super) async fn keys(
     }
 }
 
-/// As [`keys`], by a walk over all objects, while the cache collects the keys after a crash.
+/// The fallback for [`keys`] while the cache rebuilds its key index after a crash. Scans all objects and sorts the matching keys.
 async fn by_walk(
     storage: &Storage,
     prefix: &str,

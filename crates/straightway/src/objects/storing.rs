@@ -17,17 +17,17 @@ pub(super) enum PendingPut<'a> {
 }
 
 impl ObjectUpload<'_> {
-    /// Takes the next bytes of the body.
+    /// Writes the next chunk of the body.
     pub(crate) async fn write(&mut self, chunk: &[u8]) -> Result<(), ObjectError> {
         Ok(self.writer.write(chunk).await?)
     }
 
-    /// Bytes taken so far.
+    /// Returns the number of bytes written so far.
     pub(crate) fn written(&self) -> u64 {
         self.writer.written()
     }
 
-    /// Makes the object visible under its key; `true`: it replaced another one. `digest` is the SHA-256 of the body.
+    /// Makes the object visible under its key. Returns `true` if it replaced an existing object. `digest` is the SHA-256 of the body.
     pub(crate) async fn finish(self, digest: [u8; 32]) -> Result<bool, ObjectError> {
         match self.put {
             PendingPut::Local(put) => put.finish(self.writer, digest).await,

@@ -8,19 +8,19 @@ use tokio::sync::Semaphore;
 use super::names::{is_object_key, is_url};
 use crate::storage::Storage;
 
-/// Admits one survey at a time, because each takes a core and some tens of MiB.
+/// Allows one disk usage scan at a time, because each takes a CPU core and tens of MiB.
 static TURN: Semaphore = Semaphore::const_new(1);
 
-/// Which objects of a cache count.
+/// Selects the objects that a disk usage scan includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SurveyScope {
     /// All objects that clients can ask for.
     All,
-    /// Only responses of origins, because a cluster's catalogue has the rest.
+    /// Only cached origin responses. Used in a cluster, where uploaded objects are counted from the catalogue.
     Responses,
 }
 
-/// Surveys the objects below `prefix`. `host` is the one by which the operator reaches the node.
+/// Measures the disk usage of the objects under `prefix`. `host` is the host name under which the user reaches the node.
 ///
 /// # Errors
 /// A message for the operator.
@@ -47,7 +47,8 @@ pub(crate) async fn survey(
     .await
 }
 
-/// Waits for the surveys before, and makes this one. It keeps its turn to its end, even if the future is dropped.
+/// Runs the disk usage scan `survey` on a blocking thread, after earlier scans have finished. A running scan holds its permit until it
+/// ends, even if the future is dropped.
 pub(super) async fn in_turn(
     survey: impl FnOnce() -> Result<UsageSurvey, String> + Send + 'static,
 ) -> Result<UsageSurvey, String> {

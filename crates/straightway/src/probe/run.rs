@@ -18,13 +18,13 @@ use super::tally::{RoundTrips, Tally};
 pub struct Options {
     /// Lengths of the probes, in bytes of UDP payload.
     pub sizes: Vec<usize>,
-    /// Probes of each size, one after the other.
+    /// Number of probes to send for each size.
     pub count: u32,
-    /// Probes a second.
+    /// The send rate, in probes per second.
     pub rate: u64,
-    /// How long to send probes as fast as they are answered, for each size.
+    /// The duration of the throughput test for each size, in which probes are sent as fast as replies arrive.
     pub flood: Duration,
-    /// How long an answer may take.
+    /// The timeout for a probe's reply.
     pub timeout: Duration,
     /// Timeout for an answer during path MTU discovery, where many probes get none.
     pub mtu_timeout: Duration,
@@ -48,7 +48,7 @@ impl Default for Options {
 pub struct Report {
     /// The results for each size of probe.
     pub sizes: Vec<SizeReport>,
-    /// The longest packet that arrives in one piece, IP header included, if it could be found.
+    /// The path MTU in bytes, including the IP header, or `None` if it could not be determined.
     pub path_mtu: Option<usize>,
 }
 
@@ -57,9 +57,9 @@ pub struct Report {
 pub struct SizeReport {
     /// Bytes of UDP payload.
     pub size: usize,
-    /// The probes sent one after the other.
+    /// The loss and latency results of the probes sent at a fixed rate.
     pub tally: Tally,
-    /// Probes answered per second while they are sent as fast as answers come.
+    /// Replies per second during the throughput test.
     pub pps: f64,
     /// Bytes per second in the probes that `pps` counts.
     pub bytes_per_second: f64,
@@ -78,11 +78,11 @@ impl Report {
     }
 }
 
-/// Most unanswered probes at a time during a flood.
+/// Maximum number of probes in flight during the throughput test.
 const WINDOW: u64 = 64;
-/// The time without an answer after which the pending probes of a flood count as lost.
+/// If the throughput test gets no reply for this long, the probes in flight count as lost.
 const STALLED: Duration = Duration::from_millis(100);
-/// Bytes of the headers of IP and UDP, for IPv4 and IPv6.
+/// The combined size of the IP and UDP headers, for IPv4 and for IPv6.
 const HEADERS: [usize; 2] = [28, 48];
 
 /// Measures the path to `target`. Calls `on_progress` with the current step and its progress.
@@ -166,7 +166,7 @@ impl Prober {
         Ok(())
     }
 
-    /// Waits for answers up to a time limit, and passes on the number of each.
+    /// Waits for replies until the timeout, and passes each reply's sequence number to the callback.
     fn answers(
         &mut self,
         at_most: Duration,
@@ -213,7 +213,7 @@ impl Prober {
         Ok(found)
     }
 
-    /// Finds the longest packet that arrives in one piece, by halving.
+    /// Finds the path MTU by binary search.
     fn path_mtu(
         &mut self,
         timeout: Duration,

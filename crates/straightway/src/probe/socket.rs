@@ -4,7 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 use straightway_packet::PacketError;
 use thiserror::Error;
 
-/// The shortest probe: as long as its answer.
+/// The minimum probe size in bytes, which equals the size of a reply.
 pub const MIN_PROBE: usize = 52;
 
 /// Why a path could not be measured.

@@ -32,12 +32,12 @@ impl Tally {
         Self { first, ..Self::default() }
     }
 
-    /// Notes that the next probe was sent.
+    /// Records that the next probe was sent.
     pub fn sent(&mut self, at_ns: u64) {
         self.waiting.push(Some(at_ns));
     }
 
-    /// Notes an answer. Returns `false` if it belongs to no pending probe.
+    /// Records an answer. Returns `false` if it belongs to no pending probe.
     pub fn answered(&mut self, id: u32, at_ns: u64) -> bool {
         let index = id.wrapping_sub(self.first);
         let slot = usize::try_from(index).ok().and_then(|index| self.waiting.get_mut(index));
@@ -93,7 +93,7 @@ impl RoundTrips {
         &self.0
     }
 
-    /// The time within which that share of the answers came (nearest rank); 0 when there were none.
+    /// Returns the given percentile of the round-trip times in nanoseconds (nearest-rank method), or 0 if there are no samples.
     pub fn percentile_ns(&self, percent: f64) -> u64 {
         #[expect(
             clippy::cast_possible_truncation,
@@ -104,8 +104,8 @@ impl RoundTrips {
         self.0.get(rank.clamp(1, self.0.len().max(1)) - 1).copied().unwrap_or(0)
     }
 
-    /// The number of round trips for each power of two, with the lower bound of its range in nanoseconds. Empty ranges at the ends are left
-    /// out.
+    /// Returns a histogram of the round-trip times with power-of-two buckets. Each bucket has its lower bound in nanoseconds and its count.
+    /// Leading and trailing empty buckets are omitted.
     pub fn histogram(&self) -> Vec<(u64, u64)> {
         let mut counts = [0u64; 64];
         for time in &self.0 {

@@ -10,7 +10,8 @@ pub(super) struct RateLimit {
 }
 
 impl RateLimit {
-    /// A limit of `count` units per `period`, with bursts worth the time `ahead`. A `count` of 0 is taken as 1.
+    /// Creates a limit of `count` units per `period`. A client may run `ahead` of that rate, which allows bursts. A `count` of 0 is treated
+    /// as 1.
     pub(super) fn new(count: u64, period: Duration, ahead: Duration) -> Self {
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         Self { count: count.max(1), period_ns: ns(period), ahead_ns: ns(ahead) }

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 
 use parking_lot::Mutex;
 
-/// The number of sets in the table. With eight in each, 65,536 clients are remembered, in 1.6 MiB.
+/// Number of sets in the set-associative table. With eight entries per set, it tracks 65,536 clients in 1.6 MiB.
 const SETS: usize = 8192;
-/// Clients in a set.
+/// Number of client entries in each set (the table's associativity).
 const WAYS: usize = 8;
 
 /// The used allowance of each client, in a set-associative table. Clients cannot predict the hash that chooses their set.
@@ -15,7 +15,8 @@ pub(super) struct AllowanceTable {
     sets: Box<[Mutex<[Client; WAYS]>]>,
 }
 
-/// Until when a client has used up its allowances of requests and bytes, in nanoseconds since the node's start.
+/// A client's rate limiter state (GCRA): the times at which its request and byte allowances will be fully restored, in nanoseconds since
+/// the node started.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct UsedAllowance {
     pub(super) requests: u64,
@@ -60,7 +61,7 @@ impl AllowanceTable {
     }
 }
 
-/// An IPv4 address, or the network of an IPv6 address, as a number above 0.
+/// Maps a client to a non-zero table key: its IPv4 address, or the /64 prefix of its IPv6 address.
 fn name(client: IpAddr) -> u64 {
     match client.to_canonical() {
         // No IPv6 network has this prefix.

@@ -24,7 +24,8 @@ impl AckState {
         }
     }
 
-    /// Notes that a read of HTTP/1 has found no bytes. While a request is open, hyper reads only if part of it is missing.
+    /// Called when an HTTP/1 read would block. Sends the delayed ACK at once if a request is in progress, because the rest of the request
+    /// is then missing and the client may be waiting for the ACK.
     pub(super) fn starved(&mut self, phase: Phase, tcp: &TcpStream) {
         if *self == Self::Delayed
             && matches!(phase, Phase::Head | Phase::Handling | Phase::Receiving)

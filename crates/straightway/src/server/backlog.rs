@@ -13,7 +13,7 @@ use straightway_cache::CacheError;
 
 use crate::http::exchange::Exchange;
 
-/// No more is taken once the copies have this many bytes. hyper's queue holds less than 2.5 MiB.
+/// The backlog accepts no more data once it holds this many bytes. That is enough for hyper's whole write queue, which stays below 2.5 MiB.
 const MAX_BYTES: usize = 3 << 20;
 
 type Copying = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
@@ -22,7 +22,7 @@ type Copying = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
 #[derive(Default)]
 pub(super) struct SendBacklog {
     copies: VecDeque<Bytes>,
-    /// The copy of the first slice in hyper's queue, which another thread makes.
+    /// The pending copy of the first slice in hyper's write queue, which runs on another thread.
     copying: Option<Copying>,
 }
 
@@ -35,8 +35,8 @@ impl SendBacklog {
         self.copies.iter().map(Bytes::len).sum::<usize>() < MAX_BYTES
     }
 
-    /// Copies the first of the slices, and returns the number of bytes taken. After `Pending`, it has to be called again with the same
-    /// first bytes.
+    /// Copies bytes from the first non-empty slice into the backlog, and returns how many. After `Pending`, the caller must retry with the
+    /// same leading bytes.
     pub(super) fn poll_take(
         &mut self,
         cx: &mut Context<'_>,
@@ -66,7 +66,7 @@ impl SendBacklog {
         self.copies.front().cloned()
     }
 
-    /// Notes that this many bytes of [`Self::front`] were sent.
+    /// Records that this many bytes of [`Self::front`] were sent.
     pub(super) fn advance(&mut self, sent: usize) {
         if let Some(front) = self.copies.front_mut() {
             front.advance(sent);

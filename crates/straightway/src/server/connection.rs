@@ -18,12 +18,13 @@ use crate::http::exchange::{Exchange, Phase};
 use crate::http::request_body::RequestBody;
 use crate::http::{route, tunnel};
 
-/// Largest read and write buffer of a connection in bytes. Bounds the memory that one client can bind; a body on its way
-/// in is read in pieces of this size.
+/// Maximum size of a connection's read and write buffers. It bounds the memory per client, and is also the chunk size for reading request
+/// bodies.
 const MAX_BUFFER_BYTES: usize = 128 * 1024;
 /// Largest request head in bytes; a longer one is answered with 431. Room for a key of 2 KiB, percent-encoded.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
-/// Most connections of a network thread that keep their buffers between requests. The others pass buffers on through the allocator.
+/// Maximum number of connections per network thread that keep their buffers between requests. The others free their buffers after each
+/// response.
 const MAX_BUSY_CONNECTIONS: usize = 512;
 
 /// The settings of hyper for data connections.
@@ -43,8 +44,8 @@ pub(super) fn builder() -> Builder {
     builder
 }
 
-/// Answers requests until the client or a time limit ends the connection, or the node drains. A new or
-/// [parked](Exchange::is_to_be_parked) connection is only its socket.
+/// Serves requests until the client disconnects, a timeout expires or the node shuts down. A new or [idle](Exchange::is_to_be_parked)
+/// connection holds only its socket, and no buffers.
 pub(super) async fn serve<T: Transport>(
     pool: &Arc<WorkerConnections>,
     transport: T,
@@ -75,11 +76,12 @@ enum End {
     Cut,
     Closed,
     Parked,
-    /// The client knows that the node speaks HTTP/2 (RFC 9113 §3.3).
+    /// The client began HTTP/2 with prior knowledge (RFC 9113 §3.3).
     Http2,
 }
 
-/// Answers requests, and returns the socket if the connection is parked. `None`: it has ended.
+/// Serves requests until the connection goes idle, then frees hyper's buffers and returns the socket. Returns `None` if the connection has
+/// ended.
 async fn answer<T: Transport>(
     pool: &Arc<WorkerConnections>,
     socket: ClientSocket<T>,

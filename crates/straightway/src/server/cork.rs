@@ -12,7 +12,8 @@ const LONG_BYTES: u64 = 1 << 20;
 pub(super) struct Cork(bool);
 
 impl Cork {
-    /// Corks for the stored bytes of a long body. Other bytes may be the last ones for a while, so they leave at once.
+    /// Sets `TCP_CORK` before sending cached bytes of a large body, and clears it otherwise. Other bytes must not be held back, because
+    /// more may not follow soon.
     pub(super) fn before_send(&mut self, tcp: &TcpStream, is_stored: bool, body_len: u64) {
         self.set(tcp, is_stored && body_len >= LONG_BYTES);
     }

@@ -17,9 +17,9 @@ pub(crate) struct SignalHandlers {
 /// The action that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SignalAction {
-    /// To stop. The name is that of the signal.
+    /// Stop the node. Holds the signal's name.
     Stop(&'static str),
-    /// To read the settings again.
+    /// Reload the settings.
     Reload,
 }
 

@@ -32,19 +32,21 @@ use crate::http::exchange::{Exchange, Phase};
 use crate::http::request_body::RequestBody;
 use crate::http::route;
 
-/// Requests on one connection at a time. With the size of send buffers, it bounds the memory that a client can bind by not reading.
-/// Not fewer, because clients send as many before they have read the limit, and the others would be refused.
+/// Maximum number of concurrent streams per connection. With the send buffer size, it bounds the memory held for a client that stops
+/// reading. It cannot be lower, because clients open up to 100 streams before they learn the limit.
 const MAX_STREAMS: u32 = 100;
-/// Bytes of a request body that a client may send ahead. An upload moves at most this much in each round trip.
+/// The flow-control window for each request body. An upload transfers at most this much per round trip.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
-/// Bytes that a client may send ahead on all streams together. Each has its full share, so that stalled uploads cannot block another one
-/// (RFC 9113 §5.2).
+/// The connection-level flow-control window. It is the sum of all stream windows, so that stalled uploads cannot block other streams (RFC
+/// 9113 §5.2).
 const CONNECTION_WINDOW_BYTES: u32 = MAX_STREAMS * STREAM_WINDOW_BYTES;
-/// Memory for keeping track of small DATA frames. A client that needs more is disconnected. h2 would allow half the window.
+/// The per-connection memory budget for tracking small DATA frames. A client that exceeds it is disconnected. h2's default is half the
+/// flow-control window.
 const SMALL_FRAMES_BYTES: usize = 512 * 1024;
-/// Bytes of one response that wait for the client, beside one piece of its body.
+/// The send buffer size per stream. One more body chunk may be queued on top of it.
 const SEND_BUFFER_BYTES: usize = 16 * 1024;
-/// Pieces of a stalled response that are taken ahead, so that its body can give up a revoked object.
+/// Maximum number of body chunks buffered for a stalled client. Polling the body ahead lets it release an object whose space the cache is
+/// reclaiming.
 const MAX_FRAMES_AHEAD: usize = 8;
 /// Largest request head in bytes, as for HTTP/1.1.
 const MAX_HEAD_BYTES: u32 = 16 * 1024;
@@ -56,7 +58,7 @@ struct Connection {
     open: AtomicUsize,
 }
 
-/// An open stream, with its place in the table of the network thread.
+/// An open HTTP/2 stream, registered in its network thread's connection table.
 struct Stream {
     connection: Arc<Connection>,
     exchange: Arc<Exchange>,
@@ -74,7 +76,7 @@ impl Stream {
         Self { connection: connection.clone(), exchange, _registration: registration }
     }
 
-    /// Answers the request in a task of its own, which ends early if the stream is cut.
+    /// Spawns a task that handles the request. The task ends early if the stream is aborted, for example by a timeout.
     fn spawn(self, request: Request<RecvStream>, reply: SendResponse<Piece>, unsent: Unsent) {
         tokio::spawn(async move {
             // Moves all of `self` into the task.
@@ -240,7 +242,7 @@ async fn answer(
     Ok(())
 }
 
-/// Sends a body at the client's pace, and tells the stream's record what the client takes.
+/// Sends `body` as fast as flow control allows, and reports the progress to `exchange`.
 async fn send_body(
     exchange: &Exchange,
     mut body: Body,
@@ -314,7 +316,8 @@ fn state_length_once(headers: &mut HeaderMap) {
     headers.extend(merged.map(|length| (CONTENT_LENGTH, length)));
 }
 
-/// Writes the target, the host and the cookies as a request of HTTP/1.1 has them (RFC 9113 §8.2.3, §8.3.1).
+/// Rewrites an HTTP/2 request into HTTP/1.1 form: moves the authority into `Host`, and joins the `Cookie` headers (RFC 9113 §8.2.3,
+/// §8.3.1).
 fn as_in_http1<B>(request: &mut Request<B>) {
     if let Some(path) = request.uri().path_and_query().cloned() {
         let host = request.uri().authority().map(|host| HeaderValue::from_str(host.as_str()));
@@ -335,8 +338,8 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Counts, by its clones, the responses of a connection that are not written completely. h2 keeps the last pieces of a body after
-/// the task of its stream has ended.
+/// A reference count that shows whether a connection still has unwritten response data. Each body chunk holds a clone, because h2 may keep
+/// chunks queued after the stream's task has ended.
 #[derive(Clone, Default)]
 struct Unsent(Arc<()>);
 

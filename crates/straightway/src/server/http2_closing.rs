@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
-/// The time between two checks of a connection.
+/// The interval for checking whether a connection can be closed after GOAWAY.
 const PERIOD: Duration = Duration::from_millis(500);
 /// How long a connection stays open for requests that the client sent before it read the GOAWAY.
 const GRACE: Duration = Duration::from_secs(1);
@@ -25,7 +25,8 @@ impl GoawayTimer {
         Self { checks, unused: Duration::ZERO }
     }
 
-    /// How long no stream has been open, if a check is due and the time of grace is over.
+    /// Returns how long the connection has had no open streams. Returns `None` between timer ticks, and while that time is less than
+    /// [`GRACE`].
     pub(super) fn poll_unused(&mut self, cx: &mut Context<'_>, is_used: bool) -> Option<Duration> {
         let mut is_due = false;
         while self.checks.poll_tick(cx).is_ready() {

@@ -13,15 +13,15 @@ use straightway_buffer::{Reason, count_copied};
 
 use super::transport::COPY_STEP_BYTES;
 
-/// Most bytes that are gathered: two pieces of a body with the headers of their frames, rounded up to whole TLS records.
+/// The capacity of the write buffer: two body chunks plus their frame headers, rounded up to whole TLS records.
 const MAX_BYTES: usize = 144 * 1024;
 
 thread_local! {
-    /// The buffer for the next connection that writes. A connection keeps one only while its client is behind.
+    /// A write buffer that this thread's connections reuse. A connection holds on to a buffer only while it has unsent data.
     static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// A socket, and the frames that it has not taken yet.
+/// A socket with a buffer that batches HTTP/2 frames into larger writes.
 pub(super) struct GatheringSocket<S> {
     pub(super) socket: S,
     frames: Vec<u8>,
@@ -79,7 +79,7 @@ impl<S: Write + Unpin> GatheringSocket<S> {
     }
 }
 
-/// The handle that h2 gets. Only the connection's task takes the lock.
+/// The I/O handle given to h2. The lock is uncontended, because only the connection's task takes it.
 pub(super) struct Http2Socket<'a, S>(pub(super) &'a Mutex<GatheringSocket<S>>);
 
 impl<S: Read + Unpin> Read for Http2Socket<'_, S> {

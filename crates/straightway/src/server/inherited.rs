@@ -6,7 +6,7 @@ use std::net::TcpListener;
 
 use listenfd::ListenFd;
 
-/// Most sockets that are taken.
+/// Maximum number of sockets inherited from the service manager.
 const MAX_SOCKETS: usize = 64;
 
 /// The sockets, by their names (`FileDescriptorName=` of a systemd socket unit).
@@ -21,7 +21,7 @@ pub(crate) struct InheritedSockets {
 }
 
 impl InheritedSockets {
-    /// Takes the sockets that the environment names. To be called before there are threads, because it changes the environment.
+    /// Takes the sockets passed through `LISTEN_FDS`. Call this before spawning threads, because it modifies the environment.
     pub(crate) fn take() -> io::Result<Self> {
         let names = std::env::var("LISTEN_FDNAMES").unwrap_or_default();
         let mut names = names.split(':');

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use super::worker::{AcceptedConnection, StopCommand};
 use crate::state::NodeState;
 
-/// Connections that the kernel keeps until they are accepted.
+/// The listen backlog: the maximum number of connections that the kernel queues for `accept`.
 const BACKLOG: u32 = 4096;
 /// How long accepting pauses when the system has no file descriptors or memory left.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -44,7 +44,8 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Accepts connections and hands them out in turn, until the node stops. The listener closes when this returns.
+/// Accepts connections and distributes them round-robin to the network threads, until the node stops. The listener closes when this
+/// returns.
 pub(super) async fn accept(
     listener: DataListener,
     workers: Arc<[mpsc::Sender<AcceptedConnection>]>,
@@ -71,8 +72,8 @@ pub(super) async fn accept(
     }
 }
 
-/// The next connection, once the limit allows another one. At the limit it waits here: a listener that no client comes to must not hold
-/// the place of a connection that another listener could accept.
+/// Accepts a connection, then waits for a permit under the connection limit. The permit is acquired second, so that an idle listener does
+/// not hold a permit that another listener could use.
 async fn next(listener: &DataListener, node: &NodeState) -> io::Result<AcceptedConnection> {
     let (stream, _) = listener.socket.accept().await?;
     let permit = node.slots.free().await.ok_or(io::ErrorKind::Interrupted)?;
@@ -84,7 +85,8 @@ async fn next(listener: &DataListener, node: &NodeState) -> io::Result<AcceptedC
     })
 }
 
-/// Gives the connection to the thread whose turn it is, or the next one with room; waits when all are behind. Returns the next turn.
+/// Queues the connection for the worker at index `turn`, or for the next worker with room. Waits if all queues are full. Returns the `turn`
+/// for the next call.
 async fn hand_out(
     workers: &[mpsc::Sender<AcceptedConnection>],
     turn: usize,

@@ -33,12 +33,12 @@ use self::listen::DataListener;
 use self::worker::{AcceptedConnection, NetworkThread, StopCommand};
 use crate::state::NodeState;
 
-/// The running data side of a node.
+/// The running server for client traffic: the accept loops and the network threads.
 #[derive(Debug)]
 pub(crate) struct DataServer {
     node: Arc<NodeState>,
     stop: watch::Sender<StopCommand>,
-    /// The acceptors and the sweep of deliveries, which end when the node begins to drain.
+    /// The accept loops, and the task that monitors closed connections with undelivered data. They all end when shutdown begins.
     tasks: JoinSet<()>,
     workers: Vec<NetworkThread>,
 }
@@ -65,12 +65,12 @@ impl DataServer {
         Ok(Self { node: node.clone(), stop, tasks, workers })
     }
 
-    /// The clock of each network thread. A thread whose clock stands still does not answer.
+    /// Returns each network thread's clock, for the watchdog. A clock that has not advanced between two calls indicates a hung thread.
     pub(crate) fn pulse(&self) -> Vec<u64> {
         self.workers.iter().map(NetworkThread::clock_ms).collect()
     }
 
-    /// Stops accepting, lets running requests finish within the drain limit, then ends what is left.
+    /// Stops accepting, waits up to the drain timeout for running requests, then closes the remaining connections.
     pub(crate) async fn stop(mut self, reuse_grace: Duration) {
         self.node.start_draining(reuse_grace);
         let _ = self.stop.send(StopCommand::Drain);

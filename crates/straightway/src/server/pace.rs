@@ -11,15 +11,15 @@ use tokio::time::{Instant, Sleep};
 
 use crate::http::exchange::Exchange;
 
-/// Most slices that are sent together.
+/// Maximum number of slices in one rate-limited vectored write.
 pub(super) const SLICES: usize = 8;
-/// Least and most bytes that are sent at a time. Between them it is an eighth of what is allowed in a second.
+/// The lower bound for the size of a rate-limited write, which is `(bytes_per_second / 8).clamp(MIN_BYTES, MAX_BYTES)`.
 const MIN_BYTES: u64 = 16 * 1024;
 const MAX_BYTES: u64 = 256 * 1024;
 
 /// The pacing state of one connection.
 pub(super) struct BandwidthPacer {
-    /// Bytes that may be sent at a time.
+    /// Maximum number of bytes per write.
     at_once: usize,
     waiting: Option<Pin<Box<Sleep>>>,
 }

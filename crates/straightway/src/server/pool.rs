@@ -20,7 +20,7 @@ pub(super) struct WorkerConnections {
     pub(super) http: Builder,
     pub(super) clock_ms: Arc<AtomicU64>,
     pub(super) open: Mutex<HashMap<u64, Arc<Exchange>>>,
-    /// The number of connections that began as HTTP/1 and are not parked.
+    /// The number of connections that began as HTTP/1 and currently hold buffers. Idle (parked) connections hold none.
     pub(super) unparked: AtomicUsize,
     next_id: AtomicU64,
     emptied: tokio::sync::Notify,
@@ -72,7 +72,8 @@ impl WorkerConnections {
     }
 }
 
-/// The place of a connection or HTTP/2 stream in its worker's table; leaves it, and gives the permit back, when it is dropped.
+/// A guard that keeps a connection or HTTP/2 stream in its worker's table. Dropping it removes the entry and releases the connection
+/// permit.
 pub(super) struct ConnectionRegistration {
     pub(super) pool: Arc<WorkerConnections>,
     id: u64,

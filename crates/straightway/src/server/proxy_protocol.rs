@@ -11,14 +11,16 @@ use tokio::net::TcpStream;
 
 use crate::http::exchange::Exchange;
 
-/// Longest header of version 1, line break included.
+/// Maximum length of a PROXY protocol v1 header, including the line break.
 const MAX_LINE_BYTES: usize = 107;
-/// Longest header of version 2 that is taken. Behind the addresses it holds what the node skips, such as names of TLS.
+/// Maximum payload length of a PROXY protocol v2 header. The addresses may be followed by extensions, such as TLS details, which the node
+/// skips.
 const MAX_BINARY_BYTES: usize = 4096;
-/// Bytes of version 2 before the addresses. The shortest header of version 1 has one less.
+/// The length of the fixed part of a PROXY protocol v2 header, before the addresses. The shortest v1 header is one byte shorter.
 const BINARY_HEAD_BYTES: usize = 16;
 
-/// Reads the header, if the peer is one that sends it, and notes the client. `None`: the connection ends here.
+/// Reads the PROXY header if the peer is configured to send one, and records the client address. Returns `None`, closing the connection, if
+/// that header is missing or invalid.
 pub(super) async fn admit(stream: TcpStream, exchange: &Exchange) -> Option<TcpStream> {
     if !is_expected(&stream, exchange) {
         return Some(stream);
@@ -60,7 +62,8 @@ async fn read_from(mut stream: TcpStream, exchange: &Exchange) -> Option<TcpStre
     None
 }
 
-/// Reads a header and no byte behind it. `None`: the load balancer speaks for itself, or does not know the client.
+/// Reads exactly the PROXY header, and returns the client address. Returns `None` for the load balancer's own connections, or if the client
+/// is unknown.
 async fn read(stream: &mut TcpStream) -> io::Result<Option<SocketAddr>> {
     let mut header = vec![0; v2::PROTOCOL_PREFIX.len()];
     stream.read_exact(&mut header).await?;
@@ -79,7 +82,7 @@ async fn read(stream: &mut TcpStream) -> io::Result<Option<SocketAddr>> {
     client(&header)
 }
 
-/// Reads up to the end of the line. Bytes behind it stay with the system, for the next reader.
+/// Appends the rest of the current line to `line`. Later bytes stay in the socket's receive buffer.
 async fn read_line(stream: &TcpStream, line: &mut Vec<u8>) -> io::Result<()> {
     let mut seen = [0; MAX_LINE_BYTES];
     while line.len() < MAX_LINE_BYTES {
@@ -109,7 +112,7 @@ async fn read_line(stream: &TcpStream, line: &mut Vec<u8>) -> io::Result<()> {
     Err(malformed("its first line is too long"))
 }
 
-/// The client that a whole header names.
+/// Parses a complete PROXY header and returns the client address, if it has one.
 fn client(header: &[u8]) -> io::Result<Option<SocketAddr>> {
     match HeaderResult::parse(header) {
         HeaderResult::V1(Ok(header)) => Ok(match header.addresses {

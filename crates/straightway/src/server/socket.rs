@@ -41,16 +41,16 @@ use crate::counters::{CutReason, bump};
 use crate::deliveries::set_reset_on_close;
 use crate::http::exchange::{DiskRead, Exchange, Phase};
 
-/// The longest slice that is a head or a part's framing. A longer one outside the mapping, in a body that was handed over
-/// mapped, has been copied.
+/// Slices up to this length are assumed to be response heads or multipart framing. Longer slices are body data, and are checked for
+/// unintended copying.
 const LONGEST_FRAMING_BYTES: usize = 16 * 1024;
-/// A slice of more bytes than this comes from the cache or from a fast origin, so the next one follows at once.
+/// A slice longer than this comes from the cache or a fast origin, so more data can be expected to follow immediately.
 const BULK_BYTES: usize = 256 * 1024;
-/// This many bytes fit a client's receive buffer, so they arrive even if it reads slowly. A running node closes a connection that has sent
-/// no more without asking the kernel about its queue.
+/// A connection that has sent no more than this is closed without checking for undelivered data, except during shutdown. This much fits
+/// into a client's receive buffer, so it arrives even if the client reads slowly.
 const SHORT_CONNECTION_BYTES: u64 = 64 * 1024;
 
-/// Where the long slices of a write lie.
+/// Describes where the body data in a vectored write comes from.
 #[derive(Default)]
 struct LongSlices {
     /// Whether some slices belong to a stored body, so that more follow at once.
@@ -62,13 +62,13 @@ struct LongSlices {
 pub(crate) struct ClientSocket<T: Transport> {
     io: TokioIo<T>,
     exchange: Arc<Exchange>,
-    /// The next part, which was not in memory: another thread reads and sends it.
+    /// A pending disk read of the next body chunk. Another thread reads the chunk and sends it.
     reading: Option<DiskRead>,
     /// The limit on the client's bandwidth, if there is one.
     pace: Option<BandwidthPacer>,
     /// Bytes that were taken from hyper and not sent yet, if there are any.
     backlog: Option<Box<SendBacklog>>,
-    /// Bytes that were received and given back. They are read before any others.
+    /// Received bytes that were pushed back by [`Self::unread`]. The next read returns them first.
     early: Bytes,
     ack: AckState,
     cork: Cork,
@@ -76,7 +76,7 @@ pub(crate) struct ClientSocket<T: Transport> {
     unconfirmed_bytes: u64,
     /// Whether the kernel resets the connection when it is closed, even by the end of the process.
     resets_on_close: bool,
-    /// Whether the connection speaks HTTP/2, which reads all the time.
+    /// Whether the connection uses HTTP/2, where a blocked read is normal and does not indicate an incomplete request.
     pub(super) is_http2: bool,
 }
 
@@ -114,7 +114,7 @@ impl<T: Transport> ClientSocket<T> {
         }
     }
 
-    /// Takes back bytes that a reader has not used.
+    /// Pushes unconsumed `bytes` back, so that the next read returns them.
     pub(super) fn unread(&mut self, bytes: &[u8]) {
         // A copy, because a slice would keep all of the reader's buffer.
         self.early = [bytes, &self.early].concat().into();
@@ -130,8 +130,8 @@ impl<T: Transport> ClientSocket<T> {
         }
     }
 
-    /// Whether the kernel's send queue is empty, except for a few KiB. A socket with the smallest send buffer is writable only then.
-    /// This switches off the automatic sizing of the buffer, so it is for connections that are about to close.
+    /// Whether the kernel's send queue holds no more than a few KiB. The check briefly shrinks the send buffer to its minimum and tests for
+    /// writability. That disables buffer autotuning, so use it only just before closing.
     pub(super) fn has_delivered(&self) -> bool {
         let tcp = self.io.inner().tcp();
         let Ok(size) = sockopt::socket_send_buffer_size(tcp) else { return true };
@@ -152,8 +152,10 @@ impl<T: Transport> ClientSocket<T> {
         !transport.has_unsent() && unacknowledged_bytes(transport.tcp().as_fd()) == 0
     }
 
-    /// Whether the client of a silent request is gone. If it has closed its half before the head, it is sent an interim response, which
-    /// a closed socket answers with a reset. A body has no place for that, so there the closed half counts.
+    /// Whether the client has disconnected while waiting for the origin.
+    ///
+    /// A half-close alone is ambiguous. Before the response head, the node probes with `102 Processing`, to which a closed socket replies
+    /// with a reset. During the body no probe is possible, so a half-close counts as a disconnect.
     #[cold]
     fn has_client_left(&self) -> bool {
         let tcp = self.io.inner().tcp();
@@ -238,8 +240,8 @@ impl<T: Transport> ClientSocket<T> {
         Poll::Ready(Ok(()))
     }
 
-    /// Takes slices into the backlog while the cache needs their space, and otherwise sends the backlog. `None`: it is empty, so the
-    /// slices are next.
+    /// Copies from `slices` into the backlog while the cache needs their space, and returns the number of bytes copied. Otherwise flushes
+    /// the backlog and returns `None`, and the caller sends `slices` itself.
     #[cold]
     fn poll_take(
         &mut self,
@@ -257,7 +259,8 @@ impl<T: Transport> ClientSocket<T> {
         self.poll_backlog(cx).map_ok(|()| None)
     }
 
-    /// Counts body bytes that hyper copied, and refuses mapped ones where they would be read by encryption.
+    /// Classifies the body slices of a write, and counts the bytes that hyper copied unexpectedly. Fails for a memory-mapped slice on a TLS
+    /// connection, because encryption would read it in user space.
     fn inspect(&self, slices: &[IoSlice<'_>]) -> io::Result<LongSlices> {
         let mut found = LongSlices::default();
         let counters = self.exchange.counters();
@@ -280,7 +283,8 @@ impl<T: Transport> ClientSocket<T> {
     }
 }
 
-/// Has [`TcpStream::poll_write_ready`] wait if the socket is full, although tokio has not seen it refuse any bytes.
+/// Clears tokio's write readiness if the send buffer is full, so that [`TcpStream::poll_write_ready`] waits. Needed when the socket filled
+/// up without tokio seeing `WouldBlock`.
 fn wait_if_full(tcp: &TcpStream) {
     let full = tcp.try_io(Interest::WRITABLE, || {
         let mut socket = [PollFd::new(tcp, PollFlags::OUT)];
@@ -408,8 +412,8 @@ impl<T: Transport> Write for ClientSocket<T> {
         Poll::Ready(Ok(()))
     }
 
-    /// Says that nothing more will come. Where a body was refused half way, takes in and drops what the client still
-    /// sends: closing at once would reset the connection, and the client might lose the answer (RFC 9112 §9.6).
+    /// Shuts down the write half. If the request body was not fully read, then reads and discards the rest, because closing at once would
+    /// reset the connection and the client might lose the response (RFC 9112 §9.6).
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.exchange.phase() != Phase::Lingering {

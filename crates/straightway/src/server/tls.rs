@@ -70,12 +70,12 @@ pub(crate) struct RenewableCertificate {
     files: Mutex<Files>,
 }
 
-/// The files of a certificate, and how they were when they were last read.
+/// The paths of the certificate and key files, with their digests as of the last read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Files {
     paths: TlsPaths,
-    /// Digests of the certificate file and the key file, `None` if unreadable. A time and a length would not show that a file has become
-    /// readable, or was copied with its time.
+    /// The digests of the certificate file and the key file, each `None` if unreadable. Comparing mtime and size instead would miss a
+    /// permission fix, or a copy that preserves the mtime.
     seen: [Option<[u8; 32]>; 2],
 }
 
@@ -107,7 +107,7 @@ impl RenewableCertificate {
         Arc::new(Self { current: ServedCertificate::new(key), files: Mutex::new(files) })
     }
 
-    /// A handle that follows renewals.
+    /// Returns a handle that always refers to the current certificate, even after it is replaced.
     pub(crate) fn served(&self) -> ServedCertificate {
         self.current.clone()
     }
@@ -124,7 +124,7 @@ impl RenewableCertificate {
         LoadedCertificate::read(&paths).map(|renewed| self.replace(renewed))
     }
 
-    /// Reads the files again if they have changed. `None`: they have not.
+    /// Reloads the certificate if its files have changed. Returns `None` if they are unchanged.
     pub(crate) fn follow(&self) -> Option<Result<(), TlsError>> {
         let known = self.files.lock().clone();
         let files = Files::of(&known.paths);
@@ -137,7 +137,7 @@ impl RenewableCertificate {
         Some(read.map(|key| self.current.store(Arc::new(key))))
     }
 
-    /// An acceptor of connections with this certificate. It offers HTTP/2 unless they are to be `http1_only`.
+    /// Builds a TLS acceptor that serves this certificate. It offers HTTP/2 unless `http1_only` is set.
     pub(crate) fn acceptor(self: &Arc<Self>, http1_only: bool) -> Result<TlsAcceptor, TlsError> {
         let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()

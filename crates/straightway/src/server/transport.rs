@@ -10,14 +10,14 @@ use tokio_rustls::server::TlsStream;
 /// glibc makes longer copies with `rep movsb`. On AMD processors that is 20 times slower if the target lies a few bytes behind the source,
 /// modulo 4096, as it does when an aligned buffer is copied behind a short header. Short copies are fast at all addresses.
 pub(super) const COPY_STEP_BYTES: usize = 2048;
-/// Most steps that are encrypted for one system call. They have room for all that hyper queues of a body.
+/// Maximum number of chunks of [`COPY_STEP_BYTES`] encrypted per system call. Enough for all the body data that hyper queues.
 const MAX_STEPS: usize = 80;
-/// Most bytes that are encrypted at a time, and so most bytes that wait in the TLS layer for a slow client.
+/// Maximum number of bytes encrypted at a time. This also bounds the TLS send buffer for a slow client.
 pub(super) const MAX_ENCRYPTED_BYTES: usize = MAX_STEPS * COPY_STEP_BYTES;
 
 /// The underlying stream of a [`ClientSocket`](super::socket::ClientSocket).
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin {
-    /// The bare socket, where bytes reach the wire as they are; `None` where they are encrypted on the way.
+    /// Returns the TCP socket for direct writes, or `None` if the connection uses TLS.
     fn bare(&self) -> Option<&TcpStream>;
 
     /// The socket underneath.
@@ -26,7 +26,7 @@ pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin {
     /// Whether TLS records wait for room in the socket.
     fn has_unsent(&self) -> bool;
 
-    /// Whether a read has a result even if the socket is empty.
+    /// Whether the TLS layer has buffered input, so that a read can complete without new data from the socket.
     fn has_unread(&self) -> bool;
 }
 
@@ -67,7 +67,8 @@ impl Transport for Box<TlsStream<TcpStream>> {
     }
 }
 
-/// Calls `write` with the beginning of the slices, cut into steps of [`COPY_STEP_BYTES`]. rustls copies each slice on its own.
+/// Splits `slices` into chunks of at most [`COPY_STEP_BYTES`], and passes the first [`MAX_STEPS`] chunks to `write`. rustls copies each
+/// slice separately, so this keeps its copies short.
 pub(super) fn in_steps<R>(slices: &[IoSlice<'_>], write: impl FnOnce(&[IoSlice<'_>]) -> R) -> R {
     if slices.len() <= MAX_STEPS && slices.iter().all(|slice| slice.len() <= COPY_STEP_BYTES) {
         return write(slices);

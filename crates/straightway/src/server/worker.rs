@@ -20,7 +20,7 @@ use crate::counters::bump;
 use crate::http::exchange::Exchange;
 use crate::state::NodeState;
 
-/// Accepted connections that wait for a network thread to take them.
+/// The capacity of each network thread's queue of accepted connections.
 const QUEUED_CONNECTIONS: usize = 64;
 
 /// A connection handed from the acceptor to a network thread. The permit counts it against the limit while it lives.
@@ -74,7 +74,7 @@ impl NetworkThread {
         Ok(Self { queue, clock_ms, done: Some(done), thread: Some(thread) })
     }
 
-    /// Milliseconds since the start of the thread's event loop, as it last noted them.
+    /// The thread's coarse clock: milliseconds since its event loop started, as of the last periodic update.
     pub(super) fn clock_ms(&self) -> u64 {
         self.clock_ms.load(Ordering::Relaxed)
     }
@@ -93,7 +93,7 @@ impl NetworkThread {
 /// The command to the network threads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopCommand {
-    /// Go on.
+    /// Keep running.
     No,
     /// Finish what is running, then end.
     Drain,
@@ -146,7 +146,7 @@ async fn run(
     sweep.abort();
 }
 
-/// Advances the worker's clock and checks every connection, several times within the shortest time limit.
+/// Periodically updates the worker's clock and checks every connection for timeouts. Runs several times within the shortest timeout.
 async fn sweep(pool: Arc<WorkerConnections>) {
     let started = Instant::now();
     loop {

@@ -38,7 +38,8 @@ impl NodeAddresses {
     }
 }
 
-/// Identifies a file, also after an editor has replaced it. Its path is not enough, because a container may have the same one.
+/// Returns a stable ID for a configuration file: a hash of its path and its directory's device and inode. The ID survives an editor
+/// replacing the file, and differs for the same path in another container.
 pub(crate) fn config_id(file: &Path) -> Option<String> {
     let real = file.canonicalize().ok()?;
     let folder = real.parent()?.metadata().ok()?;

@@ -11,25 +11,26 @@ use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::probe::InventoryError;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// Most versions that a row names.
+/// Maximum number of version labels shown in a catalogue row.
 const MAX_LABELS: usize = 3;
 const COMMIT_DIGITS: usize = 40;
-/// A kind with fewer versions is listed anew for each request.
+/// The catalogue rows of an artifact type are cached only if it has at least this many versions. Smaller listings are rebuilt for each
+/// request.
 const MIN_SHARED_VERSIONS: usize = 2000;
-/// Longest time for which rows are shared. Pulls and evictions do not change the ledger, so they show only afterwards.
+/// Maximum time for which catalogue rows are cached. Pulls and evictions do not invalidate the rows, so they can take this long to appear.
 const SHARED_FOR: Duration = Duration::from_mins(1);
 
-/// The rows of each large kind, with the number of the ledger's last change before they were made.
+/// The cached catalogue rows for each artifact type, with the ledger's change number when they were built. A newer change invalidates them.
 type RowsByKind = HashMap<&'static str, (u64, Arc<[NameRow]>)>;
 
-/// The rows that the visitors of a node share.
+/// A cache of artifact catalogue rows, shared by all requests.
 #[derive(Debug, Default)]
 pub(crate) struct SharedRows(Arc<Mutex<RowsByKind>>);
 
-/// The right to list. One request has it at a time, so that the catalogue leaves a run of the inventory to commands.
+/// A lock guard for listing the artifact catalogue. Only one request lists at a time, so that CLI commands can still scan the inventory.
 pub(crate) struct ListingTurn(OwnedMutexGuard<RowsByKind>);
 
-/// All versions of one name, at all mirrors.
+/// A catalogue row, which summarizes all versions of one artifact across all mirrors.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct NameRow {
     name: String,
@@ -43,20 +44,20 @@ pub(crate) struct NameRow {
     /// The stored bytes of all versions. A file that versions share counts once.
     pub(crate) stored_bytes: u64,
     pub(crate) last_pulled_ms: Option<u64>,
-    /// The name and the versioned name of each version, in lower case.
+    /// The lower-case search terms for each version: its name, and its name with the version.
     #[serde(skip)]
     spellings: Vec<(String, String)>,
 }
 
 impl SharedRows {
-    /// Waits until the earlier requests have finished listing, and returns the right to list.
+    /// Waits for earlier listings to finish, and acquires the listing lock.
     pub(crate) async fn turn(&self) -> ListingTurn {
         ListingTurn(self.0.clone().lock_owned().await)
     }
 }
 
 impl ListingTurn {
-    /// The rows of a kind, in the order of their names.
+    /// Returns the catalogue rows for the artifact type `kind`, sorted by name. Uses cached rows if they are still valid.
     pub(crate) fn rows(
         &mut self,
         inventory: Inventory<'_>,
@@ -120,12 +121,12 @@ fn rows_of(
 }
 
 impl NameRow {
-    /// Whether a text in lower case finds one of the row's versions.
+    /// Whether `search`, which must be lower case, is part of a version's name or equals its full versioned name.
     pub(crate) fn is_found_by(&self, search: &str) -> bool {
         self.spellings.iter().any(|(name, versioned)| name.contains(search) || versioned == search)
     }
 
-    /// Adds a version to the row. `counted` has the keys of the files of the row's other versions.
+    /// Adds a version to the row. `counted` holds the file keys seen so far, so that a file shared between versions counts once.
     fn add(&mut self, artifact: &Artifact, kept: &KeptVersions, counted: &mut HashSet<String>) {
         let versioned = artifact.versioned_name().to_string().to_lowercase();
         self.spellings.push((artifact.name.to_string().to_lowercase(), versioned));
@@ -148,7 +149,8 @@ impl NameRow {
     }
 }
 
-/// The sort key of a version's label. The default tag ranks highest, and commits and digests lowest. The others go by their numbers.
+/// Returns the sort key for a version label. The default tag ranks highest, and commit hashes and digests lowest. Other labels compare by
+/// the numbers in them, so `v1.10` ranks above `v1.9`.
 fn rank(label: &str, default: Option<&str>) -> (bool, bool, Vec<u64>) {
     let digits = label.split(|char: char| !char.is_ascii_digit());
     let numbers = digits.filter_map(|digits| digits.parse().ok()).collect();

@@ -8,17 +8,18 @@ use arc_swap::ArcSwap;
 use crate::config::groups::RoutingSettings;
 use crate::config::settings::Network;
 
-/// The node's list of allowed clients (`allow_clients`). Each route has its own, or a copy of this one.
+/// The node-wide `allow_clients` list. A route without a list of its own gets a copy of this list.
 #[derive(Debug, Default)]
 pub(crate) struct ClientLists {
-    /// Whether there has been a list since the start. It stays set, because a reload may keep the former routes.
+    /// Whether any `allow_clients` list has been configured since startup. Never reset, because a reload may leave the old routes and their
+    /// lists active.
     is_used: AtomicBool,
     /// The networks of the allowed clients. An empty list allows all.
     of_node: ArcSwap<Vec<Network>>,
 }
 
 impl ClientLists {
-    /// Takes over the list of new settings. To be called before the routes of these settings take requests.
+    /// Installs the `allow_clients` list from `routing`. Call this before the routes in `routing` become active.
     pub(crate) fn replace(&self, routing: &RoutingSettings) {
         self.of_node.store(Arc::new(routing.allow_clients.clone()));
         let has_list = !routing.allow_clients.is_empty()
@@ -26,12 +27,12 @@ impl ClientLists {
         self.is_used.fetch_or(has_list, Ordering::SeqCst);
     }
 
-    /// Whether requests have to be compared with a list.
+    /// Whether client addresses must be checked against `allow_clients`.
     pub(crate) fn are_used(&self) -> bool {
         self.is_used.load(Ordering::Acquire)
     }
 
-    /// Whether a client may ask for the node's own objects.
+    /// Whether the node-wide list lets `client` access uploaded objects. An empty list allows every client.
     pub(crate) fn admit(&self, client: Option<IpAddr>) -> bool {
         let list = self.of_node.load();
         list.is_empty()

@@ -5,11 +5,11 @@ use straightway_proxy::route::PathPattern;
 use crate::config::groups::RoutingSettings;
 use crate::config::settings::Protocol;
 
-/// How requests for a node's own objects are answered, by the beginning of their keys.
+/// Maps key prefixes to the protocols (such as Bazel or `--web`) enabled for uploaded objects.
 #[derive(Debug)]
 pub(crate) struct ProtocolTable {
-    /// Key prefixes, each with an optional pattern for the rest of the key and with its protocols. The first prefix that fits counts. The
-    /// last one fits all keys.
+    /// Entries of (key prefix, optional pattern for the rest of the key, protocols). The first match wins, and the last entry matches every
+    /// key.
     manners: Vec<(String, Option<PathPattern>, EnabledProtocols)>,
 }
 

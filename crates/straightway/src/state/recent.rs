@@ -4,10 +4,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use straightway_cache::CacheStats;
 
-/// Trouble is recent until it has not happened for this long.
+/// A cache problem, such as an I/O error, is reported as recent until it has not recurred for this long.
 const RECENT: Duration = Duration::from_mins(15);
 
-/// How often each trouble has happened since it was last absent for [`RECENT`].
+/// Counts of recent cache problems. Each count resets once its problem has not occurred for [`RECENT`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct TroubleCounts {
     pub(crate) io_errors: u64,
@@ -15,14 +15,14 @@ pub(crate) struct TroubleCounts {
     pub(crate) index_evictions: u64,
 }
 
-/// Tracks when the cache's counters of trouble grow. It sees them only in calls of [`Self::note`], which the history makes every few
-/// seconds.
+/// Tracks when the cache's error counters last increased. The counters are sampled by [`Self::note`], which the metrics history calls every
+/// few seconds.
 #[derive(Debug, Default)]
 pub(crate) struct RecentTroubles(Mutex<[Followed; 3]>);
 
 #[derive(Debug, Default)]
 struct Followed {
-    /// The counter's value when it had last stood still for [`RECENT`].
+    /// The baseline for the recent count: the counter's value when it was last unchanged for [`RECENT`].
     quiet: u64,
     latest: u64,
     /// The node's uptime when the counter last grew.
@@ -30,7 +30,7 @@ struct Followed {
 }
 
 impl RecentTroubles {
-    /// Notes the counters at this uptime, and returns their recent growth.
+    /// Records the counters at this uptime, and returns their recent growth.
     pub(crate) fn note(&self, cache: &CacheStats, uptime: Duration) -> TroubleCounts {
         let [io_errors, damaged, index_evictions] = &mut *self.0.lock();
         TroubleCounts {

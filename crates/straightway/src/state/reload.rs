@@ -12,20 +12,20 @@ use crate::auth::{GuardedAction, TokenChange, Tokens};
 use crate::config::groups::AccessSettings;
 use crate::config::sources::ConfigSources;
 
-/// Reloads that may wait for the one that is under way.
+/// Maximum number of reload requests queued behind the running reload.
 const WAITING: usize = 8;
 
-/// The result of a successful reload. The names are those of the configuration file.
+/// The result of a successful reload. Settings are named as in the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReloadReport {
     /// Settings that have changed since they were last read, and are in force now.
     pub(crate) changed: Vec<String>,
-    /// Settings that differ from those of the start and need a restart.
+    /// Changed settings that take effect only after a restart.
     pub(crate) needs_restart: Vec<String>,
     /// The tokens that were added or withdrawn.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) tokens: Vec<TokenChange>,
-    /// The files whose new content is in force.
+    /// The files whose changed content was applied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) files: Vec<String>,
     /// The warnings about the settings, as the log has them.
@@ -33,7 +33,7 @@ pub(crate) struct ReloadReport {
     pub(crate) warnings: Vec<String>,
 }
 
-/// Why the settings stay as they were.
+/// The reason why a reload failed. The previous settings stay active.
 #[derive(Debug, Error)]
 pub(crate) enum ReloadError {
     /// The new settings are not usable.
@@ -51,7 +51,8 @@ pub(crate) type ReloadOutcome = Result<ReloadReport, ReloadError>;
 #[derive(Debug)]
 pub(crate) struct ReloadHandle {
     sender: mpsc::Sender<oneshot::Sender<ReloadOutcome>>,
-    /// The sources of the settings. Locked while they are read, so that clients without a valid token occupy at most one thread.
+    /// The sources of the settings, read by [`Self::would_admit`]. The lock serializes those reads, so that unauthenticated clients can
+    /// occupy at most one thread.
     sources: Option<Arc<Mutex<ConfigSources>>>,
 }
 
@@ -64,7 +65,7 @@ impl ReloadHandle {
         (Self { sender, sources: sources.map(Mutex::new).map(Arc::new) }, requests)
     }
 
-    /// Whether a request has an admin token that a reload would put in force.
+    /// Whether the request's token is an admin token in the configuration on disk, which may not have been loaded yet.
     pub(crate) async fn would_admit(&self, headers: &HeaderMap) -> bool {
         let Some(sources) = self.sources.clone().filter(|_| headers.contains_key(AUTHORIZATION))
         else {
@@ -79,7 +80,7 @@ impl ReloadHandle {
         tokens.exist() && tokens.judge(headers, GuardedAction::Manage).is_ok()
     }
 
-    /// Has the settings read again, and waits until they are in force.
+    /// Requests a reload of the settings, and waits for the result.
     pub(crate) async fn ask(&self) -> ReloadOutcome {
         let (answer, answered) = oneshot::channel();
         self.sender.try_send(answer).map_err(|_| ReloadError::Busy)?;

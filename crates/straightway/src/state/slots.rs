@@ -47,7 +47,7 @@ impl ConnectionSlots {
     }
 }
 
-/// Limits a number of connections to between one and the most that the semaphore can count.
+/// Clamps a connection limit to `1..=u32::MAX`, the range that the semaphore supports.
 fn clamp(limit: usize) -> usize {
     limit.clamp(1, u32::MAX as usize)
 }

@@ -6,11 +6,11 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 
-/// Most jobs that fetch at a time. More would hardly end sooner, and would evict each other's files.
+/// Maximum number of warm jobs that download concurrently. More would hardly be faster, and would evict each other's files.
 const MAX_FETCHING: usize = 2;
-/// Most jobs that have not ended, with those that wait for their turn.
+/// Maximum number of unfinished warm jobs, including queued jobs.
 const MAX_RUNNING: usize = 16;
-/// Most jobs that are remembered, running or ended.
+/// Maximum number of jobs that are remembered, running or ended.
 const MAX_JOBS: usize = 64;
 
 /// One job, as `/api/warm` shows it.
@@ -50,7 +50,7 @@ impl Default for WarmJobs {
 }
 
 impl WarmJobs {
-    /// Adds a running job, in place of the oldest ended one if need be. `None`: too many are running.
+    /// Registers a new running job, dropping the oldest finished job if the list is full. Returns `None` if too many jobs are running.
     pub(crate) fn add(&self, names: Vec<String>) -> Option<Arc<Mutex<WarmJob>>> {
         let mut all = self.all.lock();
         let is_running = |job: &Arc<Mutex<WarmJob>>| job.lock().state == JobState::Running;

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 pub(crate) const CLOSED_HALF: PollFlags = PollFlags::HUP;
 
-/// The soft limit on open files that macOS accepts where it refuses an unlimited one. Its default is 256.
+/// The soft limit on open files to request if macOS rejects an unlimited value. The macOS default is only 256.
 const OPEN_MAX: u64 = 10_240;
 
 pub(crate) fn acknowledge_now(_: &TcpStream) -> io::Result<()> {

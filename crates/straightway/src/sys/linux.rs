@@ -7,7 +7,7 @@ use rustix::net::sockopt;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpStream;
 
-/// The event of a peer that has closed its half of a connection.
+/// The poll event that signals that the peer has shut down its write half.
 pub(crate) const CLOSED_HALF: PollFlags = PollFlags::RDHUP;
 
 /// Sends a delayed acknowledgement.
@@ -15,12 +15,12 @@ pub(crate) fn acknowledge_now(tcp: &TcpStream) -> io::Result<()> {
     tcp.set_quickack(true)
 }
 
-/// Sets whether the kernel holds short segments back.
+/// Sets `TCP_CORK`, which makes the kernel hold back partial segments.
 pub(crate) fn set_cork(tcp: &TcpStream, is_on: bool) -> io::Result<()> {
     Ok(sockopt::set_tcp_cork(tcp, is_on)?)
 }
 
-/// Limits the time for which the kernel retransmits. A longer time than it accepts becomes its maximum.
+/// Sets `TCP_USER_TIMEOUT`, which limits how long the kernel retransmits. Values above the kernel's maximum are clamped.
 pub(crate) fn set_user_timeout(tcp: &std::net::TcpStream, timeout: Duration) -> io::Result<()> {
     let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).cast_unsigned();
     Ok(sockopt::set_tcp_user_timeout(tcp, timeout_ms)?)

@@ -6,24 +6,27 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use straightway_proxy::bump;
 
-/// Up to this many requests a second, all are chosen.
+/// Every request is sampled as long as the thread handles at most this many requests per second.
 const EXACT_RATE: u64 = 64;
-/// The probability halves after this many samples in one period, so that a sudden load need not wait for the period's end.
+/// Each time this many requests are sampled within one period, the sampling probability is halved immediately. Normally it is adjusted only
+/// at the end of a period, which is too late for a traffic spike.
 const BURST: u64 = 256;
-/// The highest level of the sampler. The probability of being chosen is therefore at least one in 128.
+/// The maximum of `Sampler::level`. At least one request in `1 << MAX_LEVEL` (128) is sampled on average.
 const MAX_LEVEL: u32 = 7;
-/// Bodies below 2 to this power of bytes count as small. The probability of being chosen doubles with each doubling of the body, from 64
-/// KiB on. So all bodies from 4 MiB on are chosen.
+/// Bodies smaller than `1 << SMALL_BODY_BITS` bytes (64 KiB) get the base sampling probability. From there, it doubles with each doubling
+/// of the size, so bodies of 4 MiB or more are always sampled.
 const SMALL_BODY_BITS: u32 = 16;
-/// A miss is chosen 2 to this power times as often as a hit. It costs about eight hits, and misses are often a small share of the requests.
+/// A miss is `1 << MISS_LEVELS` (8) times as likely to be sampled as a hit. A miss costs about as much as eight hits, and misses are often
+/// rare.
 const MISS_LEVELS: u32 = 3;
 
 /// The sampler of one network thread. Only that thread writes it.
 #[derive(Debug, Default)]
 pub(super) struct Sampler {
-    /// A small hit is chosen once in `1 << level` times.
+    /// A cache hit with a small body is sampled with a probability of one in `1 << level`.
     level: AtomicU32,
-    /// The state of a linear congruential generator. A fixed stride would miss the URLs that clients ask for in a fixed order.
+    /// The state of a linear congruential random generator. Sampling every Nth request instead would miss URLs that clients request in a
+    /// fixed order.
     random: AtomicU64,
     /// Samples in this period.
     samples: AtomicU64,
@@ -32,7 +35,8 @@ pub(super) struct Sampler {
 }
 
 impl Sampler {
-    /// For how many requests this one counts. `None`: it is not chosen. `len` is that of the body, if it is known.
+    /// Decides whether to sample a request. Returns the number of requests that the sample represents, or `None` to skip it. `len` is the
+    /// body's length, if known.
     #[inline]
     pub(super) fn weight(&self, len: Option<u64>, is_miss: bool) -> Option<u64> {
         let mut level = self.level.load(Ordering::Relaxed);
@@ -52,7 +56,7 @@ impl Sampler {
         Some(1 << level)
     }
 
-    /// Sets the probability by the rate in the period that ends.
+    /// Ends the sampling period, and sets the next period's probability from the observed request rate.
     pub(super) fn end_period(&self, lasted_ms: u64) {
         let rate = self.requests.swap(0, Ordering::Relaxed) * 1000 / lasted_ms.max(1);
         let level = rate.div_ceil(EXACT_RATE).next_power_of_two().ilog2();

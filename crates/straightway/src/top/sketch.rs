@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-/// The number of steps in the window. The newest one is not complete.
+/// Number of time buckets in the sliding window. The newest bucket is still filling.
 pub(super) const STEPS: usize = 12;
-/// Most entries that each measure keeps when the table is full.
+/// When the full table is pruned, up to this many top entries are retained for each metric (requests, bytes and misses).
 pub(crate) const KEPT: usize = 100;
-/// Most entries in the table. The room beyond those that are kept makes pruning rare.
+/// Maximum number of entries in the table. Well above the `3 * KEPT` entries that can survive pruning, so that pruning is rare.
 const CAPACITY: usize = 450;
 
 /// The requests, sent bytes and misses of one URL.
@@ -21,11 +21,11 @@ pub(crate) struct UrlCounts {
     pub(crate) misses: u64,
 }
 
-/// Items of the type `T`, by their hashes.
+/// A bounded table of the most requested items in a sliding window (a Misra-Gries sketch), keyed by hash.
 #[derive(Debug)]
 pub(super) struct Sketch<T> {
     entries: BTreeMap<u64, Box<Entry<T>>>,
-    /// The index of the newest step in each entry's `steps`.
+    /// The index of the current time bucket in each entry's `steps` ring buffer.
     step: usize,
 }
 
@@ -61,7 +61,7 @@ impl<T> Default for Sketch<T> {
 }
 
 impl<T> Sketch<T> {
-    /// Adds to the counts of an item, which is made only if the table lacks it.
+    /// Adds `counts` to the entry for `hash`. Calls `item` only if the entry has to be created.
     pub(super) fn add(&mut self, hash: u64, counts: UrlCounts, item: impl FnOnce() -> T) {
         if let Some(entry) = self.entries.get_mut(&hash) {
             entry.steps[self.step] += counts;
@@ -81,7 +81,7 @@ impl<T> Sketch<T> {
         self.entries.get(&hash).map(|entry| &entry.item)
     }
 
-    /// Begins a new step, and forgets the oldest one.
+    /// Advances the sliding window by one time bucket, discarding the oldest bucket.
     pub(super) fn advance(&mut self) {
         self.step = (self.step + 1) % STEPS;
         self.entries.retain(|_, entry| {

@@ -6,8 +6,8 @@ pub use straightway_caching::etag::{Comparison, EntityTag, list};
 /// Bytes of the digest that go into a tag: 128 bits, as 32 hex digits.
 const TAG_DIGEST_BYTES: usize = 16;
 
-/// The tag of a stored object, quotes included: strong and made from the digest, or weak and made from time and length
-/// where the object was stored without a digest (a weak tag never lets two versions be put together).
+/// Returns a stored object's `ETag`, including the quotes. It is a strong tag derived from the digest. An object without a digest gets a
+/// weak tag from its store time and length, so that clients cannot combine ranges of different versions.
 pub fn of(meta: &ObjectMeta) -> String {
     meta.digest
         .as_ref()

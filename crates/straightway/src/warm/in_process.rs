@@ -17,14 +17,15 @@ use crate::http::problem::Problem;
 use crate::http::{proxied, warming};
 use crate::state::NodeState;
 
-/// Hands requests to the node's proxy. They skip the check of private paths, so the caller must have the right to read them all.
+/// A transport for warm jobs that calls the node's proxy directly. It bypasses the check of private paths, so the caller must be allowed to
+/// read all paths.
 ///
-/// It must be used on the first network thread, because the connections to origins live on the thread that opened them.
+/// Use it only on the first network thread, because origin connections belong to the thread that opened them.
 pub(crate) struct InProcess {
     pub(crate) node: Arc<NodeState>,
     /// The host by which clients reach the node, with its port.
     pub(crate) host: String,
-    /// A token of the node, which the other members of a cluster want for private paths.
+    /// The node token to send to other cluster members, which require it for private paths.
     pub(crate) token: Option<HeaderValue>,
     pub(crate) requester: Requester,
 }

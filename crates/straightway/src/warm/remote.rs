@@ -16,14 +16,14 @@ use crate::client::{Client, ClientError, detail_of};
 
 const KEEPS: &str = "/api/keeps";
 const LEASES: &str = "/api/leases";
-/// Longest answer that is read.
+/// Maximum size of an admin API response that is read.
 const MAX_ANSWER_BYTES: usize = 128 << 20;
 
 /// The transport by which the `warm` command reaches a listener of a node over HTTP.
 pub(crate) struct HttpTransport(pub(crate) Client);
 
 impl HttpTransport {
-    /// Tells the admin listener which files of some models were chosen, so that the models count as complete.
+    /// Reports to the admin API which model files the user selected, so that a deliberately partial model counts as complete.
     pub(crate) async fn choose(&self, choice: &ChoiceRequest) -> Result<(), ClientError> {
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);

@@ -18,22 +18,22 @@ use crate::objects::ObjectLocation;
 
 use result::{ActionOutputs, OutputDigest};
 
-/// Longest result, and longest list of a directory's files. Longer ones are served as they are.
+/// Maximum size of an action result or directory listing that is parsed. The outputs in larger ones are not checked.
 const MAX_BYTES: u64 = 16 << 20;
-/// Most outputs of a result, files of directories included. Results with more are served as they are.
+/// Maximum number of outputs to check for an action result, including the files in its directories. A result with more is served unchecked.
 const MAX_OUTPUTS: usize = 200_000;
-/// Most directories of a result. Results with more are served as they are.
+/// Maximum number of output directories to check for an action result. A result with more is served unchecked.
 const MAX_DIRECTORIES: usize = 1000;
-/// Outputs that are looked up before other connections of the thread have their turn.
+/// Number of outputs to look up before yielding to the thread's other connections.
 const TOGETHER: usize = 256;
-/// Times that an object may turn out to be somewhere else while it is read.
+/// Maximum number of lookups for one read. A lookup is repeated after fetching the object from another member, or after a read error.
 const TRIES: usize = 3;
 
-/// SHA-256 of no bytes. Clients neither store nor fetch it.
+/// The SHA-256 of empty input. Clients neither upload nor download the empty output.
 const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
-/// Whether a key may be served. True for keys that are no action results, for results that cannot be parsed, and for results whose
-/// outputs are all stored. Those outputs count as used.
+/// Returns `false` if `key` holds a Bazel action result that refers to a missing output, and so must not be served. Returns `true`
+/// otherwise, also for other keys and unparsable results. Marks the outputs as recently used.
 pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<bool, Problem> {
     let Some(outputs_prefix) = outputs_of(key) else { return Ok(true) };
     let Some(result) = read(exchange, key).await? else { return Ok(true) };
@@ -68,12 +68,12 @@ pub(super) async fn is_complete(exchange: &Arc<Exchange>, key: &str) -> Result<b
     Ok(true)
 }
 
-/// Whether the key is that of the output without any bytes.
+/// Whether `key` names the zero-length output, `cas/` followed by [`EMPTY`].
 pub(super) fn is_empty_output(key: &str) -> bool {
     key.strip_suffix(EMPTY).is_some_and(|place| place == "cas/" || place.ends_with("/cas/"))
 }
 
-/// The key prefix of the outputs of the action result under `key`. `None` if `key` is not that of an action result.
+/// Maps an action result's key to the key prefix of its outputs: `PREFIX/ac/HASH` becomes `PREFIX/cas/`. Returns `None` for other keys.
 fn outputs_of(key: &str) -> Option<String> {
     let (place, _) = key.rsplit_once('/')?;
     let prefix =

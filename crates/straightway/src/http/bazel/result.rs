@@ -16,7 +16,7 @@ pub(super) struct OutputDigest {
 pub(super) struct ActionOutputs {
     /// Output files, and the action's stdout and stderr.
     pub(super) files: Vec<OutputDigest>,
-    /// Lists of the files of directories ([`files_of_tree`]).
+    /// The digests of the `Tree` messages that list each output directory's files. See [`files_of_tree`].
     pub(super) directories: Vec<OutputDigest>,
 }
 
@@ -65,7 +65,8 @@ pub(super) fn files_of_tree(message: &[u8]) -> Option<Vec<OutputDigest>> {
     Some(files)
 }
 
-/// The digest in a field of a message; `Some(None)`: the message has none.
+/// Parses the digest in field `number` of a protobuf message. Returns `Some(None)` if the field is absent, and `None` if the message is
+/// malformed.
 #[expect(clippy::option_option, reason = "a message may lack the field, or be malformed")]
 fn digest_in(message: &[u8], number: u64) -> Option<Option<OutputDigest>> {
     let mut found = None;
@@ -91,14 +92,14 @@ fn read_digest(message: &[u8]) -> Option<OutputDigest> {
     Some(OutputDigest { sha256: hash?, size })
 }
 
-/// The fields of a message, with their numbers. `None` is the last one after a malformed field.
+/// An iterator over the fields of a protobuf message, as `Some((number, value))`. At a malformed field it yields a `None` item and ends.
 struct Fields<'a>(&'a [u8]);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Value<'a> {
     Number(u64),
     Bytes(&'a [u8]),
-    /// Fixed-size numbers, which none of the messages has.
+    /// A 32-bit or 64-bit fixed-size value. These are skipped, because the parsed messages do not use them.
     Other,
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{Exchange, Phase};
 
 impl Exchange {
-    /// Whether the node drains, and the connection is to take no further request.
+    /// Whether the node is shutting down and this connection should accept no more requests.
     pub(crate) fn is_to_drain(&self) -> bool {
         let Some(grace) = self.node.reuse_grace() else { return false };
         // A member repeats a request that fails.
@@ -16,8 +16,8 @@ impl Exchange {
     }
 }
 
-/// Whether the time for one more request has passed. It begins after a running response, because its head may have promised to keep the
-/// connection.
+/// Whether the shutdown grace period, in which the client may send one more request, has expired. It starts only after the current response
+/// ends, because that response may have promised keep-alive.
 fn is_grace_over(phase: Phase, time_in_phase: Duration, grace: Duration) -> bool {
     grace.is_zero() || matches!(phase, Phase::Idle | Phase::Head) && time_in_phase >= grace
 }

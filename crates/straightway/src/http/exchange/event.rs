@@ -24,7 +24,7 @@ pub(super) fn event_of(record: &RequestRecord) -> RequestEvent {
     }
 }
 
-/// The path and query of a target. In HTTP/2 a target is a whole URL. Its authority would defeat the filter by prefix.
+/// Returns the path and query of a request target. An HTTP/2 target is a full URL, which would not match a watcher's path prefix filter.
 fn path_and_query(target: &str) -> String {
     if target.starts_with('/') {
         return target.to_owned();

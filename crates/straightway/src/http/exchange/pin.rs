@@ -12,11 +12,12 @@ use straightway_cache::{CacheError, Object, ReadPath, SendOutcome};
 
 use super::{Exchange, Phase};
 
-/// A response that has been stalled for this long is asked to unpin. The cache revokes pins of the same age.
+/// A response stalled for this long is asked to release its pinned object if the cache is short of space. Equals the age at which the cache
+/// revokes pins.
 const OVERDUE_MS: u64 = 10_000;
 
 impl Exchange {
-    /// Notes the object of the current body, so that the sweep sees when it is revoked.
+    /// Sets the object that is being sent, so that the periodic timeout check notices when the cache wants its space back.
     pub(crate) fn set_object(&self, object: Option<Object>) {
         if let Some(former) = std::mem::replace(&mut *self.sending.lock(), object) {
             // Slices of it may still be queued.
@@ -24,13 +25,14 @@ impl Exchange {
         }
     }
 
-    /// Notes that the body goes on without its object, which is unpinned once the bytes that are queued have left.
+    /// Records that the body continues from another source. The cached object is unpinned once its queued bytes have been sent.
     pub(crate) fn leave_object(&self) {
         self.set_object(None);
         self.enter(Phase::Handling);
     }
 
-    /// Sends slices to a socket that has room, or lets another thread read, verify and send the next of them.
+    /// Writes `slices` to a writable socket. If the next bytes are not ready in memory, returns a future in which another thread reads,
+    /// verifies and sends them.
     pub(crate) fn send(
         &self,
         socket: BorrowedFd<'_>,
@@ -45,7 +47,7 @@ impl Exchange {
         Ok(sending)
     }
 
-    /// A verified copy of queued mapped bytes.
+    /// Copies the start of a memory-mapped `slice` out of the cache file and verifies its checksum.
     pub(crate) fn copy_mapped(
         &self,
         slice: &[u8],
@@ -53,12 +55,13 @@ impl Exchange {
         self.node.storage.copy_mapped(self.sending.lock().clone(), slice)
     }
 
-    /// Whether the sender should keep copies of the queued bytes, and poll the body although the client takes nothing.
+    /// Whether the cache needs the space that this stalled response has pinned. The sender should then copy the queued bytes and poll the
+    /// body, even though the client is not reading.
     pub(crate) fn is_asked_to_unpin(&self) -> bool {
         self.unpin.load(Ordering::Relaxed)
     }
 
-    /// Notes that the sender has done what [`Self::is_asked_to_unpin`] asks for.
+    /// Records that the sender has done what [`Self::is_asked_to_unpin`] asks for.
     pub(crate) fn unpinned(&self) {
         self.unpin.store(false, Ordering::Relaxed);
         if self.phase() == Phase::Flushing {
@@ -67,12 +70,12 @@ impl Exchange {
         }
     }
 
-    /// Whether the response has to end, because its object is revoked and its only source.
+    /// Whether the response must be aborted, because the cache is reclaiming the object's space and there is no origin to continue from.
     pub(super) fn is_revoked(&self) -> bool {
         self.sending.lock().as_ref().is_some_and(Object::is_revoked) && self.route.how().is_none()
     }
 
-    /// Asks a stalled response of an origin to unpin, if stores wait for space. Returns whether it did.
+    /// Asks a stalled proxied response to release its pinned object if cache writes are waiting for space. Returns `true` if it asked.
     pub(super) fn ask_to_unpin(&self, now_ms: u64) -> bool {
         let stalled_ms = self.stalled_ms.load(Ordering::Relaxed);
         let is_due = stalled_ms != 0

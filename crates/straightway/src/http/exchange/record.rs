@@ -12,7 +12,7 @@ use crate::access_log::RequestRecord;
 use crate::served::{RouteOutcome, Served};
 
 impl Exchange {
-    /// Notes how a request behind a route was answered. To be called once for each of them, when the head of the answer is known.
+    /// Records the outcome of a proxied request, such as hit or miss. Call it once per request, when the response head is known.
     pub(crate) fn served(&self, route: RouteId, how: Served, reason: Option<Reason>) {
         let waited = how.waits_for_origin().then(|| self.elapsed());
         let outcome = RouteOutcome { route, how, reason };
@@ -20,7 +20,7 @@ impl Exchange {
         self.counters().count_served(outcome);
     }
 
-    /// Begins the record of a request. `None`: the access log is off, and no client watches requests.
+    /// Starts the request's access log record. Returns `None` if the access log is off and no client is watching the live request feed.
     pub(crate) fn begin_record(&self, request: &Parts) -> Option<Box<RequestRecord>> {
         if !self.node.access.is_on() && !self.node.feed.has_watchers() {
             return None;
@@ -29,7 +29,7 @@ impl Exchange {
         Some(Box::new(RequestRecord { token, ..RequestRecord::new(request, self.is_stream) }))
     }
 
-    /// Keeps the record of a request until its answer was sent.
+    /// Stores the request's access log record until the response has been sent.
     pub(crate) fn keep_record(&self, mut record: Box<RequestRecord>, status: StatusCode) {
         record.status = status;
         if let Some(note) = &self.s3 {
@@ -41,7 +41,7 @@ impl Exchange {
         self.has_record.store(true, Ordering::Relaxed);
     }
 
-    /// Completes the record of the current request, if there is one, and hands it on.
+    /// Completes the current request's access log record, if there is one, and publishes it.
     pub(super) fn finish_record(&self, complete: bool) {
         if !self.has_record.load(Ordering::Relaxed) {
             return;

@@ -6,12 +6,12 @@ use tokio::sync::oneshot;
 use super::Exchange;
 use crate::served::{RouteOutcome, Served};
 
-/// Facts about the current request.
+/// Per-request state of an S3 connection.
 #[derive(Debug, Default)]
 pub(super) struct S3Note {
     /// The name of the token that has signed the request.
     pub(super) token_name: Option<Arc<str>>,
-    /// How the mirror has answered the requests for documents and heads.
+    /// The combined outcome (hit, miss, ...) of the internal metadata requests made to the mirror for this S3 request.
     outcome: Option<RouteOutcome>,
     /// Dropped when the response ends, which completes [`Exchange::s3_response_ended`].
     sending: Option<oneshot::Sender<()>>,
@@ -35,7 +35,8 @@ impl Exchange {
         }
     }
 
-    /// Notes one of the mirror's answers that the request needs. A hit does not hide an earlier miss, but makes up for a failure.
+    /// Merges the outcome of one internal mirror request into the S3 request's outcome. The latest outcome wins, except that a hit replaces
+    /// only a failure, so an earlier miss stays visible.
     pub(crate) fn note_s3_step(&self, step: RouteOutcome) {
         let Some(note) = &self.s3 else { return };
         let outcome = &mut note.lock().outcome;
@@ -44,7 +45,8 @@ impl Exchange {
         }
     }
 
-    /// Counts the request under its route, unless the mirror has done that for the bytes of a file.
+    /// Adds the S3 request's outcome to its route's statistics, unless the mirror already counted the request when it served the file's
+    /// body.
     pub(crate) fn count_s3_steps(&self) {
         let outcome = self.s3.as_ref().and_then(|note| note.lock().outcome.take());
         if let (Some(RouteOutcome { route, how, reason }), None) = (outcome, self.route.outcome()) {

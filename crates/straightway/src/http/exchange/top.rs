@@ -7,14 +7,14 @@ use super::Exchange;
 use crate::top::{RequestedUrl, SampledRequest};
 
 impl Exchange {
-    /// Decides whether the current request is counted. `len` is that of its answer's body, if it is known.
+    /// Decides whether to sample the current request for the hottest-URL statistics. `len` is the response body's length, if known.
     #[inline]
     pub(crate) fn sample(&self, len: Option<u64>, is_miss: bool) -> Option<SampledRequest> {
         self.counters().top.sample(len, is_miss)
     }
 
-    /// Counts the current request. `hash` is the [`url_hash`](straightway_proxy::url_hash) of the host and the target that `url`
-    /// returns. Those are needed only for a URL that is new in the sketch.
+    /// Adds a sampled request to the hottest-URL statistics. `url` returns the host and target, and is called only if the URL is not
+    /// tracked yet. `hash` must be their [`url_hash`](straightway_proxy::url_hash).
     #[inline(never)]
     pub(crate) fn count_url<'a>(
         &self,
@@ -35,7 +35,7 @@ impl Exchange {
         }
     }
 
-    /// Counts how far a long body has come. `is_over`: no more of it will be sent.
+    /// Adds the newly sent bytes of a large sampled body to the hottest-URL statistics. `is_over` is true if the transfer has ended.
     #[inline]
     pub(super) fn count_progress(&self, is_over: bool) {
         if self.has_transfer.load(Ordering::Relaxed) {

@@ -23,15 +23,15 @@ use crate::http::public;
 use crate::http::request_body::RequestBody;
 use crate::http::text::sha256;
 
-/// How the path of a batch request ends.
+/// The path suffix of the Git LFS batch endpoint.
 pub(super) const BATCH: &str = "/objects/batch";
-/// How the path of a question about locks ends. A 404 says that there are none.
+/// The path suffix of the Git LFS lock verification endpoint. The node returns 404, which tells the client that locking is not supported.
 pub(super) const LOCKS: &str = "/locks/verify";
 
 const MEDIA_TYPE: &str = "application/vnd.git-lfs+json";
-/// Longest request: git-lfs asks for 100 objects at a time.
+/// Maximum size of a batch request body. This is ample, because git-lfs requests 100 objects at a time.
 const MAX_BODY_BYTES: usize = 1 << 20;
-/// Most objects of a request.
+/// Maximum number of objects in a batch request.
 const MAX_OBJECTS: usize = 10_000;
 
 #[derive(Debug, Deserialize)]
@@ -94,7 +94,7 @@ pub(super) async fn batch(
     Ok(document(StatusCode::OK, MEDIA_TYPE, answer.to_string()))
 }
 
-/// The base URL of the objects of a request.
+/// The base URL for the download and upload links in a batch response.
 struct Place {
     /// The node's URL, as the client reached the node.
     node: String,
@@ -117,7 +117,7 @@ impl Place {
         Ok(Self { node, path: format!("{path}/") })
     }
 
-    /// The entry for one object in the answer.
+    /// Looks up the `wanted` object and builds its entry in the batch response.
     async fn find(
         &self,
         exchange: &Exchange,

@@ -10,8 +10,8 @@ use crate::http::key::{self, KeyError};
 use crate::http::problem::Problem;
 use crate::http::request_body::RequestBody;
 
-/// The key that a path names without its query, and the one that is meant if that has nothing ([`key::resolved`]). The key of the top
-/// folder is empty.
+/// Returns the keys to try for `path`, in order: the literal key, then its normalized form ([`key::resolved`]) if that differs. The root
+/// folder has the empty key.
 pub(super) fn keys_of(path: &str) -> Result<Vec<String>, Problem> {
     match key::from_target(path, None) {
         Ok(key) => {
@@ -42,7 +42,7 @@ pub(super) async fn read(
     }
 }
 
-/// An answer that is made for one request and kept by no cache.
+/// Builds a response with `document` as its body and `Cache-Control: no-store`.
 pub(super) fn document(
     status: StatusCode,
     content_type: &'static str,

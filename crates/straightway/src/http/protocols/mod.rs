@@ -27,12 +27,13 @@ use crate::config::settings::Protocol;
 
 pub(super) use nx::{answer as answer_nx, only_new, refusal};
 
-/// Methods that the plain cache answers, as its refusals name them.
+/// The `Allow` header value for 405 responses: the methods of the basic cache API.
 const PLAIN: &str = "GET, HEAD, PUT, DELETE, PURGE";
 
 type Answer<'a> = Pin<Box<dyn Future<Output = Result<Response<Body>, Problem>> + Send + 'a>>;
 
-/// Answers `GET` or `HEAD` of a key that has no object; `None`: with 404, as the plain cache does.
+/// Lets a protocol such as Bazel or `--web` handle a `GET` or `HEAD` that found no object. Returns `None` if no protocol applies, and the
+/// caller sends the usual error.
 pub(super) fn missing<'a>(
     exchange: &'a Arc<Exchange>,
     method: &'a Method,
@@ -53,7 +54,7 @@ pub(super) fn missing<'a>(
     is_web.then(|| Box::pin(web::answer(exchange, method, uri, headers, keys)) as Answer<'_>)
 }
 
-/// Answers methods that the plain cache does not know.
+/// Handles the methods beyond the basic cache API: `OPTIONS`, `PROPFIND`, `MKCOL` and `POST`.
 pub(super) async fn answer(
     exchange: &Arc<Exchange>,
     parts: Parts,

@@ -9,7 +9,8 @@ use crate::http::key;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// Makes a `PUT` conditional on a new entry, if its key uses the Nx protocol. `true`: [`answer`] is to be called with the result.
+/// Adds `If-None-Match: *` to a `PUT` whose key uses the Nx protocol, so that it cannot overwrite an entry. Returns `true` in that case,
+/// and the caller must pass the `PUT`'s result to [`answer`].
 pub(in crate::http) fn only_new(node: &NodeState, parts: &mut Parts) -> bool {
     if !is_nx(node, parts) {
         return false;
@@ -21,7 +22,7 @@ pub(in crate::http) fn only_new(node: &NodeState, parts: &mut Parts) -> bool {
     true
 }
 
-/// Turns the answer of the plain cache into the one that Nx knows.
+/// Maps the result of a `PUT` to the status codes that Nx expects: 200 on success, and 409 if the entry exists.
 pub(in crate::http) fn answer(
     stored: Result<Response<Body>, Problem>,
 ) -> Result<Response<Body>, Problem> {
@@ -38,7 +39,7 @@ pub(in crate::http) fn answer(
     }
 }
 
-/// The answer to a request that is refused before a handler sees it.
+/// Formats an early rejection so that Nx can display it. Returns `problem` unchanged if the key does not use the Nx protocol.
 pub(in crate::http) fn refusal(
     node: &NodeState,
     parts: &Parts,

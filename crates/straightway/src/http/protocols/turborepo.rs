@@ -16,7 +16,7 @@ pub(super) const STATUS: &str = "/v8/artifacts/status";
 /// The path suffix of the endpoint that receives reports of hits and misses.
 pub(super) const EVENTS: &str = "/v8/artifacts/events";
 
-/// Most bytes in a report of hits and misses.
+/// Maximum number of bytes in a report of hits and misses.
 const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// Says that caching is on.

@@ -21,12 +21,13 @@ use crate::http::problem::Problem;
 use crate::http::text::{escaped, segment};
 use crate::objects::{FolderEntry, FolderPage};
 
-/// Most objects and folders on a page.
+/// Maximum number of objects and folders on a page.
 const PAGE: usize = 10_000;
 /// The width of the column of names in a list, in characters.
 const NAME_WIDTH: usize = 50;
 
-/// Answers a request that found no object with an index page, a list or a redirect. Tries the `keys`, which have no query, in order.
+/// Serves an index page, a folder listing or a redirect for a request that found no object. Tries each of `keys` in order. The keys exclude
+/// the query string.
 pub(super) async fn answer(
     exchange: &Arc<Exchange>,
     method: &Method,
@@ -43,7 +44,7 @@ pub(super) async fn answer(
     Err(Problem::not_found())
 }
 
-/// As [`answer`], for one key. A folder's key is empty or ends with a slash.
+/// Like [`answer`], for one key. A folder's key is empty or ends with a slash.
 async fn answer_key(
     exchange: &Arc<Exchange>,
     method: &Method,
@@ -93,7 +94,7 @@ async fn answer_key(
 const HTML: &str = "text/html; charset=utf-8";
 const JSON: &str = "application/json";
 
-/// The cursor (`after=`) from the link on the previous page.
+/// Extracts the pagination cursor from the query's `after=` parameter.
 fn place(query: &str) -> Option<String> {
     let after = query.split('&').find_map(|parameter| parameter.strip_prefix("after="))?;
     Some(percent_decode_str(after).decode_utf8_lossy().into_owned())

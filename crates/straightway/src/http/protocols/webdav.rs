@@ -25,16 +25,16 @@ use crate::http::text::{escaped, path};
 use crate::objects::Objects;
 use crate::state::NodeState;
 
-/// Methods that keys and folders answer.
+/// The `Allow` header value for objects and folders.
 const METHODS: &str = "OPTIONS, GET, HEAD, PUT, DELETE, PURGE, PROPFIND, MKCOL";
-/// Longest request body. The response has all properties, whichever ones the body asks for.
+/// Maximum size of a request body. The content is ignored, because the response always includes all properties.
 const MAX_BODY_BYTES: usize = 64 * 1024;
-/// Objects and folders that are looked for at a time.
+/// Number of folder entries read per batch.
 const PAGE: usize = 1000;
-/// Longest answer: the protocol has no pages.
+/// Maximum size of a PROPFIND response. A larger listing fails, because WebDAV has no pagination.
 const MAX_ANSWER_BYTES: usize = 32 << 20;
 
-/// Answers OPTIONS. File managers mount only what names a class of WebDAV here.
+/// Handles OPTIONS. The response includes a `DAV` header, without which file managers refuse to mount the server.
 pub(super) fn options() -> Response<Body> {
     let mut response = Response::new(Body::Empty);
     let headers = response.headers_mut();
@@ -45,7 +45,7 @@ pub(super) fn options() -> Response<Body> {
     response
 }
 
-/// Answers PROPFIND for an object or a folder, and with `Depth: 1` for what is in the folder.
+/// Handles PROPFIND for an object or a folder, and with `Depth: 1` for what is in the folder.
 pub(super) async fn propfind(
     exchange: &Arc<Exchange>,
     parts: &Parts,
@@ -63,7 +63,7 @@ pub(super) async fn propfind(
     Err(Problem::not_found())
 }
 
-/// Describes an object or a folder; `None`: there is neither.
+/// Builds the PROPFIND response for `key`. Returns `None` if `key` is neither an object nor a folder.
 async fn describe(
     node: &NodeState,
     parts: &Parts,
@@ -116,7 +116,7 @@ impl Depth {
     }
 }
 
-/// Answers MKCOL.
+/// Handles MKCOL.
 pub(super) async fn make_collection(
     exchange: &Arc<Exchange>,
     parts: &Parts,
@@ -152,7 +152,7 @@ impl Answer {
         Self { xml: xml.to_owned(), prefix: prefix.to_owned() }
     }
 
-    /// Adds an object, or the folder with this key.
+    /// Adds an entry for `key`, which is a folder if `object` is `None`.
     fn add(&mut self, key: &str, object: Option<&ObjectMeta>) {
         let Self { xml, prefix } = self;
         let _ = write!(

@@ -14,8 +14,8 @@ use crate::http::body::Body;
 use crate::http::exchange::Exchange;
 use crate::served::Served;
 
-/// Answers a request without a body if the thread remembers a fresh response to it. `None`: it takes the long way, which finds the same
-/// response and remembers it.
+/// The fast path: serves a bodyless request from this thread's table of recently used fresh responses. On `None`, the caller takes the
+/// regular path, which fills that table.
 pub(in crate::http) async fn answer(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,

@@ -22,7 +22,7 @@ use crate::http::problem::Problem;
 use crate::objects::{BodySource, ObjectError, RestSearch, SourceStep};
 use crate::served::Served;
 
-/// The response to send. `None`: its stored body cannot be read.
+/// Converts the proxy's result into the response for the client. Returns `None` if the cached body cannot be read.
 pub(super) async fn respond(
     exchange: &Arc<Exchange>,
     request: &ProxyRequest,
@@ -72,7 +72,7 @@ pub(super) fn body_in_memory(exchange: &Exchange, bytes: Bytes) -> Body {
     Body::from(bytes)
 }
 
-/// The body for a range of a stored response. Fails if the disk does not answer, so that the origin can.
+/// Creates the body for `range` of a cached response. Times out if the disk stalls, so that the caller can fall back to the origin.
 pub(super) fn stored_body<'a>(
     exchange: &'a Arc<Exchange>,
     object: &'a Object,
@@ -81,7 +81,8 @@ pub(super) fn stored_body<'a>(
     exchange.node().storage.watch().limit(DISK_TIMEOUT, || single(exchange, object, range))
 }
 
-/// Lets a body that is sent from the cache in several steps go on by the proxy's fallback if the cache fails.
+/// Wraps a body that is streamed from the cache, so that the proxy fetches the rest if a read fails midway. Other bodies are returned
+/// unchanged.
 pub(super) fn with_fallback(
     exchange: &Arc<Exchange>,
     body: Body,
@@ -93,7 +94,7 @@ pub(super) fn with_fallback(
     Body::Arriving(Box::new(ArrivingBody::stored(exchange.clone(), body, fallback)))
 }
 
-/// Counts a request among the hottest URLs. `len` is that of the body, if it is known.
+/// Adds the request to the hottest-URL statistics. `len` is the response body's length, if known.
 fn count_url(exchange: &Exchange, request: &ProxyRequest, how: Served, len: Option<u64>) {
     if let Some(sample) = exchange.sample(len, !how.is_from_cache()) {
         let (host, target) = request.client_url();
@@ -109,7 +110,7 @@ fn failed(exchange: &Exchange, request: &ProxyRequest, error: &ProxyError) -> Pr
     problem(error)
 }
 
-/// The answer for a request that has failed.
+/// Converts a proxy error into an HTTP error response.
 pub(crate) fn problem(error: &ProxyError) -> Problem {
     let status = match error {
         ProxyError::Origin(origin) => match **origin {
@@ -155,7 +156,7 @@ impl BodySource for Delivery {
         })
     }
 
-    /// Never called, because a delivery changes its source by itself.
+    /// Never called, because a `Delivery` switches sources internally and never returns `SourceStep::Elsewhere`.
     fn rest(self: Box<Self>, _range: Range<u64>) -> RestSearch {
         Box::pin(std::future::ready(Err(ObjectError::BrokeOff)))
     }

@@ -14,7 +14,7 @@ use crate::http::problem::Problem;
 use crate::http::{host, tunnel};
 use crate::state::NodeState;
 
-/// The route that takes a request, if there is one.
+/// Returns the proxy route that matches the request, if any.
 pub(in crate::http) fn route(
     node: &NodeState,
     origins: &Proxy,
@@ -43,7 +43,7 @@ pub(in crate::http) fn route(
     Ok(route.cloned())
 }
 
-/// The request without the parts that concern only this node.
+/// Builds the request for the proxy, removing hop-by-hop headers and this node's own credentials.
 pub(in crate::http) fn request(
     exchange: &Exchange,
     route: Arc<Route>,

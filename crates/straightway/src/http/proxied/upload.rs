@@ -11,12 +11,12 @@ use tokio::sync::oneshot;
 use crate::http::exchange::{Exchange, Phase};
 use crate::http::request_body::RequestBody;
 
-/// The body of a request on its way to the origin. The limit on a client that sends nothing holds for it too.
+/// A request body that is streamed to the origin. The timeout for stalled uploads applies to it.
 pub(super) struct ForwardedBody {
     pub(super) exchange: Arc<Exchange>,
     pub(super) body: RequestBody,
-    /// Closed without a message if the client leaves before the origin has answered: the body then ends with an error. hyper does not
-    /// say so for a stream that this node resets.
+    /// Detects a client that disconnects before the origin responds: the channel then closes without a message, and the body fails. Needed
+    /// because hyper reports no error for a stream that this node resets.
     pub(super) has_left: Option<oneshot::Receiver<()>>,
 }
 

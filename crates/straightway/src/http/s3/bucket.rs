@@ -17,13 +17,14 @@ use crate::http::exchange::Exchange;
 use crate::http::{admission, proxied, text};
 use crate::served::{RouteOutcome, Served};
 
-/// Most redirects that are followed within a mirror. Without its hub, a mirror redirects the former names of a model.
+/// Maximum number of redirects to follow within a mirror. Even when its hub is unavailable, a mirror redirects requests for a renamed
+/// model.
 const MAX_REDIRECTS: usize = 3;
 const NO_BUCKET: &str = "no mirror of Hugging Face has this name; use s3://huggingface/ORG/MODEL with path-style addressing \
                          (RUNAI_STREAMER_S3_USE_VIRTUAL_ADDRESSING=0)";
 
-/// The mirror of a hub, as a bucket for one S3 client. The targets that its methods take are percent-encoded, and relative to the mirror's
-/// path.
+/// A model hub mirror, presented as a bucket to one S3 client. The `target` parameters of its methods are percent-encoded and relative to
+/// the mirror's path.
 pub(super) struct MirrorBucket<'a> {
     pub(super) name: String,
     pub(super) exchange: &'a Arc<Exchange>,
@@ -35,7 +36,7 @@ pub(super) struct MirrorBucket<'a> {
 }
 
 impl<'a> MirrorBucket<'a> {
-    /// The buckets at the host that a request names.
+    /// Returns one bucket for each model hub mirror that is reachable under the request's host.
     pub(super) fn all(
         exchange: &'a Arc<Exchange>,
         parts: &'a Parts,
@@ -88,8 +89,8 @@ impl<'a> MirrorBucket<'a> {
         self.check_list(&HubRepository::named(folder.repository()), &folder.encoded_revision())
     }
 
-    /// Checks the right to list a revision. A list needs the right to the files. If the hub's list is private, it also needs a token for
-    /// that or for the files.
+    /// Checks that the client may list the files of `revision`, which requires read access to those files. If the hub's listing endpoint is
+    /// private, the client also needs a token for either that endpoint or the files.
     fn check_list(&self, repository: &HubRepository, revision: &str) -> Result<(), S3Error> {
         let files = format!("{}{revision}/", repository.files_path());
         self.check_reader(&files)?;
@@ -101,7 +102,7 @@ impl<'a> MirrorBucket<'a> {
         tokens.judge_any(&headers, once(GuardedAction::Read(uri.path()))).map_err(|_| refusal)
     }
 
-    /// Checks that the client may read `target`, by the node's private paths and lists of clients.
+    /// Checks that the node's private paths and `allow_clients` lists let the client read `target`.
     pub(super) fn check_reader(&self, target: &str) -> Result<(), S3Error> {
         let refused = admission::check_reader(self.exchange, &self.parts(Method::GET, target)?);
         match (refused, &self.login.bearer) {
@@ -113,7 +114,8 @@ impl<'a> MirrorBucket<'a> {
         }
     }
 
-    /// A request to the mirror. It takes only the host from the client's request, so no signature can reach the hub.
+    /// Builds an internal request to the mirror. Only the host is copied from the client's request, so the S3 signature cannot leak to the
+    /// hub.
     pub(super) fn parts(&self, method: Method, target: &str) -> Result<Parts, S3Error> {
         let uri = format!("{}{target}", self.route.settings.path);
         let mut request = Request::builder().method(method).uri(uri).header(HOST, self.host);
@@ -126,7 +128,8 @@ impl<'a> MirrorBucket<'a> {
         Ok(request.into_parts().0)
     }
 
-    /// The route of a request that [`Self::parts`] has made. Another route may take a part of the mirror's paths, and has other rights.
+    /// Returns the mirror's route for a request built by [`Self::parts`]. Fails if a different route matches the path, because that route
+    /// has its own permissions.
     pub(super) fn route_of(&self, parts: &Parts) -> Result<Arc<Route>, S3Error> {
         let route =
             proxied::route(self.exchange.node(), self.proxy, parts).map_err(refusal::of_problem)?;
@@ -142,7 +145,8 @@ impl<'a> MirrorBucket<'a> {
         Ok(proxied::request(self.exchange, self.route_of(&parts)?, parts))
     }
 
-    /// A document or the head of a file, and its target after redirects. The caller has checked the right to the first target.
+    /// Fetches an API document or a file's headers from the mirror, following redirects. Returns the response and the final target. The
+    /// caller must have checked access to the initial `target`.
     pub(super) async fn fetch(
         &self,
         method: Method,
@@ -179,7 +183,8 @@ impl<'a> MirrorBucket<'a> {
         self.exchange.note_s3_step(RouteOutcome { route: self.route.id(), how, reason });
     }
 
-    /// The answer to a `HEAD`, if this thread remembers it. That is usual, because each range needs the head of its file.
+    /// Returns the response to a `HEAD` request from this thread's table of recent responses, if present. It usually is, because every
+    /// range request first looks up the same file's headers.
     fn remembered_head(&self, parts: &Parts) -> Option<Response<Bytes>> {
         if parts.method != Method::HEAD {
             return None;
@@ -192,7 +197,8 @@ impl<'a> MirrorBucket<'a> {
         Some(head)
     }
 
-    /// The target of a redirect within the mirror, and its meaning.
+    /// Returns a redirect's `Location`, both relative to the mirror and parsed as a hub request. Returns `None` if it points outside the
+    /// mirror.
     fn redirect(&self, fields: &HeaderMap) -> Option<(String, HubRequest)> {
         let location: Uri = fields.get(LOCATION)?.to_str().ok()?.parse().ok()?;
         if location.authority().is_some_and(|host| host.as_str() != self.host) {

@@ -6,18 +6,18 @@ use straightway_s3::{ErrorCode, S3Error};
 use super::bucket::MirrorBucket;
 use super::refusal::unavailable;
 
-/// Most pages of the hub's list of one commit.
+/// Maximum number of pages in the hub's file listing for one commit.
 const MAX_PAGES: usize = 1000;
 
-/// The files of a commit, stored or not.
+/// A paginated reader for a commit's file listing, including files that are not cached.
 pub(super) struct FileList<'a> {
     bucket: &'a MirrorBucket<'a>,
     repository: &'a HubRepository,
     commit: &'a str,
-    /// The target of the next page.
+    /// The path and query of the next page, or `None` after the last page.
     next: Option<String>,
     pages: usize,
-    /// The rest of a long list that the mirror has made from a record.
+    /// The remaining files of a long listing that the mirror built from its own artifact record instead of fetching it from the hub.
     recorded: Option<SortedFiles>,
 }
 
@@ -37,8 +37,10 @@ impl<'a> FileList<'a> {
         }
     }
 
-    /// The files of the next page, which the caller must drop before it waits again. `wants` gets the lowest and the highest path of
-    /// a known page. The first page is always read, because it shows that the mirror still serves the commit.
+    /// Returns the next page of files, or `None` at the end. The caller must drop the files before its next `await`.
+    ///
+    /// A page whose path range is already known is skipped if `wants(lowest, highest)` is false. The first page is always read, to confirm
+    /// that the mirror still serves the commit.
     pub(super) async fn next_page(
         &mut self,
         wants: impl Fn(&str, &str) -> bool,

@@ -18,18 +18,19 @@ use super::model::PinnedModel;
 use super::refusal;
 use crate::served::Served;
 
-/// Most files of a version that are tried as a proof that it is stored for all clients.
+/// Maximum number of files to check when deciding whether a model version is cached for all clients or only for one hub login.
 const MAX_PROOFS: usize = 4;
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Clients read the inventory one at a time, so that the operator's commands do not queue behind all of them.
+/// Lets only one S3 client at a time scan the inventory of stored artifacts, so that admin commands do not queue behind many scans.
 static INVENTORY_TURN: Semaphore = Semaphore::const_new(1);
 
-/// A version in the inventory.
+/// A model version that has files in the cache.
 struct StoredVersion {
     folder: ModelFolder,
-    /// The folder of the version's model without a revision.
+    /// The model's folder without a revision, as in `ORG/MODEL/`.
     default_folder: ModelFolder,
-    /// The targets of the version's largest stored files. If one is stored for all clients, the version may be listed.
+    /// The paths of the version's largest cached files. The version is listed only if one of them is cached for all clients, not just for
+    /// one hub login.
     proofs: Vec<String>,
 }
 
@@ -50,8 +51,8 @@ pub(super) async fn page(
     Ok(page)
 }
 
-/// Lists a page for a prefix that lies above the models' folders. Reading the inventory takes time for each stored file. A page that lies
-/// within one model does without it.
+/// Lists one page for a prefix that can span several models, such as `ORG/`. Finding those models takes time proportional to the number of
+/// stored files, so it is skipped if the whole page lies within one model.
 async fn page_above(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
@@ -72,7 +73,8 @@ async fn page_above(
     page_of(bucket, request, folders, named).await
 }
 
-/// Lists a page of the files in `folders`. Leaves out the models that are forbidden or removed, except for the one that the prefix names.
+/// Lists one page of the files in `folders`. Forbidden or removed models are skipped, but the model `named` by the prefix causes an error
+/// instead.
 async fn page_of(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
@@ -90,8 +92,8 @@ async fn page_of(
     Ok(pager.finish())
 }
 
-/// Adds the files of a model that the client may read to `pager`. A model that does not exist has no files. It is an error if the reader's
-/// pinned commit has gone.
+/// Adds the model's files to `pager`, skipping files that the client may not read. Adds nothing if the model does not exist. Fails if the
+/// commit pinned for this client no longer exists.
 async fn add_files(
     bucket: &MirrorBucket<'_>,
     folder: &ModelFolder,
@@ -125,7 +127,8 @@ async fn add_files(
     }
 }
 
-/// Fills in the entity tags that the public list of a gated model hides. They stay empty if the client may not read the files.
+/// Fills in missing `ETag`s with `HEAD` requests, because the hub omits digests from a gated model's public listing. They stay empty if the
+/// client may not read the files.
 async fn add_hidden_tags(bucket: &MirrorBucket<'_>, page: &mut Page) {
     for (key, entry) in &mut page.entries {
         if let ListEntry::File(info) = entry
@@ -139,7 +142,8 @@ async fn add_hidden_tags(bucket: &MirrorBucket<'_>, page: &mut Page) {
     }
 }
 
-/// The stored models that the client may read, and the one that the prefix names without its last slash.
+/// Returns the folders of the cached models that match the prefix and that the client may read. Also includes the model `named` by a prefix
+/// like `ORG/MODEL`, even if it is not cached.
 async fn folders_below(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,
@@ -169,8 +173,8 @@ async fn folders_below(
     failure.filter(|_| folders.is_empty()).map_or(Ok(folders), Err)
 }
 
-/// Whether the client may list a stored version. The inventory also has the private models that other clients have pulled with their logins
-/// at the hub.
+/// Whether the client may list `version`. The check is needed because the cache also holds private models that other clients pulled with
+/// their own hub credentials.
 async fn is_readable(bucket: &MirrorBucket<'_>, version: &StoredVersion) -> bool {
     if bucket.check_folder(&version.folder).is_err() {
         return false;
@@ -215,7 +219,7 @@ async fn stored_versions(
 }
 
 impl StoredVersion {
-    /// The version that an artifact of the inventory stands for. `None`: it has no stored file, or no key can name it.
+    /// Converts an inventory entry. Returns `None` if it has no cached files, or if its name cannot be expressed as an S3 key.
     fn of(mut artifact: Artifact) -> Option<Self> {
         artifact.files.retain(|file| file.stored_bytes > 0);
         artifact.files.sort_by_key(|file| Reverse(file.stored_bytes));

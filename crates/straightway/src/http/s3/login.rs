@@ -14,7 +14,8 @@ const UNKNOWN_KEY: &str = "no token has this name; use admin for that of --token
 pub(super) struct SignedLogin {
     /// The access key ID that the client claims. Empty without a signature.
     pub(super) key_id: String,
-    /// The token as a value of `Authorization`. Without one the client is anonymous, and gets the error only for a private path.
+    /// An `Authorization` value with the token that signed the request, or the reason why authentication failed. After a failure the client
+    /// is anonymous, and sees the error only if it requests a private path.
     pub(super) bearer: Result<HeaderValue, S3Error>,
 }
 

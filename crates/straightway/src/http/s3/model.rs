@@ -10,12 +10,13 @@ use super::bucket::MirrorBucket;
 use super::file_list::FileList;
 use super::refusal::{self, unavailable};
 
-/// A model that the client may read, as far as the node's rights go.
+/// A model resolved to one fixed commit for one S3 client, which has passed the node's permission check.
 pub(super) struct PinnedModel<'a> {
     bucket: &'a MirrorBucket<'a>,
     repository: HubRepository,
     pub(super) commit: Commit,
-    /// The name under which the commit is pinned for this reader. `None`: the client names the commit itself.
+    /// Identifies the pin that keeps this client on one commit while the branch or tag moves. `None` if the client requested a specific
+    /// commit.
     pin: Option<PinName>,
 }
 
@@ -29,7 +30,7 @@ pub(super) struct FileHead {
 }
 
 impl<'a> PinnedModel<'a> {
-    /// Checks the right to a file, or else to the folder, and finds the reader's commit.
+    /// Checks read access to `file`, or to `folder` if `file` is `None`, and resolves the commit to serve to this client.
     pub(super) async fn open(
         bucket: &'a MirrorBucket<'a>,
         folder: &ModelFolder,
@@ -59,19 +60,19 @@ impl<'a> PinnedModel<'a> {
         Ok(Self { bucket, repository, commit, pin: Some(name) })
     }
 
-    /// Whether the folder names a branch or a tag.
+    /// Whether the client requested a branch or a tag rather than a specific commit.
     pub(super) fn may_move(&self) -> bool {
         self.pin.is_some()
     }
 
-    /// Renews the reader's pin on the commit. To be called before each successful answer. Errors renew nothing, so the pin of a removed
-    /// commit ends despite retries.
+    /// Extends the time for which this client stays pinned to the commit. Call it only before a successful response, so that the pin on a
+    /// removed commit expires even if the client keeps retrying.
     pub(super) async fn confirm(&self) -> Result<(), S3Error> {
         let Some(name) = &self.pin else { return Ok(()) };
         self.bucket.proxy.commit_pins().confirm(name, &self.commit).await.map_err(refusal::of_pin)
     }
 
-    /// Renews the pin until the response ends, because one large file may take longer than a pin lasts.
+    /// Keeps extending the client's commit pin until the response ends, because sending a large file can outlast the pin.
     pub(super) fn hold_while_sending(self) {
         let Self { bucket, commit, pin: Some(name), .. } = self else { return };
         let proxy = bucket.proxy.clone();
@@ -119,7 +120,7 @@ impl<'a> PinnedModel<'a> {
         Ok(None)
     }
 
-    /// Names the pinned commit in the error for a missing file or list.
+    /// Rewrites a `NoSuchKey` error to mention the commit that the client is pinned to. Other errors are returned unchanged.
     pub(super) fn explained(&self, error: S3Error) -> S3Error {
         if error.code == ErrorCode::NoSuchKey && self.may_move() { self.absence() } else { error }
     }
@@ -134,12 +135,12 @@ impl<'a> PinnedModel<'a> {
     }
 }
 
-/// The S3 entity tag for a file with these headers. The hub's tag is a digest even if it is marked as weak.
+/// Derives the S3 `ETag` from the hub's response headers. A `W/` prefix is ignored, because the hub's `ETag` is always a digest.
 pub(super) fn etag_in(fields: &HeaderMap) -> Option<String> {
     Some(object_tag(fields.get(ETAG)?.to_str().ok()?.trim_start_matches("W/")))
 }
 
-/// The commit that a client of the hub would get now.
+/// Resolves the folder's branch or tag to its current commit.
 async fn newest_commit(
     bucket: &MirrorBucket<'_>,
     folder: &ModelFolder,

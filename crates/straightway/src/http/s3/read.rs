@@ -96,7 +96,7 @@ fn plan(sent: &HeaderMap, model: &PinnedModel<'_>, file: &FileHead) -> ReadPlan 
     judge(sent)
 }
 
-/// The mirror's body for exactly this range, with its `Cache-Status`.
+/// Fetches exactly `range` of `file` from the mirror. The returned response has only the body and the `Cache-Status` header.
 async fn bytes_of(
     bucket: &MirrorBucket<'_>,
     file: &FileHead,

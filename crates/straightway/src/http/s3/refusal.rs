@@ -9,7 +9,7 @@ use straightway_s3::{ErrorCode, S3Error};
 use crate::http::problem::Problem;
 use crate::http::proxied;
 
-/// An error after which clients try again.
+/// Creates a `ServiceUnavailable` error, which S3 clients retry.
 pub(super) fn unavailable(message: impl Into<Cow<'static, str>>) -> S3Error {
     S3Error::new(ErrorCode::ServiceUnavailable, message)
 }
@@ -36,7 +36,7 @@ pub(super) fn of_pin(error: PinError) -> S3Error {
     S3Error::new(code, error.to_string())
 }
 
-/// The S3 error for a response of the mirror that lacks the file or document.
+/// Converts an unsuccessful response from the mirror into an S3 error.
 pub(super) fn of_response(status: StatusCode, fields: &HeaderMap) -> S3Error {
     let text = |name: &str| fields.get(name).and_then(|value| value.to_str().ok());
     let message =

@@ -14,7 +14,7 @@ use crate::objects::ObjectError;
 use crate::objects::usage::{SurveyScope, survey};
 use crate::storage::Storage;
 
-/// The answer in JSON, or the reason why there is none. `origins` is `None` on a node without routes.
+/// Handles a cluster member's request. Returns the JSON response or an error message. `origins` is `None` on a node without routes.
 pub(super) async fn answer(
     question: MemberQuestion,
     storage: Storage,
@@ -36,7 +36,7 @@ pub(super) async fn answer(
     }
 }
 
-/// Encodes a survey, with as many of its largest entries as fit into an answer.
+/// Encodes a disk usage report as JSON, dropping its smallest entries until it fits into one cluster message.
 fn fitted(mut survey: UsageSurvey) -> Result<Bytes, String> {
     for max_rows in successors(Some(MAX_ROWS), |max_rows| (*max_rows > 0).then(|| max_rows * 3 / 4))
     {

@@ -12,10 +12,10 @@ use crate::clock::now_ms;
 use crate::objects::fields::StoredFields;
 use crate::storage::Storage;
 
-/// The attributes of an object, of which `here` is this node's copy if it has one.
+/// Returns the attributes (encoded headers) of a cluster object. `here` is the local copy, if any.
 ///
-/// A copy that a member of an earlier version stored has none: other holders are asked then, and the copy is completed. The object is
-/// served without them if no holder has them. If a holder does not answer, the response says `no-cache`.
+/// A copy stored by an earlier release lacks attributes. They are then fetched from other members and added to the copy. If no member has
+/// them, the result is empty. If a member does not respond, the result is only `Cache-Control: no-cache`.
 pub(super) async fn of(
     cluster: &Cluster,
     storage: &Storage,

@@ -7,11 +7,11 @@ use super::member::ClusterObjects;
 use super::questions::{MemberQuestion, ask};
 use crate::objects::count::{CountBatch, CountScope, ObjectCount, PATIENCE};
 
-/// Most hashes that are collected from all members together. Each takes 24 bytes.
+/// Maximum number of hashes that are collected from all members together. Each takes 24 bytes.
 const MAX_HASHES: usize = 250_000;
 
 impl ClusterObjects {
-    /// Counts the `covered` responses of all members, for at most [`PATIENCE`].
+    /// Counts the cached responses that match `covered` across all members. Stops after [`PATIENCE`] with a partial count.
     pub(in crate::objects) async fn count(&self, covered: &CountScope) -> ObjectCount {
         let members = self.cluster.catalogue().members();
         let max_hashes = MAX_HASHES / members.len().max(1);
@@ -30,8 +30,8 @@ impl ClusterObjects {
         ObjectCount { found: all.len() as u64, ..count }
     }
 
-    /// The hashes of one member's `covered` responses. The returned count says only whether they are incomplete, or the member did not
-    /// answer.
+    /// Fetches the key hashes of the responses that match `covered` from `member`. In the returned [`ObjectCount`], only `is_partial` and
+    /// `missing` are meaningful.
     async fn hashes_of(
         &self,
         member: &catalogue::Member,

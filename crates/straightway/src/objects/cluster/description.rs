@@ -10,7 +10,7 @@ use straightway_cluster::catalogue::Entry;
 use super::store::meta_of;
 use crate::objects::fields::StoredFields;
 
-/// An object's entry in the catalogue, and the encoded fields that its holders keep.
+/// A cluster object's metadata: its catalogue entry, and the encoded headers stored with each copy.
 #[derive(Debug)]
 pub(crate) struct ObjectDescription {
     pub(super) entry: Arc<Entry>,
@@ -33,7 +33,7 @@ impl ObjectDescription {
         &self.attributes
     }
 
-    /// The object's decoded response fields. Without attributes, the content coding is known all the same: the catalogue has it.
+    /// Decodes the object's stored response headers. If they lack `Content-Encoding`, it is taken from the catalogue entry.
     pub(crate) fn fields(&self) -> StoredFields {
         let mut fields = StoredFields::decode(&self.attributes);
         // Two members may store versions of a key in the same second, and neither knows of the other then.

@@ -11,14 +11,14 @@ use crate::config::groups;
 use crate::objects::names::{KEEP_PREFIX, MARK, is_object_key};
 use crate::storage::Storage;
 
-/// Most entries of a folder that are searched for the data folders of members.
+/// Maximum number of directory entries to scan when looking for a member's data folder.
 const MAX_ENTRIES: usize = 1000;
-/// Most data folders that an error names.
+/// Maximum number of data folders listed in an error message.
 const MAX_NAMED: usize = 3;
 /// Limits on the search in [`warn_of_member`], which would otherwise walk over all objects after a crash.
 const MAX_OBJECTS: usize = 100;
 const MAX_TIME: Duration = Duration::from_secs(2);
-/// How long [`check_keeps`] waits for another member, and how often it asks.
+/// How long [`check_keeps`] waits for another member to supply a record.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 const RECORD_PAUSE: Duration = Duration::from_millis(250);
 
@@ -56,8 +56,8 @@ pub(crate) async fn check_new(
     Err(ClusterError::Config { what })
 }
 
-/// Refuses an empty cache in the place of one that has the records of keeps, unless another member has them. If all members reported
-/// their copies lost, the cluster would end the keeps.
+/// Fails if this member should hold keep records, but its cache has no keeps (as with an unmounted disk) and no other member can supply a
+/// record. Starting anyway is unsafe, because the cluster ends a keep once all members report its record lost.
 ///
 /// # Errors
 /// [`ClusterError::Config`] says what is at stake and what to do.
@@ -114,13 +114,13 @@ pub(crate) async fn warn_of_member(storage: &Storage, data_dir: &Path) {
     }
 }
 
-/// The number of the member whose data folder this is.
+/// Returns the member ID recorded in the data folder `folder`, if any.
 fn member_in(folder: &Path) -> Result<Option<u64>, ClusterError> {
     let record = Identity::read_record(folder)?;
     Ok(record.map(|record| record.raft_id).filter(|id| *id != 0))
 }
 
-/// Whether an object of a cluster is among the first `at_most` candidates.
+/// Whether the cache holds any cluster object. Examines no more than `at_most` entries.
 async fn has_objects(storage: &Storage, at_most: usize) -> bool {
     let mut walk = storage.walk_prefix(MARK, 0).await;
     for _ in 0..at_most {

@@ -13,25 +13,25 @@ use crate::objects::names::{common_key, family_of_key, is_url, name_of_key, url_
 use crate::objects::{ObjectError, sorted};
 use crate::storage::Storage;
 
-/// Bytes for the responses of a page. The rest is for [`ResponsePage::through`].
+/// Maximum encoded size of a page's entries. The rest of the cluster message is reserved for [`ResponsePage::through`].
 const PAGE_BYTES: usize = MAX_CALL_BYTES - 8 * 1024;
-/// A page ends after this time.
+/// The time limit for building a page, after which a shorter page is returned.
 const PAGE_TIME: Duration = Duration::from_millis(500);
-/// Most responses of one family that are listed.
+/// Maximum number of variants and other stored forms listed for one URL.
 const MAX_FAMILY: usize = 1024;
-/// Keys that are read at a time.
+/// Number of keys read per batch.
 const KEYS_AHEAD: usize = 512;
 
-/// A page of one member's responses.
+/// One page of a listing of the origin responses that a member has cached.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ResponsePage {
-    /// The responses, in the order of their places.
+    /// The responses, ordered by their cluster-wide sort key (`place`).
     pub(super) responses: Vec<ListedResponse>,
-    /// The place up to which the page is complete. `None`: the member has no further responses that were asked for.
+    /// The sort key up to which this page is complete. `None` if the member has no more matching responses.
     pub(super) through: Option<String>,
 }
 
-/// A response, as lists show it.
+/// The metadata of a cached response in a listing.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ListedResponse {
     place: String,
@@ -53,7 +53,7 @@ impl ListedResponse {
         Self { place, key, len, content_type, tags, stored_ms, expires_ms, modified_ms, digest }
     }
 
-    /// The response's place in the shared order, and its description.
+    /// Splits the entry into its cluster-wide sort key and its metadata.
     pub(super) fn into_parts(self) -> (String, ObjectMeta) {
         let Self { key, len, content_type, tags, stored_ms, expires_ms, digest, .. } = self;
         let last_modified_ms = self.modified_ms;
@@ -71,7 +71,8 @@ impl ListedResponse {
     }
 }
 
-/// At most `limit` responses whose keys begin with `prefix`, from the one after the place `after` on. Those beyond `until` are not needed.
+/// Lists up to `limit` cached responses whose keys start with `prefix`. The page begins after the sort key `after`, and may omit responses
+/// beyond the sort key `until`.
 pub(super) async fn page(
     storage: &Storage,
     prefix: &str,
@@ -109,7 +110,7 @@ pub(super) async fn page(
     Ok(page)
 }
 
-/// The responses with these keys, in the order of their places.
+/// Looks up the metadata for the keys in `family`, which all belong to one URL. The result is ordered by cluster-wide sort key.
 async fn describe(
     storage: &Storage,
     family: &[String],
@@ -143,7 +144,8 @@ struct Keys<'a> {
 }
 
 impl Keys<'_> {
-    /// The lowest place that the next key or family can have, and its keys without those of slices.
+    /// Reads the next group of keys: a single key, or all variants of one URL. Returns the group's lowest possible sort key, and its keys.
+    /// Keys for the slices of large responses are omitted.
     async fn next_family(&mut self) -> Result<Option<(String, Vec<String>)>, ObjectError> {
         let Some(first) = self.next_if(|_| true).await? else { return Ok(None) };
         let start = family_of_key(&first).unwrap_or(&first).to_owned();

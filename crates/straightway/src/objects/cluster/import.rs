@@ -26,27 +26,27 @@ use straightway_proxy::{BackgroundHasher, MissedPurges, is_response};
 
 /// The file in the data folder that marks that the import is complete.
 const MARKER: &str = "imported";
-/// Bytes that are copied at a time.
+/// Number of bytes copied at a time.
 const STEP: u64 = 64 * 1024;
 /// Time between two reports of the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// Number of attempts for each object, and the pause between them.
+/// Maximum number of attempts to import an object.
 const TRIES: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Pause before the cluster is asked again.
+/// The timeout for each check that the cluster is ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Objects that are removed at a time.
+/// Number of objects removed at a time.
 const REMOVAL_BATCH: usize = 64;
-/// Most reasons for dropped objects that are counted separately.
+/// Maximum number of reasons for dropped objects that are counted separately.
 const REASONS: usize = 16;
 
-/// Whether the first start of a member has yet to end.
+/// Whether the one-time import at a member's first start has not completed yet.
 pub(crate) fn is_due(data_dir: &Path) -> bool {
     !data_dir.join(MARKER).exists()
 }
 
-/// How much this node would gain by founding a cluster rather than joining it: only the founder retains the objects that clients have put.
-/// Among nodes without those, one with any content goes first.
+/// Returns this node's priority for founding a new cluster: the number of uploaded objects, plus 1 if the cache is not empty. Uploads count
+/// because only the founder retains them.
 pub(crate) async fn founder_priority(storage: &Storage, data_dir: &Path) -> u64 {
     let mut priority = storage.stats().objects.min(1);
     let mut walk = storage.walk();
@@ -59,7 +59,7 @@ pub(crate) async fn founder_priority(storage: &Storage, data_dir: &Path) -> u64 
     priority
 }
 
-/// Imports or removes the older objects.
+/// Handles the objects cached before this node became a member. The founder imports them into the cluster, and a joining node removes them.
 ///
 /// # Errors
 /// If the mark cannot be written. Otherwise the next start would bring back objects that were purged meanwhile.
@@ -138,7 +138,7 @@ struct Done {
 /// The result of importing one object.
 enum Brought {
     Here,
-    /// The object was evicted or expired before its turn.
+    /// The object was skipped, because it was evicted, has expired or is an origin response that can be fetched again.
     Gone,
 }
 

@@ -10,11 +10,11 @@ use crate::clock::now_ms;
 use crate::objects::names::AFTER_OBJECTS;
 use crate::objects::page::{ObjectPage, PageCursor};
 
-/// How long a page waits for the members.
+/// The timeout for each member's response to a listing request.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl ClusterObjects {
-    /// Reads a page of at most `limit` objects, from the one after the key `after` on.
+    /// Lists up to `limit` objects whose keys start with `prefix` and sort after `after`.
     pub(in crate::objects) fn list(
         &self,
         prefix: &str,
@@ -33,7 +33,8 @@ impl ClusterObjects {
         }
     }
 
-    /// As [`Self::list`], with the responses of all members. The page ends where the shortest answer ends.
+    /// Like [`Self::list`], but also includes the origin responses cached on every member. The page ends at the lowest key where any
+    /// member's page ended, so no entry is skipped.
     pub(in crate::objects) async fn list_with_responses(
         &self,
         prefix: &str,
@@ -63,7 +64,7 @@ impl ClusterObjects {
         ObjectPage { objects, cursor: end.map(PageCursor::Key), missing }
     }
 
-    /// At most `at_most` keys that begin with `prefix` and come after `after`, in order.
+    /// Returns up to `at_most` keys that begin with `prefix` and come after `after`, in order.
     pub(in crate::objects) fn sorted_keys(
         &self,
         prefix: &str,
@@ -75,7 +76,7 @@ impl ClusterObjects {
     }
 }
 
-/// Where a page of the catalogue begins, so that it leaves out the records of keeps.
+/// Advances the listing cursor `after` past the internal keep records, so that only clients' objects are listed.
 pub(super) fn of_clients(after: Option<&str>) -> Option<&str> {
     after.max(Some(AFTER_OBJECTS))
 }

@@ -8,13 +8,13 @@ use tokio::time::{sleep, sleep_until};
 use crate::objects::names::object_key;
 use crate::storage::Storage;
 
-/// Time between two looks at the disks, and the limit on a wait for the other members.
+/// The interval between checks for added or lost disks. Also the timeout for the cluster to become ready.
 const PERIOD: Duration = Duration::from_secs(2);
-/// Entries that are checked without a pause. At this rate the queue of reports does not overflow.
+/// Number of catalogue entries checked between pauses, which keep the queue of loss reports from overflowing.
 const AT_ONCE: usize = 256;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Checks the copies at the start and after each change of the disks, until the node stops.
+/// Reports missing local copies to the cluster, at startup and whenever a disk is added or lost. Runs until the node stops.
 pub(crate) async fn run(cluster: Cluster, storage: Storage) {
     // A node that has always had one disk is not checked.
     let mut checked = Some(storage.arrangement()).filter(|_| storage.has_been_alone());

@@ -25,7 +25,7 @@ use crate::objects::names::{KEEP_PREFIX, object_of_key};
 use crate::storage::Storage;
 use crate::validators::etag;
 
-/// Most batches of removed objects in the queue.
+/// Maximum number of batches of removed objects in the queue.
 const FORGET_QUEUE: usize = 1024;
 
 /// Observes both the cluster and the cache.
@@ -33,15 +33,16 @@ const FORGET_QUEUE: usize = 1024;
 pub(crate) struct ClusterObserver {
     feed: Arc<FeedObserver>,
     cache_events: CacheEvents,
-    /// Applies the log to the ledger and to the responses of origins, of which the catalogue does not know.
+    /// Applies Raft log entries to the state outside the object catalogue: the artifact ledger and the cached origin responses.
     pub(crate) member: Arc<LocalMember>,
     calls: CallServer,
     cluster: OnceLock<Cluster>,
     forget: OnceLock<mpsc::Sender<Vec<ObjectId>>>,
-    /// The cache, and the runtime that purges it and answers questions about it. That of the cluster must stay free for its connections.
+    /// The cache, and the runtime on which purges and other members' queries run. The cluster's own runtime is not used, because it must
+    /// stay free for network traffic.
     answering: OnceLock<(Storage, Handle)>,
     emptied: Notify,
-    /// Set during the first start of a member, whose first snapshot hides nothing that was meant for its cache.
+    /// True during the member's first start. A Raft snapshot received then cannot have skipped any purge that was meant for this cache.
     pub(crate) is_new: AtomicBool,
 }
 
@@ -80,19 +81,20 @@ impl ClusterObserver {
         }
     }
 
-    /// Waits for a change of the responses, on the cluster's thread that applies the log.
+    /// Runs `change`, such as a purge, to completion. Blocks the calling thread, which applies the Raft log.
     fn apply(&self, change: impl Future<Output = ()>) {
         if let Some((_, runtime)) = self.answering.get() {
             runtime.block_on(change);
         }
     }
 
-    /// Returns once everything has been purged, or a snapshot may have hidden such a purge, since the last call.
+    /// Waits until the whole cache is purged, or a Raft snapshot that may have skipped such a purge is installed. Returns at once if that
+    /// has happened since the last call.
     pub(super) async fn emptied(&self) {
         self.emptied.notified().await;
     }
 
-    /// Called once the cluster runs.
+    /// Stores the cluster handle. Called once the cluster has started.
     pub(crate) fn joined(&self, cluster: Cluster) {
         // Set once, at the start.
         let _ = self.cluster.set(cluster);

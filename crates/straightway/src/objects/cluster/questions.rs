@@ -14,19 +14,20 @@ use crate::objects::count::CountScope;
 
 pub(crate) use crate::objects::page::MissingMember;
 
-/// A question for a member. Its answer must fit into [`straightway_cluster::net::MAX_CALL_BYTES`].
+/// A query about another member's cache. The response must fit into [`straightway_cluster::net::MAX_CALL_BYTES`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum MemberQuestion {
-    /// The space that the member's responses below a prefix take. The answer is a [`straightway_proxy::usage::UsageSurvey`].
+    /// Requests the disk usage of the member's cached responses under `prefix`, as a [`straightway_proxy::usage::UsageSurvey`].
     Usage { prefix: String, host: String },
-    /// A page of the member's responses.
+    /// Requests one page of a listing of the member's cached responses.
     List { prefix: String, after: Option<String>, until: Option<String>, limit: usize },
-    /// The next batch of the member's responses that a purge covers.
+    /// Requests the next batch of key hashes, for counting the cached responses that a purge affects.
     Count { covered: CountScope, cursor: u64 },
 }
 
-/// Asks all members at the same time, this one included. Returns within `patience`.
+/// Sends `question` to all members concurrently, including this node, with the timeout `patience`. Returns the responses, and the members
+/// that failed to respond.
 pub(crate) async fn ask_all<A: DeserializeOwned>(
     cluster: &Cluster,
     question: &MemberQuestion,
@@ -45,7 +46,7 @@ pub(crate) async fn ask_all<A: DeserializeOwned>(
     (answers, missing)
 }
 
-/// Asks one member, which may be this one. Returns within `patience`.
+/// Sends `question` to `member`, which may be this node, with the timeout `patience`.
 pub(crate) async fn ask<A: DeserializeOwned>(
     cluster: &Cluster,
     member: &Member,

@@ -49,7 +49,7 @@ impl ClusterObjects {
         })
     }
 
-    /// The description of the object that a key has.
+    /// Returns the metadata of the object under `key`, if there is one.
     pub(in crate::objects) async fn stat(
         &self,
         key: &str,
@@ -57,7 +57,7 @@ impl ClusterObjects {
         Ok(self.live(key).await?.map(|entry| meta_of(&entry)))
     }
 
-    /// Whether a key has an object. This node's copy of it then counts as used.
+    /// Returns whether an object exists under `key`, and marks the local copy as recently used.
     pub(in crate::objects) async fn touch(&self, key: &str) -> Result<bool, ObjectError> {
         let Some(entry) = self.live(key).await? else { return Ok(false) };
         // Without a copy here, one of another member is fetched when it is asked for.

@@ -34,7 +34,7 @@ impl RemoteObject {
         &self.description
     }
 
-    /// Starts to copy the object to this node. `None`: it is here now.
+    /// Starts copying the object to this node, and returns the incoming stream. Returns `None` if the object is already stored locally.
     pub(crate) async fn whole(&self) -> Result<Option<ArrivingObject>, ObjectError> {
         let entry = &self.description.entry;
         let Fetched::Arriving(mut chunks) = self.cluster.fetch(entry).await? else {
@@ -71,11 +71,11 @@ impl RemoteObject {
     }
 }
 
-/// How long a reader that fell behind waits for the object to be stored here, before it fetches the rest for itself: its client
-/// sees nothing meanwhile.
+/// How long a response that fell behind a shared transfer waits for the local copy to be completed, before it fetches the rest separately.
+/// Short, because the client receives nothing meanwhile.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// The members that send the bytes of an object.
+/// A [`BodySource`] that streams an object from other cluster members.
 struct Members {
     cluster: Cluster,
     storage: Storage,

@@ -101,7 +101,7 @@ impl ObjectStore for CacheStore {
     }
 }
 
-/// The options for an object of the cluster in the cache. Its key and tags are only in the catalogue.
+/// Builds the cache options for storing a cluster object. They omit the object's key and tags, which only the catalogue holds.
 pub(crate) fn options(info: &ObjectInfo, now_ms: u64) -> StoreOptions {
     let ttl = (info.expires_ms != 0)
         .then(|| Duration::from_millis(info.expires_ms.saturating_sub(now_ms)));
@@ -113,7 +113,7 @@ pub(crate) fn options(info: &ObjectInfo, now_ms: u64) -> StoreOptions {
     }
 }
 
-/// An object on its way to other members.
+/// Reads a local object for transfer to other members.
 #[derive(Debug)]
 struct Reader {
     object: Object,
@@ -170,7 +170,7 @@ fn not_hashed(error: std::io::Error) -> StoreError {
     StoreError::Failed { what: "hashing an object", source: error.into() }
 }
 
-/// An object on its way in.
+/// Writes an object received from another member to the cache, and hashes it.
 #[derive(Debug)]
 struct Sink {
     writer: TimedWriter,

@@ -12,23 +12,22 @@ use super::store::CacheStore;
 use crate::objects::names::object_of_key;
 use crate::storage::Storage;
 
-/// Time between two sweeps. An object is removed if it is missing in the catalogue at two consecutive sweeps, and the member that
-/// started its PUT confirms that it gave up. A PUT may take as long as its client, so its bytes may be here long before it is
-/// committed.
+/// The interval between scans for orphaned copies. A copy is removed if two consecutive scans miss it in the catalogue, and the member that
+/// started its PUT confirms that it gave up. The confirmation is needed because a slow PUT can store bytes long before it commits.
 const SWEEP_INTERVAL: Duration = Duration::from_mins(10);
-/// The time between two sweeps after a purge of everything, from which an operator expects an empty cache.
+/// The shorter interval between scans for orphaned copies after a full purge, when the user expects the cache to empty promptly.
 const AFTER_PURGE: Duration = Duration::from_secs(2);
-/// Most sweeps that follow a purge of everything at intervals of [`AFTER_PURGE`]. They end once one finds nothing.
+/// Maximum number of scans at the short [`AFTER_PURGE`] interval after a full purge. They stop early when a scan finds no orphaned copies.
 const SWEEPS_AFTER_PURGE: u32 = 8;
 /// Time limit for the answers of other members.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Objects checked without a pause.
+/// Number of objects checked between pauses.
 const OBJECTS_PER_PAUSE: usize = 256;
 const PAUSE: Duration = Duration::from_millis(50);
-/// Most objects remembered from one sweep to the next. Later sweeps find the others.
+/// Maximum number of suspected orphans remembered from one scan to the next. Later scans find the rest.
 const MAX_REMEMBERED: usize = 65_536;
 
-/// Sweeps until the node stops.
+/// Periodically removes local copies that the cluster's catalogue does not refer to. Runs until the node stops.
 pub(crate) async fn run(cluster: Cluster, storage: Storage, observer: Arc<ClusterObserver>) {
     let store = CacheStore::new(storage.clone());
     let mut before = HashSet::new();

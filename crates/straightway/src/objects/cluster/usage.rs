@@ -9,12 +9,12 @@ use super::list::of_clients;
 use super::questions::{MemberQuestion, MissingMember, ask_all};
 use crate::objects::usage::in_turn;
 
-/// How long a member may take for its survey.
+/// The timeout for a member's disk usage report.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Entries of the catalogue that are read at a time. The cluster applies no command meanwhile.
+/// Number of catalogue entries read per batch. Applying the Raft log is blocked during each batch.
 const PAGE: usize = 1000;
 
-/// The surveys of the objects below `prefix`, and the members that have sent none.
+/// Collects disk usage reports for `prefix` from all members and the catalogue. Also returns the members that did not respond.
 ///
 /// # Errors
 /// A message for the operator.
@@ -29,7 +29,7 @@ pub(crate) async fn surveys(
     Ok((surveys, missing))
 }
 
-/// Counts the body of each object once, however many copies it has.
+/// Sums the sizes of the cluster's objects under `prefix`. Each object counts once, however many copies it has.
 fn of_catalogue(cluster: &Cluster, prefix: &str) -> UsageSurvey {
     let routes = Routes::default();
     let mut counting = UsageCounter::new(&routes, prefix, "");

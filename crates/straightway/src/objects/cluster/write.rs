@@ -24,8 +24,8 @@ pub(in crate::objects) struct ClusterPut<'a> {
 }
 
 impl ClusterObjects {
-    /// Begins to store an object, in this node's cache under the object's own name. A condition that does not hold already is
-    /// refused before the body is read.
+    /// Starts an upload, which is written to the local cache under a new object ID. If `condition` already fails, returns an error before
+    /// the body is read.
     pub(in crate::objects) async fn store(
         &self,
         key: &str,
@@ -106,7 +106,7 @@ impl ClusterObjects {
 }
 
 impl ClusterPut<'_> {
-    /// Finishes the local copy and commits the object to the catalogue; `true`: it replaced another one.
+    /// Finishes the local copy and commits the object to the catalogue. Returns `true` if it replaced an existing object.
     pub(in crate::objects) async fn finish(
         self,
         writer: TimedWriter,
@@ -133,11 +133,12 @@ impl ClusterPut<'_> {
     }
 }
 
-/// How far ahead of the clock [`changed_ms`] goes.
+/// Maximum number of milliseconds by which a modification time from [`changed_ms`] may lie in the future.
 const MOST_AHEAD_MS: u64 = 10_000;
 
-/// The modification time of a new version: now, or a second after `earlier_ms` if that is later, but at most [`MOST_AHEAD_MS`] ahead.
-/// Requests that name a date tell the two apart then, even if they were stored in the same second, or by members whose clocks differ.
+/// Returns a new version's modification time: one second after the previous version's `earlier_ms`, clamped to
+/// `now_ms..=now_ms + MOST_AHEAD_MS`. Date-based conditional requests can then tell the versions apart, even if they were stored in the
+/// same second or by members with skewed clocks.
 fn changed_ms(now_ms: u64, earlier_ms: Option<u64>) -> u64 {
     let next_ms = earlier_ms.map_or(0, |earlier| earlier.saturating_add(1000));
     next_ms.clamp(now_ms, now_ms.saturating_add(MOST_AHEAD_MS))

@@ -9,9 +9,9 @@ use crate::objects::names::{is_object_key, url_of_key};
 use crate::objects::page::{ObjectPage, PageCursor};
 use crate::objects::{ObjectError, sorted};
 
-/// Most objects that are looked at for one page: each may cost a read from the device.
+/// Maximum number of objects examined for one page, because each may cost a disk read.
 const MAX_LOOKED_AT: usize = 10_000;
-/// Longest that a page may take.
+/// The time limit for building one page of a listing.
 const MAX_TIME: Duration = Duration::from_secs(5);
 
 impl LocalObjects {
@@ -53,12 +53,12 @@ impl LocalObjects {
         })
     }
 
-    /// Counts responses of origins.
+    /// Counts the cached origin responses that match `covered`.
     pub(in crate::objects) async fn count(&self, covered: &CountScope) -> ObjectCount {
         covered.count(&self.storage).await
     }
 
-    /// At most `at_most` keys that begin with `prefix` and come after `after`, in order.
+    /// Returns up to `at_most` keys that begin with `prefix` and come after `after`, in order.
     pub(in crate::objects) async fn sorted_keys(
         &self,
         prefix: &str,

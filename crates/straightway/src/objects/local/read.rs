@@ -28,7 +28,7 @@ impl LocalObjects {
         Ok(found.map_or(ObjectLocation::Nothing, |object| ObjectLocation::Here(object, None)))
     }
 
-    /// The description of the object that a key has.
+    /// Returns the metadata of the object under `key`, if there is one.
     pub(in crate::objects) async fn stat(
         &self,
         key: &str,
@@ -38,7 +38,7 @@ impl LocalObjects {
         Ok(uploaded.map(|(meta, _)| meta))
     }
 
-    /// Whether a key has an object, which then counts as used.
+    /// Returns whether an object exists under `key`, and marks it as recently used.
     pub(in crate::objects) async fn touch(&self, key: &str) -> Result<bool, ObjectError> {
         Ok(self.storage.touch(key).await?)
     }

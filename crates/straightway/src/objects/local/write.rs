@@ -13,20 +13,20 @@ pub(in crate::objects) struct LocalPut<'a> {
     key: &'a str,
     fields: StoredFields,
     condition: WriteCondition<'a>,
-    /// The time of storing of the object that the condition was evaluated against.
+    /// When the existing object was stored, as seen by the precondition check. `None` if there was no object or no precondition.
     stored_ms: Option<u64>,
 }
 
-/// A condition, judged by the stored object.
+/// The result of a successful precondition check.
 struct Judged {
     /// The precondition that the cache checks when it commits the object.
     expect: Expect,
-    /// The time of storing of the object that the condition was evaluated against.
+    /// When the existing object was stored. `None` if there was no object or no precondition.
     stored_ms: Option<u64>,
 }
 
 impl LocalObjects {
-    /// Begins to store an object. A condition that does not hold already is refused before the body is read.
+    /// Starts an upload. If `condition` already fails, returns an error before the body is read.
     pub(in crate::objects) async fn store<'a>(
         &'a self,
         key: &'a str,
@@ -73,7 +73,7 @@ impl LocalObjects {
 }
 
 impl LocalPut<'_> {
-    /// Makes the object visible; `true`: it replaced another one.
+    /// Makes the object visible. Returns `true` if it replaced an existing object.
     pub(in crate::objects) async fn finish(
         mut self,
         mut writer: TimedWriter,
@@ -90,8 +90,8 @@ impl LocalPut<'_> {
         }
     }
 
-    /// The error for an object whose version changed after the condition was evaluated. If another request changed it, this one fails. If
-    /// the cache only moved it on disk during the upload, the request was valid and can be retried.
+    /// Chooses the error for a conditional PUT whose precondition failed at commit. Returns `Precondition` if another request changed the
+    /// object, or the retryable `Moved` if the cache merely relocated it on disk.
     async fn judge_again(&self) -> ObjectError {
         // The competing change may share a write with this one, and is not visible until that write ends.
         if let Err(error) = self.local.storage.wait_for_changes().await {

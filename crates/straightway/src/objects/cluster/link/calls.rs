@@ -23,12 +23,12 @@ use super::parts::{self, HeldAnswers};
 use super::previous;
 use crate::certificate::ServedCertificate;
 
-/// How a call begins. The previous release refuses it with [`previous::UNKNOWN_QUESTION`].
+/// The prefix of every call message. A member running the previous release rejects such a message with [`previous::UNKNOWN_QUESTION`].
 const CALL_PREFIX: &[u8] = b"call ";
-/// Most bytes of the JSON line with which an answer on the lane for copies begins.
+/// Maximum size of the JSON line that starts a bulk transfer response.
 const MAX_LINE_BYTES: usize = 256 << 20;
 
-/// Calls a member of this release or of the previous one.
+/// Sends `call` to `member` and returns its response. The member may run this release or the previous one.
 pub(super) async fn call(
     cluster: &Cluster,
     member: u64,
@@ -49,8 +49,8 @@ pub(super) async fn call(
     exchange(&call, send).await
 }
 
-/// Makes a call, and repeats it in the previous release's encoding if the member does not know this one. `send` gives one message to the
-/// member, and returns its reply.
+/// Sends `call`, and retries in the previous release's encoding if the member does not understand the current encoding. `send` delivers one
+/// message and returns the reply.
 async fn exchange<F>(
     call: &MemberCall,
     send: impl Fn(Bytes) -> F,
@@ -99,7 +99,7 @@ async fn pull(
     decode(&line).map(MemberAnswer::Holdings)
 }
 
-/// Decodes the calls of other members, and encodes the answers of this one.
+/// Serves calls from other cluster members: decodes each request and encodes the response.
 #[derive(Debug)]
 pub(in crate::objects::cluster) struct CallServer {
     member: Arc<LocalMember>,
@@ -115,7 +115,8 @@ impl CallServer {
         Self { member, certificate, long_answers: HeldAnswers::default() }
     }
 
-    /// The reply to a message of [`Cluster::ask`]. `None`: the message is no call.
+    /// Handles a message sent with [`Cluster::ask`]. Returns `None` if the message is not a [`MemberCall`] or a request for more of its
+    /// response.
     pub(in crate::objects::cluster) async fn reply(
         &self,
         message: &[u8],
@@ -123,7 +124,7 @@ impl CallServer {
         reply(message, &self.long_answers, |call| self.answer(call)).await
     }
 
-    /// The reply to a message of [`Cluster::pull_unlogged`].
+    /// Handles a bulk transfer request sent with [`Cluster::pull_unlogged`], and returns the stream of response chunks.
     pub(in crate::objects::cluster) async fn open_pull(
         &self,
         message: &[u8],
@@ -209,7 +210,7 @@ fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, CallError> {
         .map_err(|error| CallError(format!("its answer cannot be read: {error}")))
 }
 
-/// Why a member has not answered, as a clause about it.
+/// Converts a cluster error into a short message about the called member, such as "it cannot be reached".
 pub(in crate::objects::cluster) fn reason(error: ClusterError) -> CallError {
     match error {
         ClusterError::Refused { reason } => CallError(reason),

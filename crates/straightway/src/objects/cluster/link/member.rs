@@ -15,7 +15,7 @@ use straightway_proxy::PeerMember;
 use super::{calls, records};
 use crate::storage::Storage;
 
-/// The link of a member whose copies of records lie in `storage`.
+/// Implements [`ClusterLink`] for a running Raft member. `storage` holds the member's local copies of keep records.
 #[derive(Debug)]
 pub(crate) struct RaftLink {
     pub(crate) cluster: Cluster,

@@ -13,23 +13,23 @@ use straightway_cluster::net::MAX_CALL_BYTES;
 use tokio::time::Instant;
 
 const PART_BYTES: usize = MAX_CALL_BYTES - 16;
-/// Most bytes of an answer, in all its parts together.
+/// Maximum total size of a multi-part response.
 const MAX_ANSWER_BYTES: u64 = 1 << 30;
-/// Answers that are held at a time. A further one takes the place of the oldest.
+/// Maximum number of multi-part responses buffered at a time. Beyond that, the oldest is dropped.
 const MAX_HELD: usize = 64;
-/// Most bytes of the held answers. Older ones make room for the newest.
+/// Maximum total size of the buffered responses. Beyond that, the oldest are dropped.
 const MAX_HELD_BYTES: usize = 2 << 30;
 /// An answer is dropped once no part was fetched for this time, because its caller may have left.
 const LIFETIME: Duration = Duration::from_mins(1);
 
-/// Asks for a later part of an answer.
+/// A request for a further part of a response that does not fit into one message.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum PartRequest {
     Part { number: u64, offset: usize },
 }
 
-/// The long answers of this member, the oldest first.
+/// Multi-part responses, buffered until their callers have fetched every part. Ordered oldest first.
 #[derive(Debug, Default)]
 pub(super) struct HeldAnswers(Arc<Mutex<VecDeque<HeldAnswer>>>);
 
@@ -41,7 +41,7 @@ struct HeldAnswer {
 }
 
 impl HeldAnswers {
-    /// The first part of an answer. Holds the answer if it has more.
+    /// Returns the first message-sized part of `answer`. If more parts follow, buffers `answer` so that the caller can fetch them.
     pub(super) fn first_part(&self, answer: Bytes) -> Result<Bytes, CallError> {
         if answer.len() <= PART_BYTES {
             return Ok(part(0, &answer, 0));
@@ -88,7 +88,8 @@ fn part(number: u64, answer: &[u8], offset: usize) -> Bytes {
     [&number.to_le_bytes(), &len.to_le_bytes(), &rest[..rest.len().min(PART_BYTES)]].concat().into()
 }
 
-/// The whole answer that begins with `first`. `send` gives a message to the member that holds it, and returns the reply.
+/// Reassembles a multi-part response by fetching the parts after `first`. `send` delivers one message to the responding member and returns
+/// the reply.
 pub(super) async fn collect<F>(
     first: Bytes,
     send: impl Fn(Bytes) -> F,
@@ -111,7 +112,7 @@ where
     }
 }
 
-/// The JSON of an answer that may be long. Another thread makes it, because the cluster's own must be free for heartbeats.
+/// Serializes a possibly large response to JSON on a blocking thread, so that the cluster's threads stay free for heartbeats.
 pub(super) async fn encode_long(
     answer: impl Serialize + Send + 'static,
 ) -> Result<Vec<u8>, CallError> {

@@ -20,9 +20,9 @@ use straightway_proxy::keep::StemContent;
 
 use super::parts::{self, HeldAnswers};
 
-/// The reply of a member of the previous release to a message that it cannot read.
+/// The error message that the previous release returns for a request that it cannot parse.
 pub(super) const UNKNOWN_QUESTION: &str = "it does not know the question; upgrade it";
-/// The refusal of an unknown question about keeps, which only releases before the previous one send.
+/// The error message for an unrecognized keep request. Only members older than the previous release send such requests.
 const TOO_OLD: &str = "it cannot work with a member that is older than its previous release; stop the whole cluster, and upgrade all members";
 
 const KEEP: &[u8] = b"keep ";
@@ -32,7 +32,7 @@ const REVOKE: &[u8] = b"revoke ";
 const INDEX: &[u8] = b"index ";
 const XET: &[u8] = b"xet ";
 
-/// Most bytes of a list in a reply, which has 64 KiB.
+/// Maximum encoded size of a list in a reply. The whole reply is limited to 64 KiB.
 const LIST_BYTES: usize = 48 << 10;
 
 /// The previous release's reply to the calls about keeps. Each call uses some of the fields.
@@ -111,7 +111,7 @@ fn encode_call(call: &MemberCall) -> Vec<u8> {
     }
 }
 
-/// Reads a message of a member of the previous release. `None`: it is no call.
+/// Decodes a call in the previous release's encoding. Returns `None` if `message` is not such a call.
 pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError>> {
     if let Some(call) = message.strip_prefix(KEEP) {
         return Some(serde_json::from_slice(call).map_err(|_| TOO_OLD.into()));
@@ -130,7 +130,7 @@ pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError
     Some(Ok(MemberCall::Proxy(call)))
 }
 
-/// The reply to a member of the previous release.
+/// Encodes `answer` in the previous release's format.
 pub(super) async fn encode_answer(
     answer: MemberAnswer,
     is_certificate: bool,
@@ -173,7 +173,7 @@ pub(super) async fn encode_answer(
     Ok(reply.into())
 }
 
-/// The first items, as far as they fit into a reply.
+/// Yields the leading `items` whose JSON fits into [`LIST_BYTES`].
 fn fitting<T: Serialize>(items: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
     let mut bytes = 0;
     items.into_iter().take_while(move |item| {

@@ -11,7 +11,7 @@ use crate::objects::cluster::local_copy;
 use crate::objects::names::{KEEP_PREFIX, object_key, object_of_key};
 use crate::storage::Storage;
 
-/// Bytes that are read from a copy at a time.
+/// Number of bytes read from a copy at a time.
 const READ_BYTES: u64 = 1 << 20;
 
 pub(super) fn all(cluster: &Cluster) -> Vec<RecordEntry> {
@@ -19,7 +19,7 @@ pub(super) fn all(cluster: &Cluster) -> Vec<RecordEntry> {
     entries.iter().map(|entry| record_entry(entry)).collect()
 }
 
-/// Reads this member's copy of a record, which it first fetches if it has none.
+/// Reads the body of a keep record from the local cache, first fetching it from another member if necessary.
 pub(super) async fn read(
     cluster: &Cluster,
     storage: &Storage,
