@@ -1,7 +1,7 @@
-//! Checks for `warm` that the node could answer a `GET` without its origin, also after a crash.
+//! Checks for the `warm` command that the node could answer a `GET` without its origin, even after a crash.
 //!
-//! The check is a visit whose steps only ask the cache. It waits for the stores under way, looks for every slice and flushes the disk,
-//! but reads and sends no byte of a file. What it finds is favored, so that it outlasts the rest of the warming.
+//! The check handles the request as usual, but only consults the cache. It waits for pending writes, looks for every slice and flushes the
+//! disk, but reads and sends no file content. Eviction of the found responses is delayed, so that they outlast the rest of the warming.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -26,28 +26,29 @@ use crate::store::stored_response::StoredResponse;
 
 /// The value of the [`QUESTION`](super::QUESTION) header with which an `OPTIONS` request asks for a [`CheckReport`].
 pub const CHECK: &str = "check";
-/// The field with which a check also asks for [`CheckReport::sizes`], which takes a call to each member.
+/// The request header that asks a check to fill in [`CheckReport::sizes`] too. This costs one call to each cluster member.
 pub const WITH_SIZES: &str = "straightway-with-sizes";
-/// How long one check waits for stores under way.
+/// How long one check waits for pending cache writes.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a check may take in all. The commands give a node a minute.
+/// Timeout for a whole check. It is below the one minute that CLI commands wait for a node.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(45);
 const RETRY: Duration = Duration::from_millis(5);
 const ANY_STORED: HeaderValue = HeaderValue::from_static("only-if-cached, max-stale");
 
-/// What the node has for a `GET`, and how much it could store.
+/// The result of a `warm` check: whether the response to a `GET` is stored, and how much space the caches have.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CheckReport {
     /// The stored response. `None` if it is missing, incomplete, or not known to be durable.
     pub stored: Option<CheckedResponse>,
-    /// Whether a keep covers the requested file, even if the file is missing.
+    /// Whether the requested file is kept (protected from eviction). Can be true even if the file is missing.
     pub is_kept: bool,
     /// The length of the largest body that the route stores.
     pub max_object: u64,
     /// The caches that were asked.
     pub caches: Vec<CacheRoom>,
-    /// The [`CacheRoom::bytes`] of all members that are up. Empty without [`WITH_SIZES`], if the node is alone, or if one is unknown.
+    /// The capacity ([`CacheRoom::bytes`]) of each running cluster member. Empty if the request lacks [`WITH_SIZES`], the node is not in a
+    /// cluster, or any member's capacity is unknown.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sizes: Vec<u64>,
     /// The number of caches in the cluster. 0: the node is alone.
@@ -62,8 +63,7 @@ pub struct CheckedResponse {
     pub len: Option<u64>,
     /// The response's `ETag`.
     pub etag: Option<String>,
-    /// Whether the response is not served in an outage even if it is kept, because its origin wants to see each
-    /// request.
+    /// Whether the origin requires revalidation for every request. If so, the response is not served during an outage, even if it is kept.
     pub needs_origin: bool,
 }
 
@@ -71,11 +71,11 @@ pub struct CheckedResponse {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CacheRoom {
-    /// The name of the member. `None`: it is the node that answers.
+    /// The name of the cluster member that has this cache. `None` for the node that sends the report.
     pub member: Option<String>,
-    /// The most bytes that files can take together.
+    /// The maximum total size of stored files, in bytes.
     pub bytes: u64,
-    /// The part of `bytes` that keeps take.
+    /// The part of `bytes` used by kept files, which cannot be evicted.
     pub kept_bytes: u64,
 }
 
@@ -141,7 +141,8 @@ impl CheckedResponse {
 }
 
 impl StoredVisit {
-    /// The whole response to one request of the cache. The owner is asked first, because the copy of another member may be older.
+    /// Finds a completely stored response for `request`. Asks the member that owns the key first, because other members' copies may be
+    /// older.
     async fn find(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
         if !request.route.settings.cache {
             return None;
@@ -216,7 +217,7 @@ impl StoredVisit {
         }
     }
 
-    /// Whether the members have all slices of a striped body together.
+    /// Whether the body of `entry` is striped (spread across cluster members) and every slice is stored on some member.
     async fn is_on_members(&self, request: &ProxyRequest, entry: &StoredResponse) -> bool {
         let cache = &self.mirrors.cache;
 

@@ -20,11 +20,11 @@ pub struct RequestFinding {
     pub(super) fields: HeaderMap,
     /// The fields by which the stored responses for the URL vary.
     pub varies_by: Vec<String>,
-    /// The last response, if it was not stored.
+    /// The origin's last response for this URL, if the cache did not store it.
     pub last: Option<UnstoredResponse>,
     /// Why the node would not ask the origin.
     pub error: Option<String>,
-    /// The member of the cluster that owns the response, if that is another one.
+    /// The cluster member that owns the response. `None` if this node is the owner or is not in a cluster.
     pub owner: Option<OwnerFacts>,
     /// The length of the largest body that the route stores.
     pub max_object: u64,
@@ -36,7 +36,7 @@ pub struct RequestFinding {
 }
 
 impl RequestFinding {
-    /// Whether the request is no hit because of an eviction.
+    /// Whether the request would miss because the response, or a slice of it, was evicted.
     pub fn is_evicted(&self) -> bool {
         let is_absent = matches!(self.reason, Some(Reason::NotYetStored | Reason::MissingSlice));
         self.was_evicted && (is_absent || self.served == Served::Failed)
@@ -54,7 +54,7 @@ impl RequestFinding {
 pub struct OwnerFacts {
     /// The member's name.
     pub name: String,
-    /// Whether the finding is the owner's. If not, this member has a copy, or the owner gave no answer.
+    /// Whether the prediction came from the owner. False if this member has its own copy, or if the owner did not respond.
     pub has_answered: bool,
 }
 
@@ -82,7 +82,7 @@ pub struct StoredFacts {
     pub last_modified: Option<String>,
     /// The response's `Cache-Control`.
     pub cache_control: Option<String>,
-    /// The digest that a mirror was promised for the body.
+    /// The digest that the body must have, according to the mirrored service.
     pub digest: Option<String>,
     /// Set if the body is stored in slices.
     pub slices: Option<SliceCount>,

@@ -49,7 +49,7 @@ impl<'a> RequestExplainer<'a> {
         visit::explain(self.mirrors, request, preset).await
     }
 
-    /// Explains one request to the cache. A member without a copy relays it, so the owner's finding counts.
+    /// Explains one cache request. A member without a local copy would relay the request, so it returns the owning member's prediction.
     async fn explain_step(&self, request: &ProxyRequest) -> RequestFinding {
         let local = self.explain_here(request).await;
         let Some((members, name)) = self
@@ -134,7 +134,7 @@ impl<'a> RequestExplainer<'a> {
         RequestFinding { last, ..finding }
     }
 
-    /// Whether a mirror would serve this response, because the last requests to its service have failed.
+    /// Whether a mirror would serve `stale` because recent requests to its origin have failed.
     fn stands_in(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {
         self.is_in_outage(request)
             && self.mirrors.cache.grant_in_outage(request, stale, Failure::Unreachable).is_some()
@@ -203,7 +203,7 @@ impl<'a> RequestExplainer<'a> {
     }
 }
 
-/// How a request to the origin ends, if the origin answers as it did last time.
+/// Predicts the outcome of a request that goes to the origin, assuming that the origin responds as it did last time.
 fn foresee(
     request: &ProxyRequest,
     stale: Option<&CachedResponse>,

@@ -1,4 +1,4 @@
-//! Asks the member that owns a response for its finding or its check.
+//! Forwards an `explain` or `warm` check request to the cluster member that owns the response.
 use std::time::Duration;
 
 use http::{HeaderValue, Method, StatusCode};
@@ -11,14 +11,17 @@ use crate::origin::service::OriginService;
 use crate::request::ProxyRequest;
 use crate::upstream::no_body;
 
-/// The field and the value with which an `OPTIONS` of a member asks for a [`RequestFinding`](super::RequestFinding). A member that does not know the value answers
-/// 204, whereas it would take a `GET` to the origin.
+/// The header name and value with which a member requests a [`RequestFinding`](super::RequestFinding) from another member.
+///
+/// The method is `OPTIONS`, so that a member without support for this value returns 204. It would forward a `GET` to the origin.
 pub const QUESTION: (&str, &str) = ("straightway-command", "explain");
 pub(super) const EXPLAIN: (&str, Duration) = (QUESTION.1, Duration::from_secs(3));
 const MAX_ANSWER_BYTES: usize = 256 * 1024;
 
-/// Sends a question about a request to the member that owns its response. `None`: the owner does not answer, or wants a
-/// token. One that does not know the question counts as answering `null`.
+/// Asks the member that owns the response to explain or check `request`, and parses the JSON reply.
+///
+/// Returns `None` if the owner does not respond within `limit` or requires a token. If the owner does not support the command `kind`, the
+/// reply is parsed as `null`.
 pub(super) async fn ask<T: DeserializeOwned>(
     origins: &OriginService,
     members: &Peers,

@@ -61,7 +61,7 @@ pub(super) fn was_evicted(
     !store.is_kept(request.key()) && (is_remembered || is_named && store.has_been_full())
 }
 
-/// The slices that a range touches. `None`: the body is stored whole.
+/// Counts the slices that overlap `range`, and how many of them are stored. Returns `None` if the body is not sliced.
 pub(super) fn slices(
     store: &ResponseStore,
     entry: &StoredResponse,
@@ -74,7 +74,7 @@ pub(super) fn slices(
     Some(SliceCount { stored: held.count() as u64, total })
 }
 
-/// Whether the route would give the response another lifetime than the one that it was stored with.
+/// Whether the route's current settings would give the response a different lifetime than it was stored with.
 pub(super) fn is_of_earlier_settings(request: &ProxyRequest, head: &Stored) -> bool {
     let fields = head.headers().clone();
     let selecting = head.selecting();

@@ -1,4 +1,4 @@
-//! Explains a request to a mirror by a dry run of its visit, in which the finding of each step takes the place of its response.
+//! Explains a mirror request by a dry run, in which each cache request returns a prediction instead of a real response.
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -20,9 +20,9 @@ use crate::request::mirrored::{DIGEST, MirrorStep, set};
 
 struct DryVisit {
     mirrors: Arc<MirrorService>,
-    /// The finding of the last name that is stored.
+    /// The prediction for the last stored name entry (a bodiless response that points to a shared body) that was looked up.
     name: Mutex<Option<RequestFinding>>,
-    /// The finding of the last step without a response.
+    /// The prediction for the last cache request that would get no response.
     failure: Mutex<Option<RequestFinding>>,
 }
 
@@ -119,7 +119,7 @@ impl DryVisit {
     }
 }
 
-/// The head for a step, if the origin answers as it did last time. An unknown one is a 304, after which a visit asks for nothing else.
+/// Builds the response head that `finding` predicts. If the status is unknown, uses 304, because the mirror then makes no further requests.
 fn expected_head(finding: &RequestFinding) -> Response<()> {
     let last = finding.last.as_ref().filter(|_| finding.served == Served::Bypass);
     let error = last.and_then(|last| last.status).filter(|status| *status >= 400);
@@ -139,8 +139,8 @@ fn expected_head(finding: &RequestFinding) -> Response<()> {
     head
 }
 
-/// Merges the findings for a mirror's name and for its body. The length and slices come from the body, and the
-/// freshness from the name.
+/// Merges the predictions for a name entry (a bodiless response that points to a shared body) and for that body. The length and slices come
+/// from `body`, and the freshness from `name`.
 fn behind_name(name: Option<RequestFinding>, body: RequestFinding) -> RequestFinding {
     let Some(name) = name else { return body };
     let both = body.stored.clone().zip(name.stored.clone());

@@ -100,7 +100,8 @@ impl StepOrigin for MirrorService {
 }
 
 impl Ask<'_> {
-    /// Asks as the client did, and then by the path of the named version if the branch has moved, which it may between any two ranges.
+    /// Requests the client's path. If the branch seems to have moved to another version, retries with the version-specific path. A branch
+    /// can move between any two range requests.
     async fn run_for_version(
         &self,
         method: Method,
@@ -227,7 +228,8 @@ impl Ask<'_> {
         }
     }
 
-    /// Where to ask once more, if an error may be about this request alone. It would otherwise count for all clients.
+    /// Returns the destination for one retry, if the error `status` may be caused by this request's URL spelling or conditional headers.
+    /// Without the retry, the error would affect all clients. May remove the conditional headers from `sent`.
     fn second_try(
         &self,
         status: StatusCode,
@@ -248,7 +250,7 @@ impl Ask<'_> {
         }
     }
 
-    /// Asks for a body by the path that has its digest, or else as the client did: some registries serve manifests only by tag.
+    /// Requests a body by its digest-addressed path. Falls back to the client's path, because some registries serve manifests only by tag.
     async fn get(
         &self,
         call: &ServiceCall<'_>,
@@ -278,8 +280,8 @@ impl Ask<'_> {
         Ok(self.entry().await?.link.as_ref().is_some_and(|link| self.request.is_target_of(link)))
     }
 
-    /// Derives a file's digest and validator from a successful response, and keeps a page, such as a login form, from
-    /// replacing the file.
+    /// Adds a file's digest and `ETag` to the headers to be stored (`kept`). Also prevents a web page, such as a login form, from being
+    /// stored as the file.
     async fn examine_file(
         &self,
         followed: &FollowedResponse,
@@ -313,8 +315,10 @@ impl Ask<'_> {
         Ok(())
     }
 
-    /// Adds the digest of a file to its fields. `stated` is the one in the origin's own messages, and `relayed` that of another server,
-    /// which opens no stored body. Fails with 409 if the file is not the one that its name stands for.
+    /// Adds the file's expected digest to the headers to be stored (`kept`).
+    ///
+    /// `stated` is the digest from the origin itself. `relayed` is the digest from a redirect target, which does not grant access to an
+    /// already stored body. Fails with 409 if the origin sent a different version than the requested body.
     async fn identify(
         &self,
         followed: &FollowedResponse,
@@ -377,8 +381,8 @@ impl Ask<'_> {
         Ok(())
     }
 
-    /// Fetches the new body of a tag before its name takes the place of the former one. A registry that throttles still answers probes,
-    /// and the former version is better than none.
+    /// If an image tag has moved, fetches the new manifest before the cached tag is updated. A rate-limiting registry may answer `HEAD` but
+    /// refuse `GET`, and the previous version is then better than none.
     async fn fetch_moved(
         &self,
         kept: &HeaderMap,
@@ -404,7 +408,8 @@ impl Ask<'_> {
         Ok(())
     }
 
-    /// Verifies the digest of an empty body at once, because it has no last byte that could be withheld.
+    /// Verifies the digest of an empty body immediately. Other bodies are verified before their last byte is delivered, but an empty body
+    /// has no last byte.
     fn check_empty(&self, method: &Method, response: Response<OriginBody>) -> Answer {
         let is_empty = method == Method::GET && response.body().size_hint().exact() == Some(0);
         let hasher = is_empty.then(|| self.request.hasher(response.headers(), Some(0))).flatten();
@@ -415,7 +420,8 @@ impl Ask<'_> {
     }
 }
 
-/// Turns the answer to a probe into a response without bytes.
+/// Converts the origin's response head into a name entry (a bodiless response that points to a shared body). The file's length moves to the
+/// `LENGTH` header.
 fn as_name(mut response: Response<OriginBody>) -> Response<OriginBody> {
     let is_found = response.status() == StatusCode::OK;
     let fields = response.headers_mut();

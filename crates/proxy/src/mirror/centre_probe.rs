@@ -20,10 +20,11 @@ use crate::upstream::{
 
 /// How long a probe may delay a request. Some clients give up after ten seconds.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
-/// If a probe takes this long and finds no centre, later requests do not wait for a probe.
+/// If a probe takes this long and does not identify the origin as a Straightway mirror, later probes run in the background.
 const SLOW_PROBE: Duration = Duration::from_secs(1);
 
-/// As [`OriginClient::send`]. If a node answers, the route learns its public address before any link of the response is read.
+/// Like [`OriginClient::send`], but also detects whether the origin is another Straightway mirror. If so, records that mirror's public
+/// address before returning, so that links in the response can be mapped.
 pub(super) async fn send_and_learn(
     mirrors: &MirrorService,
     client: &OriginClient,
@@ -48,7 +49,8 @@ pub(super) async fn send_and_learn(
     Ok(response)
 }
 
-/// Whether a request for another host goes to the origin. `credentials` are those for the origin.
+/// Whether the origin is a centre (an upstream Straightway mirror). If so, requests for other hosts go through the origin too. May probe
+/// the origin with `credentials`.
 pub(super) async fn is_origin_centre(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
@@ -79,9 +81,10 @@ pub(super) async fn is_origin_centre(
     false
 }
 
-/// Asks the origin, and notes a conclusive answer. Returns whether it counts as a centre for this request.
+/// Probes whether the origin is a centre (an upstream Straightway mirror), and records a conclusive result. Returns whether to treat the
+/// origin as a centre for this request.
 ///
-/// `is_serving`: it has just sent content, so a refusal does not come from a proxy whose centre is down.
+/// `is_serving` means that the origin has just sent content, so a 4xx cannot come from a reverse proxy whose backend is down.
 async fn probe(
     mirrors: &MirrorService,
     client: &OriginClient,
@@ -140,7 +143,7 @@ fn centre_in(head: &Response<()>) -> Option<Centre> {
     is_folder.then_some(Centre { origin, public })
 }
 
-/// Whether a node has sent or passed on the response with these fields.
+/// Whether `Cache-Status` shows that a Straightway node has sent or forwarded the response.
 pub(super) fn has_passed_node(fields: &HeaderMap) -> bool {
     let mut lines = fields.get_all(CACHE_STATUS).iter();
     lines.any(|line| line.to_str().is_ok_and(|text| text.contains(CACHE_NAME)))

@@ -16,10 +16,11 @@ use crate::request::ProxyRequest;
 use crate::route::Route;
 use crate::upstream::{OriginBody, OriginError};
 
-/// Bytes of the origin's `ETag` that are percent-encoded in the node's.
+/// The bytes to percent-encode when the origin's `ETag` is embedded in the node's own `ETag`.
 const IN_TAG: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%').add(b',').add(b'\\');
 
-/// Changes the fields of a request for a document.
+/// Prepares the origin request headers for a metadata document: accepts gzip, removes ranges, and restores the origin's `ETag` in
+/// `If-None-Match`.
 pub(super) fn prepare(fields: &mut HeaderMap) {
     fields.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
     // A transfer that resumes counts the bytes after the filter, which the origin does not know.
@@ -31,7 +32,8 @@ pub(super) fn prepare(fields: &mut HeaderMap) {
     }
 }
 
-/// The response as it is stored. `url` is where it came from, and `asked_tag` the `If-None-Match` before [`prepare`].
+/// Converts the origin's response into its stored form by decompressing it and rewriting its links. `url` is the response's final URL, and
+/// `asked_tag` is the `If-None-Match` value before [`prepare`].
 pub(super) fn receive(
     request: &ProxyRequest,
     rewrite: Option<Rewrite>,
@@ -80,7 +82,7 @@ pub(super) fn link_map(request: &ProxyRequest, rewrite: Rewrite, url: Uri) -> Li
     })
 }
 
-/// A body that is rewritten on its way to one client.
+/// Wraps `body` in a stream that applies `rewriter` to each chunk.
 pub(super) fn rewriting(body: Delivery, rewriter: Rewriter) -> Delivery {
     let state = Some((body, rewriter));
     let chunks = stream::try_unfold(state, |state| async move {

@@ -11,17 +11,17 @@ use tokio::time::timeout;
 use crate::error::ProxyError;
 use crate::reason::served::Served;
 
-/// The length up to which a document needs no permit. Most models' documents are shorter, so a hub that stalls in long
-/// ones does not delay them.
+/// Documents up to this length are exempt from the concurrency limit. Most model documents are shorter, so stalled long downloads do not
+/// delay them.
 const SHORT_BYTES: usize = 64 << 10;
-/// Maximum number of long documents that are read at a time from the hub, and again from the cache.
+/// Concurrency limit for reading long documents. It applies separately to reads from the hub and from the cache.
 const MAX_LONG: usize = 4;
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a document of a hub was not read.
 #[derive(Debug, Error)]
 pub enum DocumentError {
-    /// The mirror has no response, or not all of it.
+    /// The request failed, or the response body was incomplete.
     #[error(transparent)]
     Proxy(#[from] ProxyError),
     /// The document is longer than the limit.
@@ -47,8 +47,8 @@ impl DocumentReader {
         Self { from_hub: Semaphore::new(MAX_LONG), from_cache: Semaphore::new(MAX_LONG) }
     }
 
-    /// Reads a document into memory. Its permit ends with the call, so the caller must drop the bytes before it waits
-    /// again.
+    /// Reads a document into memory. The concurrency permit is released on return, so to keep memory bounded the caller must drop the bytes
+    /// before its next `await`.
     pub(super) async fn read(
         &self,
         served: Served,

@@ -15,7 +15,7 @@ use crate::request::mirrored::{MirrorRequest, MirrorStep, parsed, set};
 use crate::route::{LocatedResource, Route};
 use crate::upstream::{FOREVER, FollowedResponse, StatusClass, advice_in};
 
-/// The fields that are kept of the last response. All others describe a server or a session.
+/// The headers stored from the final response of a redirect chain. Other headers describe a server or a session, not the content.
 pub(super) const OF_CONTENT: [&str; 8] = [
     "accept-ranges",
     "content-disposition",
@@ -26,23 +26,23 @@ pub(super) const OF_CONTENT: [&str; 8] = [
     "etag",
     "last-modified",
 ];
-/// The fields that are kept of the origin's own messages, besides those of the preset.
+/// The headers stored only from the origin's own responses, not from redirect targets. The preset may list more.
 const OF_ORIGIN: [&str; 2] = ["link", "www-authenticate"];
 const TAGS: [&str; 3] = ["cache-tag", "surrogate-key", "xkey"];
-/// The fields of a body that names share. They tell nothing about the name that fetched it.
+/// The headers stored with a body that several URLs or users share. They reveal nothing about the request that fetched the body.
 const OF_SHARED_BODY: [&str; 5] =
     ["accept-ranges", "content-encoding", "content-length", "content-range", "etag"];
 
-/// The endings of files that are never text.
+/// File extensions of archive formats, which are never text.
 const ARCHIVES: [&str; 16] = [
     "aar", "bz2", "conda", "crate", "deb", "egg", "gz", "jar", "tar", "tgz", "udeb", "war", "whl",
     "xz", "zip", "zst",
 ];
 
-/// A lifetime below this may be over before the response is here.
+/// A response with less remaining freshness than this may be stale on arrival, so it gets an explicit `stale-if-error` to remain storable.
 const SHORT: Duration = Duration::from_secs(30);
 
-/// The fields to keep, with the lifetime that the class gives them.
+/// Selects the response headers to store, and sets `Cache-Control` to the lifetime for this kind of resource.
 pub(super) fn kept(
     route: &Route,
     preset: &dyn Preset,
@@ -91,7 +91,7 @@ pub(super) fn forbid_storing(fields: &mut HeaderMap) {
     fields.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
 }
 
-/// How long a stale response may stand in for the origin, as the value of a directive.
+/// The policy's `stale-if-error` period in seconds, capped to fit a `Cache-Control` directive.
 pub(super) fn stale_seconds(policy: &Policy) -> u64 {
     policy.stale_if_error.as_secs().min(i32::MAX.unsigned_abs().into())
 }
@@ -171,7 +171,8 @@ pub(super) fn is_signed(located: &LocatedResource) -> bool {
     located.place.query.as_deref().is_some_and(looks_signed)
 }
 
-/// The digest that another server states in the service's own terms, as the hub does behind a mirror that redirects to it.
+/// Returns the digest from a redirect target that sends the service's own headers. This happens when the origin is a third-party mirror
+/// that redirects to the real hub.
 pub(super) fn relayed_digest(preset: &dyn Preset, followed: &FollowedResponse) -> Option<Digest> {
     let of_preset = preset.about().kept_headers;
     let is_of_service =
@@ -179,7 +180,8 @@ pub(super) fn relayed_digest(preset: &dyn Preset, followed: &FollowedResponse) -
     preset.promised_digest(followed.other_fields().find(is_of_service)?)
 }
 
-/// Whether the response for a file is a page, as a login in front of the service sends it for any path.
+/// Whether the response looks like a web page instead of the requested file. A login gateway in front of the service may send such a page
+/// for any path.
 pub(super) fn is_page(located: &LocatedResource, followed: &FollowedResponse) -> bool {
     let fields = followed.response.headers();
     let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
@@ -209,7 +211,8 @@ fn ending(path: &str) -> Option<&str> {
     Some(path.rsplit('/').next()?.rsplit_once('.')?.1)
 }
 
-/// The value of [`WITNESS`](crate::request::mirrored::WITNESS) for a message: its tag, or else the length of the whole body.
+/// Returns a fingerprint of a response for the [`WITNESS`](crate::request::mirrored::WITNESS) header: its `ETag`, or else the full body
+/// length, or else `none`.
 pub(super) fn witness(message: &HeaderMap) -> HeaderValue {
     let of_range = || message.get(CONTENT_RANGE)?.to_str().ok()?.rsplit('/').next()?.parse().ok();
     (message.get(ETAG).cloned())
@@ -228,7 +231,7 @@ pub(super) fn is_outage(status: StatusCode) -> bool {
     StatusClass::of(status) == StatusClass::Outage
 }
 
-/// Maps the targets in `Link`. Those that `map` has nothing for stay.
+/// Rewrites each URL in the `Link` headers with `map`. A URL stays unchanged if `map` returns `None`.
 pub(super) fn map_links(fields: &mut HeaderMap, map: impl Fn(&str) -> Option<String>) {
     let http::header::Entry::Occupied(mut lines) = fields.entry(LINK) else { return };
     for line in lines.iter_mut() {

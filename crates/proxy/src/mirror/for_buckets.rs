@@ -1,4 +1,4 @@
-//! What the S3 listener asks of a hub's mirror, besides the bytes of files.
+//! Metadata lookups that the S3 listener makes on a model hub mirror.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -57,8 +57,8 @@ impl MirrorService {
         Ok((files.map_or_else(|| head.map(|()| bytes), response_with), result))
     }
 
-    /// The key under which the file list of a recorded commit is remembered. `None`: the request is not for the list of
-    /// a recorded commit, or has a login at the hub.
+    /// Returns the key under which the requested file list is cached in memory. Returns `None` if the request has hub credentials, or is
+    /// not for the file list of a commit that has an artifact record.
     async fn recorded_list_key(self: &Arc<Self>, client: &ProxyRequest) -> Option<u64> {
         if client.method != Method::GET || client.headers.contains_key(AUTHORIZATION) {
             return None;

@@ -1,4 +1,7 @@
-//! The last name of a file whose body is stored. A probe brings no body, so the name that it makes carries the former one for an outage.
+//! Keeps the previous version of a file reachable during an outage.
+//!
+//! A `HEAD` request can update a name entry (a bodiless response that points to a shared body) without fetching the new body. The new entry
+//! then embeds the headers of the last entry whose body is stored.
 use std::sync::Arc;
 
 use http::header::{AGE, CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG};
@@ -14,10 +17,11 @@ use crate::request::mirrored::{
     BodyName, DIGEST, FORMER, LENGTH, MirrorRequest, MirrorStep, parsed,
 };
 
-/// The fields that describe a response, and not the version that it names.
+/// The headers that describe a cached response itself, rather than the file version that it points to.
 const OF_RESPONSE: [HeaderName; 5] = [AGE, CACHE_CONTROL, CACHE_STATUS, DATE, FORMER];
 
-/// Adds the former name to the fields of a new one, unless the new body is stored.
+/// Embeds the previous file version's headers in `new`, as a fallback for outages. Does nothing if the new version's body is already
+/// stored.
 pub(super) async fn carry(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
@@ -55,8 +59,8 @@ pub(super) async fn carry(
     }
 }
 
-/// The fields that a hub's storage would send, taken from the stored name if the hub's redirect states the same digest
-/// and length. This saves the request to the storage.
+/// Rebuilds a file's response headers from the cache, which saves following the hub's `redirect` to its storage server. Returns `None`
+/// unless the redirect states the cached digest and length.
 pub(super) async fn confirmed(
     mirrors: &MirrorService,
     request: &ProxyRequest,
@@ -77,7 +81,7 @@ pub(super) async fn confirmed(
     Some(fields)
 }
 
-/// Restores the fields of the former name that a name's response carries. `None` if it carries none.
+/// Extracts the previous file version's headers, which [`carry`] has embedded in `fields`. Returns `None` if there are none.
 pub(super) fn restored(fields: &HeaderMap) -> Option<HeaderMap> {
     fields.get(FORMER)?;
     let retained = fields.iter().filter(|(field, _)| OF_RESPONSE.contains(field));

@@ -22,7 +22,7 @@ use crate::upstream::{OriginError, StatusClass, advice_in};
 pub(super) enum IndexReadError {
     /// The origin refuses the client with this status.
     Status(StatusCode),
-    /// The origin fails with this status, and these fields tell the client what to do.
+    /// The origin is failing or rate-limiting. Holds its status and the headers to pass to the client, such as `Retry-After`.
     Outage(StatusCode, HeaderMap),
     Error(OriginError),
 }
@@ -42,7 +42,7 @@ impl From<ProxyError> for IndexReadError {
     }
 }
 
-/// Looks up a requested file's link and digest in the index. The entry is empty if it says nothing.
+/// Looks up the requested file's link and digest in the origin's index. Returns an empty entry if the index does not list the file.
 pub(super) async fn entry<'a>(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
@@ -90,7 +90,7 @@ pub(super) async fn entry<'a>(
     mirrored.listed.get_or_try_init(search).await
 }
 
-/// Where a document is read.
+/// Which copy of an index document to search.
 #[derive(Clone, Copy, PartialEq)]
 enum Source {
     Stored,
@@ -100,8 +100,8 @@ enum Source {
     Fetched,
 }
 
-/// Searches one document for the file, and adds the findings to `entry`. Returns where to search next, if the file may
-/// be newer than this document.
+/// Searches one index document for the file, and adds the link and digest to `entry`. If the file is missing and this copy may be outdated,
+/// returns the fresher source to try next.
 async fn search(
     mirrors: &Arc<MirrorService>,
     client: &ProxyRequest,

@@ -1,7 +1,7 @@
-//! The keys of a mirror's responses, and the requests that have them. [`ResponseKey`](crate::key::ResponseKey) takes them apart.
+//! Builds a mirror's cache keys and cache requests. [`ResponseKey`](crate::key::ResponseKey) parses the keys.
 //!
-//! A response that is the same for everybody has just its URL, in one spelling for all clients. One for a set of credentials, an `Accept`,
-//! a rewriting or another host has a keyed hash of those behind it.
+//! If a response is the same for all clients, its key is the normalized URL. If it depends on credentials, `Accept`, link rewriting or
+//! another host, a keyed hash of those inputs is appended.
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
@@ -17,8 +17,8 @@ use crate::request::{ProxyRequest, WARMING};
 use crate::route::Target;
 use crate::upstream::OWN_AGENT;
 
-/// The request for one step, on behalf of `client`. `at` is the path of the resource at this node. `fields` are its range, conditions
-/// and directives.
+/// Builds a cache request on behalf of `client`. `at` is the resource's path on this node. `fields` holds the range, conditional and
+/// `Cache-Control` headers.
 pub(super) fn request(
     mirrors: &Arc<MirrorService>,
     client: &ProxyRequest,
@@ -41,7 +41,8 @@ pub(super) fn only(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
     named.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// The key of a step. Earlier versions stored it in the client's spelling, and such a response stays in use until it is removed.
+/// Returns the cache key for `mirrored`, based on the normalized URL. Earlier releases used the URL as the client spelled it, so that key
+/// is returned if it alone has a stored response.
 pub(super) fn key(
     mirrors: &MirrorService,
     client: &ProxyRequest,
@@ -58,7 +59,7 @@ pub(super) fn key(
     }
 }
 
-/// The suffixes that may follow the URL in the keys of a step, from the `#` on.
+/// Returns the possible cache key suffixes for `mirrored`, such as `#name-HASH`. There is one for each secret that keys may be hashed with.
 pub(super) fn ends(
     mirrors: &MirrorService,
     client: &ProxyRequest,
@@ -108,14 +109,15 @@ fn key_at(
     }
 }
 
-/// The key of the body with this `ETag` behind the names of a URL, unless it is a blob.
+/// Returns the cache key `URL#body-HASH` of the shared body with this `ETag`. Not for blobs, whose key is their digest.
 pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> String {
     mirrors.store.hashed_key(|secret| format!("{url}#body-{}", hash(secret, &[etag])))
 }
 
-/// The identity that the origin sees, as input for a key's hash. `None` for an anonymous request. The route stands for
-/// its own credentials, so that a new password keeps what is stored. It also counts for a host that the client has
-/// named, whose URLs another route may have stored for its own clients.
+/// Returns the requester's identity, to be hashed into the cache key. `None` for an anonymous request.
+///
+/// A route with its own credentials is identified by its path, so that changing the password keeps the cache valid. The route is also
+/// included if the client names another host, because a second route may cache the same URLs for different clients.
 fn reader(client: &ProxyRequest, mirrored: &MirrorRequest) -> Option<Vec<u8>> {
     let settings = &client.route.settings;
     let route_counts = mirrored.located.elsewhere.is_some() || settings.has_own_keys();
@@ -126,7 +128,7 @@ fn reader(client: &ProxyRequest, mirrored: &MirrorRequest) -> Option<Vec<u8>> {
     }
 }
 
-/// The settings and the address that the links of a rewritten document depend on, as one text for its key.
+/// Joins the node address and the settings that affect a document's rewritten links into one string, to be hashed into the cache key.
 fn links(client: &ProxyRequest, rewrite: Rewrite) -> String {
     let settings = &client.route.settings;
     let node = if rewrite.names_node() { client.node_url() } else { String::new() };

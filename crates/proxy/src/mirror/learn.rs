@@ -26,16 +26,16 @@ use crate::request::mirrored::{DIGEST, FORMER, MirrorRequest, MirrorStep, WITNES
 use crate::request::{ProxyRequest, StepOrigin};
 use crate::upstream::{FOREVER, OriginBody, OriginError};
 
-/// How long a list that is too long is not asked for again.
+/// How long to wait before retrying a file list that exceeded the size limit.
 const TOO_LONG_LIFETIME: Duration = Duration::from_hours(1);
-/// Longest body that is fetched only to be stored.
+/// Maximum length of a body that is prefetched in the background.
 const MAX_OWN_BODY_BYTES: usize = 64 << 20;
 
 /// One answer of a service, from which a mirror decides what else to store for an outage.
 struct Lesson {
     mirrors: Arc<MirrorService>,
     preset: &'static dyn Preset,
-    /// The step that was answered.
+    /// The cache request that the service responded to.
     request: ProxyRequest,
     mirrored: MirrorRequest,
     hub: Option<HubRequest>,
@@ -43,13 +43,15 @@ struct Lesson {
     fields: HeaderMap,
 }
 
-/// An origin that repeats a name which the service has given under another path.
+/// A stub origin that always returns these headers. Used to cache the response for an image tag under its digest path too.
 #[derive(Debug)]
 struct SameName(HeaderMap);
 
 impl MirrorService {
-    /// Starts the background work that follows from an answer. Call it with the head of each answer to a step, as the
-    /// cache gets it. Only a refusal waits for its consequences.
+    /// Starts background prefetches of the metadata needed to serve this resource during an outage. Call it with the head of each origin
+    /// response.
+    ///
+    /// If the hub reports the repository as withdrawn, removes its cached metadata instead, and waits for the removal.
     pub(super) async fn learn(
         self: &Arc<Self>,
         request: &ProxyRequest,
@@ -99,8 +101,8 @@ impl MirrorService {
         url.is_some_and(|url| self.lessons.is_announced(url))
     }
 
-    /// Removes the names that a refused login has in the repository. They would restore its access in an outage, and the kept ones for
-    /// good once the service withdraws the repository.
+    /// Revokes a user's cached access to a repository after the service has refused the user's credentials. Otherwise the user would regain
+    /// access during an outage, and permanently to kept files once the service withdraws the repository.
     pub(super) async fn forget_names(
         self: &Arc<Self>,
         request: &ProxyRequest,
@@ -152,7 +154,7 @@ impl Lesson {
         self.request.policy().default_lifetime.unwrap_or_default()
     }
 
-    /// Stores the name of a tag under the path with its digest too, for the same credentials.
+    /// Caches the response headers for an image tag under the manifest's digest path too, for the same credentials.
     async fn name_by_digest(&self) {
         let reader = self.reader();
         let path = lasting_path(self.preset, &self.mirrored, &self.fields);
@@ -171,7 +173,7 @@ impl Lesson {
         reader.send(plain.for_mirror(path.at, target, step, Method::GET, fields)).await;
     }
 
-    /// Stores what a hub says about the commit of a file. Returns whether its list is stored.
+    /// Prefetches the file list and the branch information for the requested file's commit. Returns whether the file list is now stored.
     async fn list_commit(&self, reader: OwnReader<'_>) -> bool {
         let Some((hub, commit)) = self.hub.as_ref().zip(HubRequest::commit_of(&self.fields)) else {
             return false;
@@ -198,7 +200,7 @@ impl Lesson {
         join(Box::pin(pointer), Box::pin(list)).await.1
     }
 
-    /// Identifies the repository. Where the preset names none, each URL is one.
+    /// Returns a key that identifies the repository. If the preset finds no repository in the path, each URL counts as its own repository.
     fn repository(&self) -> (&str, &str, String) {
         let located = &self.mirrored.located;
         let of_preset =
@@ -211,8 +213,10 @@ impl Lesson {
     }
 }
 
-/// Stores where the branch of a file points. A file by commit may belong to the default branch. But a stored pointer is then left alone,
-/// because the node may have no file of a newer commit.
+/// Prefetches the hub document that maps the branch of `file` to a commit.
+///
+/// For a file requested by commit ID, uses the default branch. An already stored mapping is then not refreshed, because the node may have
+/// no files of a newer commit.
 async fn fetch_pointer(reader: OwnReader<'_>, file: &HubRequest, commit: &str) {
     let is_pinned = file.commit().is_some();
     let revision = if is_pinned { HubRequest::MAIN } else { &file.revision };
@@ -228,7 +232,8 @@ async fn fetch_pointer(reader: OwnReader<'_>, file: &HubRequest, commit: &str) {
     }
 }
 
-/// The path by digest for a name that may change. The service has to state the digest itself.
+/// Returns the immutable, digest-addressed path for a mutable resource such as an image tag. Returns `None` unless the service itself
+/// stated the digest.
 fn lasting_path(
     preset: &dyn Preset,
     mirrored: &MirrorRequest,

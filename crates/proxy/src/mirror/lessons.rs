@@ -9,12 +9,12 @@ use tokio::sync::{OnceCell, Semaphore};
 use crate::bounded_table::BoundedTable;
 use crate::shared::background::BackgroundTasks;
 
-/// Maximum number of results that are remembered. A forgotten one costs a request.
+/// Maximum number of remembered prefetch results. If a result is dropped, its request is sent again.
 const MAX_RESULTS: usize = 16 * 1024;
-/// Lists that are fetched at a time, and stored ones that are searched at a time. Each holds a page in memory.
+/// Concurrency limit for fetching file lists, and separately for searching stored lists. Each operation holds one page in memory.
 const MAX_LISTS: usize = 4;
 
-/// Whether an attempt has succeeded, and how long that holds.
+/// The shared result of a background request: whether it succeeded, and how long the result stays valid.
 type Attempt = Arc<OnceCell<(bool, Duration)>>;
 
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(super) struct LearningState {
     pub(super) fetches: Semaphore,
     pub(super) searches: Semaphore,
     attempts: Mutex<BoundedTable<Attempt, MAX_RESULTS>>,
-    /// The URLs of the tasks that `warm` has caused. Each task owns its entry.
+    /// The URLs with running background tasks that the `warm` command waits for. Each task holds the strong reference to its URL.
     awaited: Mutex<Vec<Weak<str>>>,
 }
 
@@ -73,7 +73,7 @@ impl LearningState {
         self.awaited.lock().iter().filter_map(Weak::upgrade).any(|awaited_url| *awaited_url == *url)
     }
 
-    /// Notes a failure, which holds for this time.
+    /// Records that the attempt with `key` has failed. The failure is remembered for `lifetime`.
     pub(super) fn fail(&self, key: impl Hash, lifetime: Duration) {
         self.attempts.lock().insert(key, Arc::new(OnceCell::new_with(Some((false, lifetime)))));
     }

@@ -35,12 +35,13 @@ type Cause = Box<dyn std::error::Error + Send + Sync>;
 /// The maximum length of a batch request. git asks for 100 objects at a time, in about 10 KB. The hub takes 1,000.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 const MAX_LINKS_BYTES: usize = 4 << 20;
-/// The limit on the bytes that an answer repeats: the repository's URL and the client's login, times the number of
-/// objects.
+/// Limits the size of a batch response, which repeats the repository URL and the client's credentials for each object:
+/// `objects * (URL length + credentials length)` must not exceed this.
 const MAX_REPEATED_BYTES: usize = 1 << 20;
-/// How long a client's batch waits for the service, without whose answer it can still get the stored objects.
+/// Timeout for forwarding a Git LFS batch request. Afterwards the node responds by itself, so that the client can still download cached
+/// objects.
 const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
-/// The fields of a refusal that tell the client why.
+/// The headers of the service's error response that are passed on to the client.
 const OF_REFUSAL: [&str; 5] =
     ["lfs-authenticate", "location", "www-authenticate", "x-error-code", "x-error-message"];
 
@@ -48,10 +49,10 @@ const OF_REFUSAL: [&str; 5] =
 #[derive(Debug, Clone, Copy)]
 pub struct ReadOnlyClient;
 
-/// Answers the batch for a repository.
+/// Handles a Git LFS batch request for `repository`.
 ///
 /// # Errors
-/// The body, if the batch is no download and has to be passed on.
+/// Returns the request body if the batch is not a download. The caller must then forward it to the origin.
 pub(crate) async fn answer_batch(
     mirrors: &MirrorService,
     request: &ProxyRequest,
@@ -121,7 +122,7 @@ async fn ask_and_note(
     Some(answer)
 }
 
-/// As [`locate`], for an object whose link is known.
+/// Builds the same redirect as [`locate`] from an already known download `link`, without contacting the service.
 pub(super) fn redirect(
     route: &Route,
     target: &PathAndQuery,
@@ -140,8 +141,8 @@ fn lead_to(fields: &mut HeaderMap, oid: &str, link: &str) -> StatusCode {
     StatusCode::FOUND
 }
 
-/// The response that the service would give if it had the path of an object: a redirect with its digest. `sent` are the fields of the
-/// request for it.
+/// Requests the download link of one Git LFS object, and returns it as a redirect that also states the digest. `sent` holds the headers of
+/// the request for the object.
 pub(super) async fn locate(
     mirrors: &MirrorService,
     client: &OriginClient,

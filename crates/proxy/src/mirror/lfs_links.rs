@@ -1,4 +1,5 @@
-//! [`RecentLinks`]: the links of the clients' last batches of Git LFS. Hubs limit batches, so the node must not send one for each file.
+//! [`RecentLinks`]: caches the download links from recent Git LFS batch responses. Hubs rate-limit batch requests, so the node must not
+//! send one per file.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,8 +38,10 @@ impl RecentLinks {
         }
     }
 
-    /// The remembered link to an object, unless it is too old. `renews_access`: the request revalidates the right to a
-    /// stored file, which no link older than the route's `ttl` may do.
+    /// Returns the cached download link for `object`, unless it has expired.
+    ///
+    /// Set `renews_access` if the request revalidates a user's access to a stored file. The link must then also be younger than the route's
+    /// `ttl`.
     pub(super) fn link(
         &self,
         scope: LinkScope<'_>,
@@ -68,7 +71,7 @@ impl std::fmt::Debug for RecentLinks {
 }
 
 impl<'a> LinkScope<'a> {
-    /// The credentials that the service gets.
+    /// The credentials to send to the service: the client's, or else the route's.
     pub(super) fn credentials(self) -> Option<&'a HeaderValue> {
         self.login.or(self.route.settings.credentials.as_ref())
     }

@@ -11,7 +11,7 @@ use crate::cache::response::ProxyResponse;
 use crate::records::Revocation;
 use crate::request::mirrored::{MirrorStep, parsed};
 
-/// Longest description of a repository, or list of its branches, that is read.
+/// Maximum length of a repository description or branch list that is read to resolve a branch.
 const MAX_POINTER_BYTES: usize = 4 << 20;
 
 /// Whether the hub is asked for the pages that are not stored.
@@ -22,8 +22,8 @@ pub(super) enum MissingPages {
 }
 
 impl OwnReader<'_> {
-    /// The answer to a request, from the stored list or the record of its commit. For a listed file, the answer has
-    /// only a head.
+    /// Answers a hub request from the commit's stored file list or artifact record. If the request is for a listed file, the response has
+    /// headers but no body.
     pub(super) async fn answer_from_list(self, request: &HubRequest) -> Option<Response<String>> {
         let commit = self.commit_of(request).await?;
         let mut search = ListSearch::new(request, &commit);
@@ -44,7 +44,7 @@ impl OwnReader<'_> {
         Some(hub_answer(model, request, self.client.route.xet_from()))
     }
 
-    /// The commit that the revision of a request stands for without the service.
+    /// Resolves the request's revision to a commit ID from local data, without contacting the hub.
     pub(super) async fn commit_of(self, request: &HubRequest) -> Option<String> {
         if let Some(commit) = request.commit() {
             return Some(commit.to_owned());
@@ -54,8 +54,8 @@ impl OwnReader<'_> {
         pinned.map(|pinned| pinned.revision).or(last)
     }
 
-    /// Rewrites a request to the recorded commit that its revision stands for during an outage, spelled as in the
-    /// record. `last` is the commit that the service last reported for the branch.
+    /// Resolves the request's revision from the artifact records, for use during an outage. Returns the request with that commit ID and the
+    /// record's spelling of the repository name. `last` is the commit that the hub last reported for the branch.
     pub(super) async fn recorded_commit(
         self,
         request: &HubRequest,
@@ -90,7 +90,7 @@ impl OwnReader<'_> {
         Some(HubRequest { repository, revision, question: request.question.clone() })
     }
 
-    /// The commit that a branch or tag points to in the newest stored response, after that response's age in seconds.
+    /// Resolves the request's branch or tag from the newest stored response. Returns `(response age in seconds, commit ID)`.
     pub(super) async fn pointer(self, request: &HubRequest) -> Option<(u64, String)> {
         let mut found = Vec::new();
         for path in request.repository.pointer_paths(&request.revision) {
@@ -109,7 +109,8 @@ impl OwnReader<'_> {
         found.into_iter().min_by_key(|(age, _)| *age)
     }
 
-    /// The hub's own description of a commit, under any of its paths. It has more than the list, such as tags and the model card.
+    /// Finds the hub's stored description of `commit`, whether it was fetched by branch or by commit ID. Unlike the file list, it includes
+    /// tags and the model card.
     async fn description(self, request: &HubRequest, commit: &str) -> Option<Response<String>> {
         let _permit = self.mirrors.lessons.searches.acquire().await.ok()?;
         for revision in [&request.revision, commit, HubRequest::MAIN] {
@@ -138,7 +139,7 @@ impl OwnReader<'_> {
         records.version(commit).await?.artifact.description.clone()
     }
 
-    /// Reads the whole list of a commit. A part of it could not show that a file is absent.
+    /// Answers `request` from the commit's file list. Reads all pages, because a partial list cannot prove that a file is absent.
     pub(super) async fn search(
         self,
         request: &HubRequest,
@@ -183,14 +184,15 @@ impl OwnReader<'_> {
         }
     }
 
-    /// Whether the request is about a commit whose list is kept.
+    /// Whether the file list of the requested commit is kept (protected from eviction).
     pub(super) async fn is_kept_commit(self, request: &HubRequest) -> bool {
         let commit = self.commit_of(request).await;
         let list = commit.and_then(|commit| self.locate(&request.repository.list_path(&commit)));
         list.is_some_and(|list| self.mirrors.store.is_kept_anywhere(&list.located.target.key))
     }
 
-    /// Removes this reader's descriptions and lists of a repository, so that none answers in place of a refused one.
+    /// Removes the repository descriptions and file lists cached for this reader's credentials, so that they are not served after the hub
+    /// has refused access. If `spares_kept` is true, kept responses stay.
     pub(super) async fn forget(self, repository: &HubRepository, spares_kept: bool) {
         let Some(path) = self.locate(&repository.api_path()) else { return };
         let ends = self.key_ends(&path, MirrorStep::Whole);

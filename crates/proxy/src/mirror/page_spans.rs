@@ -1,4 +1,5 @@
-//! [`PageSpans`]: which files lie on each page of a hub's lists, so that a page of an S3 list reads only the few that it needs.
+//! [`PageSpans`]: remembers the path range on each page of a hub's file list, so that an S3 list request reads only the pages that it
+//! needs.
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ const LIFETIME: Duration = Duration::from_mins(5);
 pub struct PageSpan {
     /// From the lowest path to the highest. `None`: the page has only folders.
     pub paths: Option<RangeInclusive<String>>,
-    /// The target of the next page.
+    /// The path and query of the next page. `None` on the last page.
     pub next: Option<String>,
 }
 
@@ -34,7 +35,7 @@ impl PageSpans {
         (age < LIFETIME).then_some(span)
     }
 
-    /// Notes a page of the list of a commit.
+    /// Records the path range of `files` and the `next` link for the file list page at `target`.
     pub fn note(&self, route: &Route, target: &str, files: &[ListedFile], next: Option<&str>) {
         let lowest = files.iter().map(|file| file.path.as_str()).min();
         let highest = files.iter().map(|file| file.path.as_str()).max();

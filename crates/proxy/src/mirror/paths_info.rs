@@ -1,4 +1,4 @@
-//! The hub's `paths-info`, which the list of a commit answers in an outage.
+//! Handles the hub's `paths-info` endpoint. During an outage, the response is built from the commit's stored file list.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,13 +20,14 @@ use crate::origin::verdict::is_withdrawal;
 use crate::request::ProxyRequest;
 use crate::upstream::{OriginError, RequestBody, StatusClass};
 
-/// Longest body that is kept for a second attempt. A longer one is only passed on.
+/// Maximum length of a request body that is buffered for a retry. Longer bodies are forwarded without a fallback.
 const MAX_BODY_BYTES: u64 = 256 << 10;
 
 type Answer = Result<ProxyResponse, ProxyError>;
 
 impl MirrorService {
-    /// As [`Self::query`], with the fallbacks of a `GET`.
+    /// Like [`Self::query`], but retries anonymously if the credentials are refused, and answers from the stored file list if the hub is
+    /// slow or failing.
     pub(crate) async fn query_or_known(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,

@@ -52,7 +52,8 @@ pub(super) async fn use_public_links_now(
     Ok(())
 }
 
-/// Makes the links of a response lead to the public address of the request's client, if that has one. A second call does nothing.
+/// Rewrites the links in `response` to the public address through which the client reached the node. Does nothing if there is no such
+/// address, or if the links were already rewritten.
 pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
     let Some(public) = &request.client.public_url else { return };
     if response.head.extensions_mut().insert(HasPublicLinks).is_some() {

@@ -16,7 +16,8 @@ use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::upstream::RequestBody;
 
-/// The client's fields that the service gets. Others might make it do something else with the route's credentials.
+/// The client request headers that are forwarded to the service. Other headers could make the service perform a different operation with
+/// the route's credentials.
 const SENT: [&str; 8] = [
     "accept",
     "authorization",
@@ -28,13 +29,13 @@ const SENT: [&str; 8] = [
     "via",
 ];
 
-/// Whether a request is one for [`MirrorService::query`].
+/// Whether `request` is a read-only `POST`, which [`MirrorService::query`] handles.
 pub(crate) fn is_query(request: &ProxyRequest) -> bool {
     request.route.is_query(&request.method, request.original.path_and_query.path())
 }
 
 impl MirrorService {
-    /// Asks the service with the client's credentials, or else those of the route.
+    /// Forwards a read-only `POST` to the service. Uses the route's credentials if the client sent none.
     pub(crate) async fn query(
         &self,
         request: &Arc<ProxyRequest>,

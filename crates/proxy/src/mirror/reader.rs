@@ -49,7 +49,7 @@ impl OwnReader<'_> {
         Self { credentials: None, ..self }
     }
 
-    /// This reader, and then the anonymous one, whose responses serve everybody.
+    /// Returns the readers to try in order: this reader and, if it has credentials, an anonymous reader for public responses.
     pub(super) fn and_anonymous(self) -> Vec<Self> {
         [self].into_iter().chain(self.credentials.map(|_| self.anonymous())).collect()
     }
@@ -61,7 +61,7 @@ impl OwnReader<'_> {
         self.locate_anywhere(&path).filter(|found| found.located.place.host.as_deref() == self.host)
     }
 
-    /// As [`Self::locate`], for a path that names its host itself.
+    /// Like [`Self::locate`], but `path` may refer to any host, not only this reader's.
     pub(super) fn locate_anywhere(self, path: &str) -> Option<NodePath> {
         let route = &self.client.route;
         let at: PathAndQuery = format!("{}{path}", route.settings.path).parse().ok()?;
@@ -103,7 +103,7 @@ impl OwnReader<'_> {
         self.send(self.request(path, step, Method::GET, fields)).await
     }
 
-    /// The stored response, if it may stand in for the service.
+    /// Returns the cached response if it is fresh or within its `stale-if-error` period. Never contacts the origin.
     pub(super) async fn stored(self, path: &NodePath, step: MirrorStep) -> Option<ProxyResponse> {
         self.stored_for(self.request(path, step, Method::GET, HeaderMap::new())).await
     }
@@ -115,7 +115,7 @@ impl OwnReader<'_> {
         self.send(request).await
     }
 
-    /// The successful response that is stored for this reader, or else for everybody.
+    /// Returns a cached 2xx response for this reader's credentials, or else a public one.
     pub(super) async fn known(self, path: &NodePath, step: MirrorStep) -> Option<ProxyResponse> {
         for reader in self.and_anonymous() {
             let stored = reader.stored(path, step.clone()).await;
@@ -126,7 +126,7 @@ impl OwnReader<'_> {
         None
     }
 
-    /// The suffixes that follow the URL in the keys of this reader's responses of the same kind, from the `#` on.
+    /// Returns the cache key suffixes, such as `#name-HASH`, that identify this reader's responses of the kind `step`.
     pub(super) fn key_ends(self, path: &NodePath, step: MirrorStep) -> Vec<String> {
         let located = path.located.clone();
         let credentials = self.credentials.cloned();
@@ -137,13 +137,13 @@ impl OwnReader<'_> {
         )
     }
 
-    /// The first keys on this node that begin with `prefix`.
+    /// Returns up to `MAX_KEYS` local cache keys that start with `prefix`, in sorted order.
     pub(super) async fn keys(self, prefix: &str) -> Vec<String> {
         self.mirrors.store.sorted_keys(prefix, MAX_KEYS).await
     }
 }
 
-/// Gives the bytes of a response to `take`, unless there are more than `limit`.
+/// Passes each chunk of the response body to `take`. Fails if the body exceeds `limit` bytes.
 pub(super) async fn read_body(
     response: ProxyResponse,
     limit: usize,

@@ -16,30 +16,32 @@ use tokio::time::Instant;
 use crate::DISK_TIMEOUT;
 use crate::bounded_table::BoundedTable;
 
-/// The time from which making a result counts as slow. A faster result is never reused after a store or an eviction on
-/// this node.
+/// A result that takes at least this long to compute counts as slow. Only slow results may be reused after this node's cache contents
+/// change.
 const SLOW: Duration = Duration::from_millis(50);
-/// A slow result may lag for this many times as long as it has taken, up to [`MAX_LAG`].
+/// After the cache changes, a slow result may still be reused up to the age `min(compute time * LAG_FACTOR, MAX_LAG)`.
 const LAG_FACTOR: u32 = 10;
 const MAX_LAG: Duration = Duration::from_secs(10);
-/// The maximum time for which a result is reused, because a response may become too old to stand in for its service.
+/// Maximum time for which a result is reused. The stored responses that it was computed from may become too stale to serve.
 const MAX_AGE: Duration = Duration::from_mins(1);
 /// The maximum time for which a cluster member reuses a result. It is short, because a member does not see the stores
 /// and evictions of the others.
 const MAX_AGE_ON_MEMBER: Duration = Duration::from_secs(1);
-/// Results of one kind that are made at a time. Each may hold a long page in memory.
+/// Concurrency limit for computing results of one kind. Each computation may hold a long page in memory.
 const AT_ONCE: usize = 4;
 /// The memory for the results of one kind.
 const MAX_BYTES: u64 = 32 << 20;
-/// The memory in bytes of a result without its texts: its fields, and its place in the table.
+/// The estimated fixed memory overhead of one cached result, in bytes, excluding its strings.
 const RESULT_BYTES: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct RecentAnswers {
     pub(super) tags: RecentResults<Arc<BTreeMap<String, String>>>,
-    /// Package pages that were made from records. `None`: the service's last page will do, or nothing is known.
+    /// Package index pages generated from artifact records. A `None` value means that the service's last page is sufficient, or that the
+    /// package is unknown.
     pub(super) pages: RecentResults<Option<Response<Bytes>>>,
-    /// The versions of pages to which no kept file could be added. `false`: one was not tried, because it was not stored for the client.
+    /// Remembers the index page versions that needed no kept files added. The value is `false` if a kept file was skipped because it was
+    /// not stored for the client.
     pub(super) whole_pages: BoundedTable<bool, 8192>,
 }
 
@@ -49,8 +51,8 @@ pub(super) trait CacheableResult: Clone {
     fn text_bytes(&self) -> usize;
 }
 
-/// A version number of this node's stored responses, which changes whenever they do. A member also learns of each
-/// purge, but not of the stores and evictions of others.
+/// A version number that changes whenever this node's stored responses change. In a cluster it also changes on every purge, but not when
+/// other members store or evict responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct StoredRevision {
     pub(super) cache: CacheRevision,
@@ -60,17 +62,17 @@ pub(super) struct StoredRevision {
 /// When a result may be used again. By default, never.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ReusePolicy {
-    /// The revision from before any stored response was read. `None`: the result is not remembered.
+    /// The cache revision from before the result was computed. If `None`, the result is not reused.
     revision: Option<StoredRevision>,
     /// How long the result lasts while the revision stays the same.
     max_age: Duration,
-    /// Whether a slow result may miss a store or an eviction for a few seconds.
+    /// Whether a result that was slow to compute may be reused for a few seconds after a cache write or eviction.
     may_lag: bool,
 }
 
 impl ReusePolicy {
-    /// Chooses how long a result is reused. `may_lag`: the result may briefly miss a store or an eviction. A member
-    /// reuses only such results.
+    /// Chooses how long a result is reused. `may_lag` allows the result to be briefly outdated after a cache write or eviction. A cluster
+    /// member reuses results only if `may_lag` is true.
     pub(super) fn new(revision: Option<StoredRevision>, is_member: bool, may_lag: bool) -> Self {
         let max_age = match (is_member, may_lag) {
             (false, _) => MAX_AGE,
@@ -80,13 +82,13 @@ impl ReusePolicy {
         Self { revision, max_age, may_lag }
     }
 
-    /// Allows a result that was slow to make to briefly miss a store or an eviction.
+    /// Allows a result that was slow to compute to be reused briefly after a cache write or eviction.
     pub(super) fn lagging_if_slow(self) -> Self {
         Self { may_lag: true, ..self }
     }
 }
 
-/// The results that were used last.
+/// A size-limited in-memory cache of computed results.
 #[derive(Debug)]
 pub(super) struct RecentResults<V> {
     hasher: RandomState,
@@ -117,8 +119,8 @@ impl<V: CacheableResult> Default for RecentResults<V> {
 }
 
 impl<V: CacheableResult> RecentResults<V> {
-    /// The result of `make`, or of an earlier call with this key. The key has to change with each import, purge and reload.
-    /// `None` is not remembered.
+    /// Returns the cached result for `key`, or computes it with `make`. A `None` result is not cached. The caller must use a key that
+    /// changes with each import, purge and reload.
     pub(super) async fn get(
         &self,
         key: impl Hash,

@@ -18,7 +18,7 @@ use crate::records::{RecordSource, RepositoryRecords};
 use crate::request::mirrored::MirrorStep;
 use crate::route::spelling;
 
-/// Maximum number of files of an imported artifact that are tried as a proof of access.
+/// Maximum number of files to check when deciding whether a client may see an imported artifact. One readable file is enough.
 const MAX_WITNESSES: usize = 256;
 
 pub(super) struct RecordReader<'a> {
@@ -32,7 +32,7 @@ pub(super) struct RecordReader<'a> {
 }
 
 impl<'a> RecordReader<'a> {
-    /// Opens the records of the repository that a request is about, which may have no records.
+    /// Loads the artifact records of the repository that `place` belongs to. The set of records may be empty.
     pub(super) async fn of(reader: OwnReader<'a>, place: &Place) -> Option<Self> {
         let preset = reader.client.preset()?;
         let source = reader.mirrors.cache.record_source()?;
@@ -103,7 +103,8 @@ impl<'a> RecordReader<'a> {
         self.reader.locate_anywhere(&spelling::path(path))
     }
 
-    /// Whether the file at a path is stored for this client or for everybody, or its name is.
+    /// Whether the cache shows that this client may read the file at `path`: the file or its headers are stored publicly or for the
+    /// client's credentials.
     pub(super) async fn may_read(&self, path: &str) -> bool {
         let Some(path) = self.locate(path) else { return false };
         path.located.resource.form == Form::File
@@ -111,7 +112,8 @@ impl<'a> RecordReader<'a> {
             || self.reader.known(&path, MirrorStep::Name).await.is_some()
     }
 
-    /// The imported file that clients of another site have asked for at this place, as their lock files still do.
+    /// Serves an imported file that is requested by the path that it had on the exporting site. Lock files created there still contain such
+    /// paths.
     pub(super) async fn moved_file(
         &self,
         place: &Place,
@@ -154,7 +156,7 @@ impl<'a> RecordReader<'a> {
         Some(tags.as_ref().and_then(|all| all.get(tag)).map_or(newest, String::as_str).to_owned())
     }
 
-    /// The version that a command has last given a branch or tag.
+    /// The version that an operator command, such as `import` or `warm`, most recently assigned to the branch or tag.
     pub(super) fn newest(&self, tag: &str) -> Option<&str> {
         Some(&self.targets(tag).max_by_key(|target| target.since_ms)?.version)
     }

@@ -1,4 +1,4 @@
-//! [`RecordedLists`]: the long lists that were made from records. Each is one document, which S3 clients read in many pages.
+//! [`RecordedLists`]: caches long file lists generated from artifact records, because S3 clients read each list in many paginated requests.
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::time::Duration;
 
@@ -49,7 +49,8 @@ impl RecordedLists {
         lists.get(&key).filter(|list| list.made.elapsed() < LIFETIME).map(|list| list.files.clone())
     }
 
-    /// Remembers the files in a document. `None`: it is short or no list.
+    /// Parses the file list in `document`, caches it under `key` and returns it. Returns `None` if the document is too short to be worth
+    /// caching, or is not a file list.
     pub(super) fn note(&self, key: u64, document: &[u8]) -> Option<SortedFiles> {
         if document.len() < MIN_DOCUMENT_BYTES {
             return None;

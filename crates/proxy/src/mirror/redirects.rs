@@ -16,8 +16,8 @@ const LIFETIME: Duration = Duration::from_mins(10);
 pub(super) struct BodyRedirects(BoundedTable<Arc<LastRedirect>, MAX_BODIES>);
 
 impl BodyRedirects {
-    /// The remembered redirect that the requests for a body share. `None`: the request is not for a body behind a name.
-    /// Only the origin can then say what its URL stands for.
+    /// Returns the cached redirect target that all requests for the same body version share. Returns `None` unless the request is a
+    /// [`MirrorStep::Body`], because the content of other URLs may change.
     pub(super) fn of_body(
         &self,
         request: &ProxyRequest,

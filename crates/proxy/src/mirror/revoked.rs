@@ -1,8 +1,9 @@
-//! [`DeniedLogins`]: tells the 404 for a revoked login from the withdrawal of kept content.
+//! [`DeniedLogins`]: decides whether a 404 for kept content means that a user's access was revoked, or that the content was withdrawn.
 //!
-//! One answer cannot show the difference. But withdrawn content is served to no login, so a success for another one after the 404 does.
-//! The denied login then loses its stored response for that URL. Its next 404 counts as a refusal, which ends its access to the whole
-//! repository. That waits for the second 404, because the first may have been a fault, and this login may have the only names of kept files.
+//! One response cannot show the difference. But withdrawn content is served to no user, so a later success for another user proves a
+//! revocation. The denied user then loses the stored response for that URL. That user's next 404 counts as a refusal, which ends access to
+//! the whole repository. Two 404s are required because the first may be a transient fault, and this user's cache entries may be the only
+//! references to kept files.
 use std::time::Instant;
 
 use http::{HeaderName, Method, Response, StatusCode};
@@ -15,28 +16,30 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::MirrorStep;
 use crate::upstream::{FromBackup, OriginBody, StatusClass};
 
-/// The header that carries the service's status in an answer that was turned into a 403. The cache and the members of
-/// all versions take that for a refusal.
+/// The header that preserves the service's original status when a 404 or 410 is converted to a 403. The conversion makes the cache, and
+/// cluster members of any release, treat the response as denied access.
 const SERVICE_STATUS: HeaderName = HeaderName::from_static("straightway-service-status");
-/// Entries of each table. A forgotten one delays the verdict until both logins have asked again.
+/// Maximum number of entries in each table of [`DeniedLogins`]. Losing an entry delays detecting a revocation until the denied user and
+/// another user have both sent new requests.
 const MAX_ENTRIES: usize = 16 * 1024;
 /// Maximum number of stored responses that are noted for one URL.
 const MAX_KEYS: usize = 8;
 
-/// Tracks which logins the service has recently denied or served. The *scope* of an answer is a kept URL, or a
-/// repository that its hub reports as unknown.
+/// Tracks which credentials the service has recently denied or accepted, to detect revoked access. Results are tracked per kept URL and per
+/// hub repository.
 #[derive(Debug, Default)]
 pub(super) struct DeniedLogins {
-    /// By scope and login: when the first denial since its last success has arrived.
+    /// The time of the first 404 or 410 since the last success, per URL or repository and per set of credentials.
     denied: BoundedTable<Instant, MAX_ENTRIES>,
-    /// By scope: when the last successful request was sent.
+    /// The time when the last successful request was sent, per URL or repository.
     served: BoundedTable<Instant, MAX_ENTRIES>,
-    /// By URL: the keys of the responses that stand in for a denial, each with its time.
+    /// For each URL, the keys of cached responses that are still served despite a 404 or 410, each with the time of that error.
     standing_in: BoundedTable<Vec<(String, Instant)>, MAX_ENTRIES>,
 }
 
 impl DeniedLogins {
-    /// Notes the answer to a step that was sent at `sent`, and turns it into a refusal if its login is revoked.
+    /// Records the service's response to a request that was sent at `sent`. Converts a 404 or 410 to a 403 if the request's credentials
+    /// turn out to be revoked.
     pub(super) async fn judge(
         &self,
         cache: &HttpCache,
@@ -107,7 +110,7 @@ impl DeniedLogins {
     }
 }
 
-/// Gives a client the status that the service has sent.
+/// Restores the service's original 404 or 410 in a response that [`DeniedLogins::judge`] converted to a 403.
 pub(super) fn restore_status(head: &mut Response<()>) {
     if head.status() == StatusCode::FORBIDDEN
         && let Some(status) = head.headers_mut().remove(SERVICE_STATUS)

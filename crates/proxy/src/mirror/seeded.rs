@@ -1,4 +1,5 @@
-//! Ends a probe at the hub's redirect if the file was imported. The hub's storage has never been asked for it, and need not be reachable.
+//! Avoids following the hub's redirect for a `HEAD` request if the file was imported, so that the hub's storage server need not be
+//! reachable.
 use std::sync::Arc;
 
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
@@ -11,7 +12,8 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::{BodyName, MirrorRequest, MirrorStep, seems_imported};
 use crate::upstream::OriginBody;
 
-/// Turns the redirect that answers the probe for a name into the head of the file, if it states the digest and the length of an imported one.
+/// Converts the hub's `redirect` for a `HEAD` request into a 200, if its digest and length match an imported file. The redirect then need
+/// not be followed.
 pub(super) async fn shorten_probe(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,

@@ -37,7 +37,7 @@ pub(super) struct ServiceCall<'a> {
     request: &'a ProxyRequest,
     mirrored: &'a MirrorRequest,
     login: TokenLogin<'a>,
-    /// Whether the step revalidates a stored name.
+    /// Whether this call revalidates a stored name entry (a bodiless response that points to a shared body).
     pub(super) has_name: bool,
 }
 
@@ -61,7 +61,7 @@ impl<'a> ServiceCall<'a> {
         Self { mirrors, client, request, mirrored, login, has_name: false }
     }
 
-    /// Asks for the body. A range goes straight to the end of the last redirects.
+    /// Sends a `GET` for the body. A range request goes directly to the last known redirect target.
     pub(super) async fn get(
         &self,
         destination: &RequestDestination,
@@ -74,7 +74,7 @@ impl<'a> ServiceCall<'a> {
         redirect.send(self.client, &request.route, (&Method::GET, sent), ask).await
     }
 
-    /// Gets the head that a `GET` would have. A refusal of `HEAD` is checked with a `GET`, because the answer is stored
+    /// Fetches a resource's response headers without its body. If `HEAD` is refused, retries with `GET`, because the result is also cached
     /// for clients that send `GET`.
     pub(super) async fn probe(
         &self,
@@ -109,7 +109,7 @@ impl<'a> ServiceCall<'a> {
         Ok(followed)
     }
 
-    /// Whether the answer to a `HEAD` may be about the method.
+    /// Whether an error response to `HEAD` may only mean that the server does not support that method.
     fn may_refuse_head(&self, followed: &FollowedResponse) -> bool {
         let response = &followed.response;
         let status = followed.response.status();
@@ -123,7 +123,8 @@ impl<'a> ServiceCall<'a> {
             && !of_preset.iter().any(|name| response.headers().contains_key(*name))
     }
 
-    /// Asks the service, or takes the link that it has just given this login for an object of Git LFS.
+    /// Sends the request to the service. For a Git LFS object, first tries a download link that was recently issued for the same
+    /// credentials.
     async fn send(
         &self,
         destination: &RequestDestination,
@@ -196,7 +197,8 @@ impl<'a> ServiceCall<'a> {
         self.client.follow(route, method, sent, response, RedirectRights::Login(&self.login)).await
     }
 
-    /// The destination that takes the place of a URL, if the origin is a centre.
+    /// Reroutes a URL destination through the origin, if the origin is a centre (an upstream Straightway mirror). A URL on the origin
+    /// itself gets the configured address. Returns `None` if the destination stays unchanged.
     async fn at_centre(&self, destination: &RequestDestination) -> Option<RequestDestination> {
         let RequestDestination::Url(url) = destination else { return None };
         let route = &*self.request.route;
@@ -211,7 +213,8 @@ impl<'a> ServiceCall<'a> {
         route.target_at_centre(url).map(RequestDestination::Origin)
     }
 
-    /// Turns a redirect that confirms the stored name into the answer that it would lead to.
+    /// Converts a redirect into a 200 with the cached headers, if the redirect states the cached digest and length. Returns other responses
+    /// unchanged.
     async fn confirm(&self, mut response: Response<OriginBody>) -> Response<OriginBody> {
         if response.status() == StatusCode::FOUND
             && let Some(fields) =

@@ -1,6 +1,6 @@
-//! [`VersionTables`]: the indexes that clients have got lately, since when each has had its version, and what it lists.
+//! [`VersionTables`]: tracks recently served package indexes, when each version was first seen, and which files it lists.
 //!
-//! The members of a cluster tell each other, because a client may ask one of them for an index and another one for its files.
+//! Cluster members share this information, because a client may request an index from one member and its files from another.
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -30,15 +30,15 @@ use crate::route::IndexPage;
 const MAX_FAMILIES: usize = 8192;
 const MAX_INDEXES: usize = 32;
 const MAX_VERSIONS: usize = 32 * 1024;
-/// Families share this many counters of their changes.
+/// Number of change counters. Each family (a group of indexes that may list the same files) is hashed to one counter.
 const FAMILY_COUNTERS: usize = 4096;
 /// Longest path of an index in bytes.
 const MAX_TARGET_BYTES: usize = 256;
-/// How long a client may take from an index to the files that change with it.
+/// How long after receiving an index a client is expected to request the files that belong to that index version.
 const BINDING: Duration = Duration::from_mins(1);
-/// The least time between two notes to the members about an unchanged index.
+/// Minimum interval between notifications to other members that an unchanged index was served.
 const NOTE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a client waits until the members have a note.
+/// Maximum time for which an index response is delayed while the other members are notified of its version.
 const NOTE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The versions of the indexes that clients have recently received. Each set of credentials has its own indexes,
@@ -49,16 +49,16 @@ pub(crate) struct VersionTables {
     pub(super) findings: BoundedTable<IndexFinding, MAX_VERSIONS>,
     /// The signed links that were found in an index.
     pub(super) links: BoundedTable<(), MAX_FAMILIES>,
-    /// The files behind signed links that the origin's index has listed again.
+    /// The files with signed links that a recheck has found to be still listed in the origin's index.
     pub(super) confirmed: BoundedTable<(), MAX_FAMILIES>,
-    /// The member files that the last version of each index lists.
+    /// The files that the latest version of each index lists, and that change together with the index.
     pub(super) members: BoundedTable<Arc<[IndexMember]>, MAX_INDEXES>,
-    /// The indexes of each family, the most recently served first.
+    /// The indexes in each family (a group of indexes that may list the same files), most recently served first.
     families: BoundedTable<Vec<Arc<ServedIndex>>, MAX_FAMILIES>,
     family_changes: FamilyCounters,
-    /// The hash of each index's validator, with its `since_ms`.
+    /// For each index, the hash of its `ETag` or `Last-Modified`, and when that version was first seen (Unix milliseconds).
     tags: BoundedTable<(u64, u64), MAX_VERSIONS>,
-    /// The versions that this member itself has served, each since its last note to the others.
+    /// The index versions that this member has reported to the other members. An entry's age is the time since the last report.
     reported: BoundedTable<(), MAX_VERSIONS>,
     hasher: RandomState,
     changing: Mutex<()>,
@@ -67,15 +67,16 @@ pub(crate) struct VersionTables {
 #[derive(Debug)]
 struct FamilyCounters(Box<[ChangeCounter]>);
 
-/// An index that a client has just got.
+/// The result of recording that an index was served to a client.
 pub(super) struct NotedIndex {
     /// Whether the index's version is new to the clients of this member.
     pub(super) is_new: bool,
     /// The index's entry, which is gone once the tables have dropped it.
     pub(super) index: Weak<ServedIndex>,
-    /// Watches on the index's families. While they are unchanged, it is the most recently served index in each.
+    /// One change watch for each family (a group of indexes that may list the same files) that contains this index. While a watch is
+    /// unchanged, this index is the group's most recently served.
     pub(super) watches: Vec<ChangeWatch>,
-    /// The time after which the other members have to be told again. `None`: there are none.
+    /// The time until the other members must be notified again that this index is in use. `None` outside a cluster.
     pub(super) next_note: Option<Duration>,
 }
 
@@ -95,7 +96,7 @@ pub(super) enum IndexFinding {
 #[derive(Debug)]
 pub(super) struct ServedIndex {
     pub(super) page: IndexPage,
-    /// Identifies the index with its reader and version.
+    /// A hash that identifies the index, its version, and the route and credentials that it was served for.
     pub(super) id: u64,
     /// When the node first saw this version.
     pub(super) since_ms: u64,
@@ -104,7 +105,7 @@ pub(super) struct ServedIndex {
     /// The hash of the index's validator.
     tag: Option<u64>,
     served: Mutex<Instant>,
-    /// The hashes of the index's entries in the tables of tags and of families.
+    /// The hash of this index's key in `VersionTables::tags`. `family_entries` holds the same for `VersionTables::families`.
     tag_entry: u64,
     family_entries: Box<[u64]>,
 }
@@ -172,7 +173,7 @@ impl Default for FamilyCounters {
 }
 
 impl VersionTables {
-    /// Notes an index on all members. `None`: its path is too long.
+    /// Records that an index was served, and notifies the other members. Returns `None` if the index path is too long to track.
     pub(super) async fn note(
         &self,
         note: IndexNote,
@@ -195,14 +196,16 @@ impl VersionTables {
         Some(noted)
     }
 
-    /// Notes that a client has got an index which is still the first of its families.
+    /// Records that `index` was served again. It must still be the most recently served in each family (a group of indexes that may list
+    /// the same files).
     pub(super) fn note_again(&self, index: &ServedIndex) {
         index.note_served();
         self.tags.touch(index.tag_entry);
         index.family_entries.iter().for_each(|entry| self.families.touch(*entry));
     }
 
-    /// Watches for another index, or another version of one, in a family of a reader.
+    /// Returns a watch that detects when a different index or index version is served in the index group `family`. `reader` is the route
+    /// name and the client's credentials.
     pub(super) fn watch(&self, reader: (&str, Option<&HeaderValue>), family: &str) -> ChangeWatch {
         self.changes_of(reader, family).watch()
     }
@@ -285,14 +288,14 @@ impl VersionTables {
         self.changes_of(reader, family).bump();
     }
 
-    /// Whether the validator in these fields is that of another version.
+    /// Whether the `ETag` or `Last-Modified` in `fields` belongs to a different version than `index`.
     pub(super) fn differs(&self, index: &ServedIndex, fields: &HeaderMap) -> bool {
         index.tag.is_some_and(|tag| {
             tag != self.hasher.hash_one(validator(fields).map(HeaderValue::as_bytes))
         })
     }
 
-    /// The indexes of a family that clients with the same credentials have got.
+    /// Returns the indexes in the group `family` that were recently served on the same route with the same credentials as `client`.
     pub(super) fn of(&self, client: &ProxyRequest, family: &str) -> Vec<Arc<ServedIndex>> {
         self.families.get((reader(client), family)).map(|(all, _)| all).unwrap_or_default()
     }

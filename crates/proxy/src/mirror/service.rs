@@ -67,7 +67,8 @@ impl MirrorService {
         })
     }
 
-    /// The revision under which a result that begins now may be remembered. `None`: it may show what a purge is removing.
+    /// Returns the current cache revision, for tagging a result that is about to be computed. Returns `None` if a disk is unresponsive, or
+    /// while a purge spreads through the cluster, because the result could then include purged data.
     pub(super) fn settled_revision(&self) -> Option<StoredRevision> {
         let revision = self.stored_revision();
         let members = self.origins.members.as_ref();

@@ -1,4 +1,4 @@
-//! [`StepSource`]: what answers the requests that a visit makes for a client.
+//! [`StepSource`]: selects where a mirror sends its internal requests: to the cache, to the origin, or to a dry run.
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -18,13 +18,13 @@ type Answer = Result<ProxyResponse, ProxyError>;
 #[derive(Clone)]
 pub(crate) enum StepSource {
     Cache,
-    /// Stored bodies cannot be read, so only names come from the cache.
+    /// Fetch bodies from the origin, because the stored bodies are unreadable. Only the entries that point to bodies come from the cache.
     Origin,
     /// No origin is asked, and nothing is counted or changed.
     DryRun(Arc<dyn DryRun>),
 }
 
-/// Answers requests with the heads that they would get.
+/// Simulates a mirror's internal requests by predicting their response heads, without contacting an origin.
 pub(crate) trait DryRun: Send + Sync {
     fn get<'a>(&'a self, request: &'a ProxyRequest) -> BoxFuture<'a, Answer>;
 
@@ -32,7 +32,7 @@ pub(crate) trait DryRun: Send + Sync {
 }
 
 impl StepSource {
-    /// Answers one step.
+    /// Sends one of the mirror's internal requests to this source.
     pub(super) async fn get(self, cache: Arc<HttpCache>, request: Arc<ProxyRequest>) -> Answer {
         let is_name = || {
             request

@@ -34,17 +34,18 @@ use crate::route::{
 };
 use crate::upstream::OriginError;
 
-/// How long a client waits for an index that it has got before, and for the member files of a new one.
+/// Maximum time for which a client request waits while the node rereads an index, or refreshes the files that a new index lists.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
 /// Longest index that is read into memory, in bytes.
 const MAX_INDEX_BYTES: usize = 4 << 20;
-/// Maximum number of member files of a new index that are fetched at a time.
+/// Concurrency limit for refreshing the files that a new index version lists.
 const MEMBER_FETCHES: usize = 4;
 
 type Answer = Result<ProxyResponse, ProxyError>;
 
 impl MirrorService {
-    /// As [`Self::visit`], for a path that depends on others.
+    /// Like [`Self::visit`], for an index or a file listed in an index. Keeps the two consistent by tracking which index version clients
+    /// have received.
     pub(super) fn visit_tied<'a>(
         self: &'a Arc<Self>,
         client: &'a Arc<ProxyRequest>,
@@ -105,8 +106,10 @@ impl MirrorService {
         })
     }
 
-    /// What the index of a listing says now about the file that is being fetched. An index that changes with its files is confirmed
-    /// first, so that the node does not store a file of a newer version beside it.
+    /// Looks up the current index entry (link and digest) of the file being fetched.
+    ///
+    /// Revalidates the index first if the file is mutable, so that a newer file is not stored next to an older index. Also does so if
+    /// `is_doubted` is set, which means that the file recently failed its digest check.
     pub(super) async fn current_entry(
         self: &Arc<Self>,
         request: &ProxyRequest,
@@ -149,7 +152,7 @@ impl MirrorService {
         }
     }
 
-    /// Adds what earlier searches of an index have found about a file, without any request.
+    /// Attaches the file's index entry to `located`, if an earlier index search has found it. Sends no requests.
     pub(super) fn add_known_listing(
         &self,
         client: &ProxyRequest,
@@ -166,8 +169,10 @@ impl MirrorService {
         }
     }
 
-    /// Whether a signed link still opens its stored file. The storage does not see it, so the right ends when the index no longer
-    /// shows the file to this client. That is asked once in a lifetime, and holds during an outage.
+    /// Whether a signed link still grants access to its cached file.
+    ///
+    /// On a cache hit, the storage server never checks the signature. So access ends when the index stops listing the file for this client.
+    /// The index is rechecked once per `ttl`, and access continues during an outage.
     async fn link_holds(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -283,7 +288,7 @@ impl MirrorService {
         }
     }
 
-    /// Searches a version of an index for a file, once. `None`: it cannot be read.
+    /// Searches one version of an index for the requested file, and caches the result. Returns `None` if the index cannot be read.
     async fn finding(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -323,7 +328,8 @@ impl MirrorService {
         Some(finding)
     }
 
-    /// Makes a response from a document. `None`: the origin's response is the right one.
+    /// Generates a response from a cached document, as `duty` requires: either its checksum, or a copy that states whether clients must log
+    /// in. Returns `None` if the origin's response should be used.
     async fn compute(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -369,8 +375,8 @@ impl MirrorService {
         Some(response)
     }
 
-    /// Fetches the files that a new index names and of which an earlier version is stored. In an outage, the earlier
-    /// ones would be of no use.
+    /// Refreshes the cached files that a new index version lists. Their older versions would not match the index, and so would be useless
+    /// during an outage.
     async fn renew_members(
         self: &Arc<Self>,
         client: &Arc<ProxyRequest>,
@@ -448,7 +454,7 @@ impl MirrorService {
         })
     }
 
-    /// Gets an index as a client with these credentials would. `None`: the status is not 200.
+    /// Fetches an index through the mirror with `credentials`. Returns `None` unless the status is 200.
     async fn read(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -466,8 +472,10 @@ impl MirrorService {
     }
 }
 
-/// Whether a change of an index has its files revalidated. In an outage, each would wait for the origin in vain. But a client with
-/// credentials must still get its own copy, and not an older one that was fetched without any.
+/// Whether cached files older than `index` should be revalidated.
+///
+/// False during an outage, because each revalidation would wait for the origin in vain. But always true for a client with credentials,
+/// which must get its own copy rather than an older anonymous one.
 fn may_doubt(client: &ProxyRequest, index: &ServedIndex) -> bool {
     !index.is_stale || reader(client).1.is_some()
 }
@@ -480,7 +488,7 @@ fn page_of(client: &ProxyRequest, located: &LocatedResource) -> IndexPage {
     }
 }
 
-/// The request for an index, and what it stands for.
+/// Builds the request for an index page, and resolves it to a mirror resource.
 fn page_request(
     client: &ProxyRequest,
     credentials: Option<&HeaderValue>,
@@ -510,7 +518,7 @@ fn own_request(
     Some(Arc::new(ProxyRequest::new(route, host, Method::GET, uri, fields, info)))
 }
 
-/// The entry of a file in an index, if it has one.
+/// Streams the body of `index` through `search`, and returns the file's entry if the index lists it.
 async fn find(
     index: ProxyResponse,
     mut search: Box<dyn Search>,

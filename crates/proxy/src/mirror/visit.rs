@@ -1,4 +1,5 @@
-//! A client's request to a mirror: finds the name and the body, and makes the client's response from both.
+//! Handles a client's request to a mirror. Looks up the name entry (a bodiless response that points to a shared body) and that body, and
+//! combines them into the response.
 mod any_host;
 pub(super) mod forms;
 pub(super) mod known;
@@ -43,9 +44,10 @@ use crate::route::{CENTRE_PROBE, LocatedResource, MIRROR_URL, MirrorRouting, spe
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FromBackup, OriginError, StatusClass};
 
-/// How long a client waits for a silent origin while an earlier answer is stored. Some clients give up after ten seconds.
+/// How long to wait for an unresponsive origin before serving a stale response. Some clients give up after ten seconds.
 const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
-/// The fields by which a client chooses bytes. A shared body has no date that would mean anything for one of its names.
+/// The range and conditional headers that are applied to a shared body. Date conditions are excluded, because a body shared by several URLs
+/// has no meaningful modification date.
 const BY_TAG: [&str; 3] = ["range", "if-range", "if-none-match"];
 const BY_DATE: [&str; 3] = ["if-match", "if-modified-since", "if-unmodified-since"];
 
@@ -55,13 +57,13 @@ type Answer = Result<ProxyResponse, ProxyError>;
 pub(super) struct MirrorVisit<'a> {
     mirrors: &'a Arc<MirrorService>,
     client: &'a ProxyRequest,
-    /// The resource and the client's credentials, as a template for each step.
+    /// The resource and the client's credentials, used as a template for each cache request.
     mirrored: MirrorRequest,
     source: StepSource,
 }
 
 impl MirrorService {
-    /// As [`Self::get`], on the client's network thread, which remembers the answer for [`Self::find_hot`].
+    /// Like [`Self::get`], but also remembers the response for [`Self::find_hot`]. Call it on the client's network thread.
     pub(crate) async fn get_for_client(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
@@ -78,7 +80,7 @@ impl MirrorService {
         Ok(response)
     }
 
-    /// The request by which the origin can be asked for the rest of the body of a [`MirrorHit`].
+    /// Rebuilds the cache request behind `hit`, so that the rest of its body can be fetched from the origin.
     pub(crate) fn step_of_hit(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -138,7 +140,7 @@ impl MirrorService {
         })
     }
 
-    /// An imported file at its path on a host that only the exporting node has served.
+    /// Serves an imported file whose path refers to a host that the exporting node allowed, but this mirror does not.
     async fn file_of_other_site(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -189,7 +191,8 @@ impl MirrorService {
     }
 }
 
-/// The response to a request that a mirror answers without its origin, such as one that its rules refuse. Every request passes here.
+/// Returns the response if the mirror handles `request` by itself, for example because its `allow` or `deny` rules reject it. Every mirror
+/// request goes through this check.
 pub(crate) fn answer_without_origin(
     request: &ProxyRequest,
     is_forwarded: bool,
@@ -212,7 +215,8 @@ pub(crate) fn answer_without_origin(
 }
 
 impl<'a> MirrorVisit<'a> {
-    /// Begins a visit. If another member sent the request, also returns the one step that it asks for.
+    /// Creates the state for handling one request. If another cluster member sent the request, also returns the part of the resource that
+    /// the member wants.
     pub(super) fn new(
         mirrors: &'a Arc<MirrorService>,
         client: &'a ProxyRequest,
@@ -243,7 +247,7 @@ impl<'a> MirrorVisit<'a> {
         self.mirrors.count(pull, self.client, &self.source);
     }
 
-    /// Answers one step for another member, which makes the client's response itself.
+    /// Runs a single cache request for another cluster member. That member assembles the client's response.
     async fn for_member(&self, step: MirrorStep) -> Answer {
         let mut fields = self.selection(&step);
         fields.extend(only(&self.client.headers, &["cache-control"]));
@@ -279,7 +283,7 @@ impl<'a> MirrorVisit<'a> {
         Ok(response)
     }
 
-    /// The first step, and the one without credentials whose stored response may take its place.
+    /// Returns the part of the resource to request first, and an optional anonymous request whose cached response may be used instead.
     pub(super) fn first_steps(&self) -> (MirrorStep, Option<MirrorRequest>) {
         let is_personal = self.mirrored.credentials.is_some();
         let (first_step, for_all) = match self.mirrored.located.resource.form {
@@ -295,13 +299,15 @@ impl<'a> MirrorVisit<'a> {
         )
     }
 
-    /// Whether a fresh response that was fetched without credentials spares the first step.
+    /// Whether a fresh anonymous response may be served without first checking the client's own access. True for anonymous clients and
+    /// immutable resources.
     pub(super) fn prefers_anonymous(&self) -> bool {
         self.mirrored.credentials.is_none()
             || self.mirrored.located.resource.class == Class::Immutable
     }
 
-    /// The response to the first step. What was fetched without credentials serves everybody, if it cannot change or the origin fails.
+    /// Makes the first cache request, and returns its kind and its response. A cached anonymous response is used instead if the resource is
+    /// immutable or the origin fails.
     async fn first(&self) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
         let (first_step, anonymous) = self.first_steps();
         if let Some(anonymous) = anonymous.as_ref().filter(|_| self.prefers_anonymous())
@@ -319,7 +325,7 @@ impl<'a> MirrorVisit<'a> {
         self.get_in_time(first_step, anonymous).await
     }
 
-    /// Gets the body that a name stands for.
+    /// Completes the response from `named`, a name entry (a bodiless response that points to a shared body), by fetching that body.
     async fn by_name(&self, mut named: ProxyResponse) -> Answer {
         if named.result.reason == Some(Reason::OriginError) {
             Box::pin(self.take_complete_version(named.head.headers_mut())).await;
@@ -376,15 +382,15 @@ impl<'a> MirrorVisit<'a> {
         }
     }
 
-    /// Requests the head and the body together, because the name identifies no body that could be shared.
+    /// Requests the headers and the body as one cache entry. Used when the origin's headers do not identify a body that could be shared.
     async fn without_shared_body(&self) -> Answer {
         let (_, mut whole) = self.get_in_time(MirrorStep::Whole, None).await?;
         AnswerBasis::forget(&mut whole);
         Ok(whole)
     }
 
-    /// The request for the body that a name identifies. It asks for that version even if the branch has moved, because
-    /// the name may have answered a `HEAD`.
+    /// Builds the request for the body that `name` identifies. It targets that exact version even if the branch has moved, because the
+    /// client may already have seen the version in a `HEAD` response.
     fn request_for_body(&self, mut name: BodyName, named: &HeaderMap) -> Arc<ProxyRequest> {
         let located = &self.mirrored.located;
         let preset = self.client.preset();
@@ -394,7 +400,7 @@ impl<'a> MirrorVisit<'a> {
         self.request(MirrorStep::Body(name), None)
     }
 
-    /// Redirects a client whose `HEAD` has named another version than this name does.
+    /// Redirects the client to the version that its earlier `HEAD` request saw, if `named` now refers to a different version.
     fn to_bound_version(&self, named: &ProxyResponse) -> Option<ProxyResponse> {
         let preset = self.client.preset()?;
         let client = as_client(self.client, "");
@@ -417,8 +423,8 @@ impl<'a> MirrorVisit<'a> {
             || tags.any(|tag| [b"*", name.etag.as_bytes()].contains(&tag.trim_ascii()))
     }
 
-    /// As [`Self::get`], but takes a stored response if the origin is silent or fails: that of the step, or else that of `anonymous`.
-    /// A revalidation then goes on without the client.
+    /// Like [`Self::get`], but falls back to a stale response if the origin times out or fails. Tries the client's own cached response
+    /// first, then the response for `anonymous`. After a timeout, the origin request continues in the background.
     async fn get_in_time(
         &self,
         step: MirrorStep,
@@ -445,7 +451,8 @@ impl<'a> MirrorVisit<'a> {
         Ok((step, answer?))
     }
 
-    /// The stored response that stands in for the origin, with its step.
+    /// Finds a cached, possibly stale response to serve during an outage. Tries `client_step` with the client's credentials, then
+    /// `anonymous`. Also returns the kind of request that matched.
     async fn last_good(
         &self,
         client_step: Option<&MirrorStep>,
@@ -463,15 +470,15 @@ impl<'a> MirrorVisit<'a> {
         holds.then_some((anonymous?.step.clone(), response))
     }
 
-    /// The stored body that a name with these fields opens.
+    /// Returns the cached body that the headers in `named` identify, if they grant access to it.
     async fn stored_body_of(&self, named: &HeaderMap) -> Option<ProxyResponse> {
         let step = MirrorStep::Body(BodyName::of(named)?);
         let body = self.stored(MirrorRequest { step, ..self.mirrored.clone() }, false).await?;
         name_opens(named, body.head.headers()).then_some(body)
     }
 
-    /// Replaces a name whose body is missing by the former name, if that one's body is stored. Used in an outage, for
-    /// `HEAD` and `GET` alike.
+    /// Replaces `named` with the previous file version's headers, if only that version's body is cached. Used during an outage, for both
+    /// `HEAD` and `GET`.
     async fn take_complete_version(&self, named: &mut HeaderMap) {
         if let Some(former) = former::restored(named)
             && self.stored_body_of(named).await.is_none()
@@ -481,7 +488,7 @@ impl<'a> MirrorVisit<'a> {
         }
     }
 
-    /// The response for a step, if it needs no origin.
+    /// Looks up `mirrored` in the cache without contacting the origin.
     async fn stored(&self, mirrored: MirrorRequest, may_be_stale: bool) -> Option<ProxyResponse> {
         let seconds = stale_seconds(self.client.policy());
         let stale = if may_be_stale { format!(", max-stale={seconds}") } else { String::new() };
@@ -527,7 +534,7 @@ impl<'a> MirrorVisit<'a> {
         keys::request(self.mirrors, self.client, at, mirrored, method, fields)
     }
 
-    /// The client's range and conditions, as far as they apply to a step.
+    /// Returns the client's range and conditional headers that apply to a cache request of the kind `step`.
     pub(super) fn selection(&self, step: &MirrorStep) -> HeaderMap {
         let located = &self.mirrored.located;
         let sent = &self.client.headers;
@@ -554,7 +561,7 @@ impl<'a> MirrorVisit<'a> {
     }
 }
 
-/// What the mirror does with a client's `GET` or `HEAD`.
+/// Decides whether the mirror caches, forwards or refuses a client's `GET` or `HEAD`.
 pub(super) fn locate(request: &ProxyRequest) -> MirrorRouting {
     let accept = request.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     request.route.locate(&request.uri, accept.unwrap_or_default())
@@ -565,13 +572,13 @@ fn is_found(response: &ProxyResponse) -> bool {
     matches!(StatusClass::of(response.head.status()), StatusClass::Found | StatusClass::BadRequest)
 }
 
-/// Whether the origins fail, or the only one that answers lacks the file.
+/// Whether `response` indicates an outage: the origins are failing, or only a backup origin responded and it did not deliver the file.
 fn has_failed(response: &ProxyResponse) -> bool {
     is_outage(response.head.status())
         || !is_found(response) && response.head.extensions().get::<FromBackup>().is_some()
 }
 
-/// Whether the origin has another version than the name of this body says, or refuses it.
+/// Whether a request for a specific body version failed because the origin now has a different version, lacks the file, or denies access.
 fn is_outdated(body: &ProxyResponse) -> bool {
     let status = body.head.status();
     status == StatusCode::CONFLICT

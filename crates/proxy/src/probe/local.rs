@@ -1,4 +1,4 @@
-//! [`LocalCache`]: the answers of this node's cache.
+//! [`LocalCache`]: answers the artifact inventory's queries about this node's cache.
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use crate::store::responses::{ResponseStore, now};
 const MAX_KEYS: usize = 4_000_000;
 /// Longest document that is read.
 const MAX_DOCUMENT_BYTES: u64 = 8 << 20;
-/// An answer ends once its documents have this many bytes.
+/// A query response is cut short once the documents in it total this many bytes.
 const MAX_ANSWER_BYTES: usize = 4 << 20;
 
-/// Answers the inventory's questions about this node's cache, with a snapshot of the routes.
+/// Answers the artifact inventory's queries about this node's cache, using a snapshot of the routes.
 #[derive(Debug, Clone)]
 pub struct LocalCache {
     pub(crate) mirrors: Arc<MirrorService>,
@@ -33,10 +33,10 @@ pub struct LocalCache {
 }
 
 impl LocalCache {
-    /// Answers this node or another member. Blocks.
+    /// Runs an inventory query from this node or another member. Blocks.
     ///
     /// # Errors
-    /// The disk fails, or the question is about too many keys or an unknown kind of mirror.
+    /// Fails on a disk error, if the query matches too many keys, or if it names an unknown kind of mirror.
     pub fn answer(&self, question: &CacheQuestion) -> Result<CacheAnswer, InventoryError> {
         Ok(match question {
             CacheQuestion::Keys {
@@ -208,13 +208,14 @@ impl LocalCache {
     }
 }
 
-/// Identifies a route on all members.
+/// Returns the route's host and path, which identify it on all cluster members.
 pub fn address_of(route: &Route) -> String {
     let host = route.settings.host.as_ref().map(ToString::to_string);
     host.unwrap_or_default() + &route.settings.path
 }
 
-/// A word that each key of the selected repositories has. Looking for it takes a fraction of the time to find the repository of a key.
+/// Returns a substring that occurs in every cache key of the repositories matching `name`, or `""`. It is a cheap prefilter, much faster
+/// than parsing the repository from each key.
 fn word_of(name: &ArtifactName) -> &str {
     let last_segment = name
         .repository

@@ -1,4 +1,4 @@
-//! What the inventory asks a cache. Members send questions and answers to each other as JSON.
+//! The queries that the artifact inventory sends to each cache, and their responses. Members exchange them as JSON.
 use serde::{Deserialize, Serialize};
 use straightway_mirrors::Place;
 use thiserror::Error;
@@ -8,7 +8,7 @@ use crate::mirror::pulls::{PullCount, PullCoverage};
 use crate::route::place_of;
 use crate::store::held::HeldSlices;
 
-/// Why a cache cannot answer a question of the inventory.
+/// Why an inventory query failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InventoryError {
     /// The disk fails.
@@ -17,16 +17,16 @@ pub enum InventoryError {
     /// The answer would take too much memory.
     #[error("more than {0} names and documents are stored below this name; give a longer one")]
     TooMany(usize),
-    /// A member does not understand the question, or none answers.
+    /// A member does not support the query, or no member responded.
     #[error("{0}")]
     Refused(String),
 }
 
-/// A question for one cache.
+/// A query from the artifact inventory to one node's cache.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CacheQuestion {
-    /// The keys of the repositories that a name selects.
+    /// Lists the cache keys of the matching repositories.
     Keys {
         /// The name of the preset.
         kind: String,
@@ -37,15 +37,16 @@ pub enum CacheQuestion {
         /// The prefixes of the wanted keys. If empty, all keys are read.
         #[serde(default)]
         prefixes: Vec<String>,
-        /// Whether only the names that are not kept are of interest. An answer may have other keys too.
+        /// Whether the caller only needs the per-URL entries of files that are not kept (protected from eviction). This is a hint, so the
+        /// response may include other keys.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_for_unkept_names: bool,
     },
-    /// Looks at these responses. The answer may end early, but has at least one entry.
+    /// Inspects these stored responses. The reply may cover only the first few probes, but always at least one.
     Probes(Vec<Probe>),
 }
 
-/// The answer of one cache.
+/// One cache's response to a [`CacheQuestion`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CacheAnswer {
@@ -59,11 +60,11 @@ pub enum CacheAnswer {
         #[serde(default)]
         coverage: PullCoverage,
     },
-    /// The result of each probe, in the order of the question.
+    /// The result of each probe, in request order.
     Probes(Vec<ProbeResult>),
 }
 
-/// The keys that one cache has of one repository.
+/// One repository's keys in one node's cache.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct HeldKeys {
     /// The host and the path of the mirror.
@@ -74,34 +75,35 @@ pub struct HeldKeys {
     pub keys: Vec<StoredKey>,
 }
 
-/// The key of a name, of a document, or of a body that is no blob.
+/// A cache key that belongs to a repository. Digest-addressed blobs are excluded, because their keys contain no repository.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StoredKey {
     /// The whole key.
     pub key: String,
-    /// The length of the key's prefix that stands for the mirror's path, or for the other server.
+    /// The length of the service's base URL at the start of `key`. The rest of the key starts with the resource's relative path.
     pub base: usize,
     /// Whether the key's URL is on another server than the origin.
     pub is_elsewhere: bool,
 }
 
-/// A question about one stored response, which does not count as a use.
+/// A query about one stored response. It does not affect the eviction order.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Probe {
-    /// The head with this key.
+    /// Reads the headers of the response with this key.
     Head(String),
-    /// The head and the body with this key.
+    /// Reads the headers and the body of the response with this key.
     Document(String),
-    /// How much of a body is stored. With an `etag`, `stem` is the URL of its name, and each cache completes the key with its own secret.
+    /// Checks how much of a body is stored. If `etag` is set, each cache derives the body's key from `stem` and `etag`, because the key
+    /// includes a hash that may differ between members.
     Body {
-        /// The body's key, or the URL of its name.
+        /// The body's cache key or, if `etag` is set, the file's URL.
         stem: String,
-        /// The `ETag` in the body's name.
+        /// The body's `ETag`, if the cache key must be derived from it.
         etag: Option<String>,
         /// The body's expected length in bytes.
         len: Option<u64>,
-        /// Whether the body is reached through a name.
+        /// Whether a separate cache entry points to this body. If so, a missing body in a cache that has been full counts as evicted.
         is_named: bool,
     },
 }
@@ -112,7 +114,7 @@ pub enum Probe {
 pub struct ProbeResult {
     /// Whether a response with the status 200 is stored.
     pub is_found: bool,
-    /// The length in bytes of the response's body, or of the body that a name refers to.
+    /// The body length in bytes. For an entry that only points to a shared body, the length of that body.
     pub len: Option<u64>,
     /// The number of the body's bytes that this cache has.
     pub stored_bytes: u64,
@@ -126,7 +128,7 @@ pub struct ProbeResult {
     pub(super) slices: Option<Box<HeldSlices>>,
 }
 
-/// The fields that the inventory reads.
+/// The metadata of a stored response that the artifact inventory needs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProbedHead {
@@ -162,7 +164,7 @@ impl ProbeResult {
         self.is_found && self.len == Some(self.stored_bytes)
     }
 
-    /// The better of two findings for one file, with the slices of both.
+    /// Merges two caches' results for the same file. Returns the more complete or newer result, with the slices of both.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         let rank = |probed: &Self| {
@@ -208,7 +210,7 @@ impl StoredKey {
         ResponseKey::parse(&self.key).url
     }
 
-    /// The prefix that the keys of a name and of its body share.
+    /// The key prefix that all cache entries for this file share.
     pub fn stem(&self) -> &str {
         ResponseKey::parse(&self.key).stem
     }
@@ -218,7 +220,7 @@ impl StoredKey {
         self.url().get(..self.base).unwrap_or_default()
     }
 
-    /// The path and the query behind the root.
+    /// The path and query that follow [`Self::root`] in the key.
     pub fn target(&self) -> &str {
         self.url().get(self.base..).unwrap_or_default()
     }

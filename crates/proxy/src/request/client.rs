@@ -16,24 +16,28 @@ pub struct ClientInfo {
     pub is_https: bool,
     /// The address by which the client reaches the node, if that is not the scheme and host of its request.
     pub public_url: Option<Arc<PublicUrl>>,
-    /// Whether another member of the cluster asks, because this one owns the response.
+    /// Whether the request comes from another cluster member, which forwards it because this node owns the response.
     pub is_member: bool,
-    /// Whether the host of a `POST` is an address that the node listens on, so that the client has not made it up.
+    /// For a `POST`, whether `Host` is one of the node's listen addresses. Such a host can be trusted, unlike an arbitrary client-supplied
+    /// value.
     pub names_listener: bool,
-    /// The node's token, if reading needed one. Another member asks for it too.
+    /// The client's access token for this node, if the read required one. It is passed on to other members, which check it too.
     pub token: Option<HeaderValue>,
-    /// The node's token, whether reading needed it or not, if it was the only line of `Authorization`.
+    /// The client's access token for this node, even if the read did not require one. Set only if the request had no other `Authorization`
+    /// header.
     pub shown_token: Option<HeaderValue>,
-    /// The name of the token that a client of a mirror has shown.
+    /// The name of the node access token that a mirror client presented.
     pub token_name: Option<Arc<str>>,
     /// The number of the network thread that serves the client.
     pub worker: usize,
-    /// Whether the client's socket can send slices of the cache's mapping.
+    /// Whether the response body may refer directly to the memory-mapped cache file. Must be false if this thread reads the bytes itself.
     pub takes_mapped: bool,
-    /// Whether the client puts a mirror's files together from single ranges and checks no digest, as those of S3 do. The mirror then
-    /// lets no such download complete with a wrong byte, and answers 412 for a while after it has found one. It ignores the conditions
-    /// of these ranges, except `If-Match`.
+    /// Whether the client assembles files from range requests without verifying a digest, as S3 clients do.
+    ///
+    /// If true, the mirror prevents a download with wrong bytes from completing, and returns 412 for a while after finding a mismatch. It
+    /// also ignores all conditional headers on these range requests, except `If-Match`.
     pub checks_no_digest: bool,
-    /// An index into the mirror's former paths. Set if the node itself looks for a document whose links have that path.
+    /// An index into the mirror's list of former route paths. Set only on internal requests for a document that was cached under that
+    /// former path.
     pub former_links: Option<u8>,
 }

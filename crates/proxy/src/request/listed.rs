@@ -12,16 +12,16 @@ use crate::route::LifetimeRule;
 /// How a stored response relates to the version of the index that the client has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IndexStanding {
-    /// The response is of the client's version, and is served even if its lifetime is over.
+    /// The response matches the client's index version, so it is served even if it is stale.
     Bound,
-    /// The index has changed since this time, so the origin must confirm the response.
+    /// The response is older than the index change at this time (Unix milliseconds), so it must be revalidated.
     Doubted(u64),
-    /// The index names other bytes.
+    /// The index lists a different digest than the stored response has.
     Replaced,
 }
 
 impl ProxyRequest {
-    /// Compares a stored response with the client's index. `None`: the lifetime of the response decides.
+    /// Compares a stored response with the index version that the client has received. Returns `None` if the normal freshness rules apply.
     pub(crate) fn standing_of(&self, head: &Stored) -> Option<IndexStanding> {
         let mirrored = self.mirrored.as_ref()?;
         let listing = mirrored.located.listing.as_ref()?;
@@ -66,7 +66,8 @@ impl ProxyRequest {
             .eq(percent_decode_str(self.original.path_and_query.path()))
     }
 
-    /// The URL of a mirror's response that a write to its repository can outdate: one that may change, or a 404.
+    /// Returns the response's URL if a write to its repository could make it outdated. This applies to a mirror's mutable resources, such
+    /// as tags, and to cached errors such as 404.
     pub(crate) fn pointer(&self, head: &Stored) -> Option<&str> {
         let located = &self.mirrored.as_ref()?.located;
         (located.resource.class == Class::Revalidate || head.status() != StatusCode::OK)

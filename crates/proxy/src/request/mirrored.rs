@@ -1,4 +1,4 @@
-//! What a request of a mirror carries besides its fields, and the fields in which the node describes files to itself.
+//! The state of a mirror's cache requests, and the internal headers that describe cached files.
 use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, ETAG};
@@ -10,34 +10,38 @@ use crate::route::LocatedResource;
 
 /// The header with the digest that the origin promises for the body.
 pub(crate) const DIGEST: HeaderName = HeaderName::from_static("straightway-digest");
-/// The header with the length of the body that a name stands for.
+/// Internal header with the file's length, on a name entry (a bodiless response that points to a shared body).
 pub(crate) const LENGTH: HeaderName = HeaderName::from_static("straightway-length");
-/// On the head of a sliced body: the slices that were stored until this time, in milliseconds, have the promised digest together.
+/// Internal header that records a successful digest check.
 ///
-/// On the head of a body in one object, and in a response to a member: the [`RightSums`](crate::checksums::RightSums). They share the
-/// field because earlier versions remove it, and would pass any other one on to clients.
+/// For a sliced body, the value is a time in milliseconds: the slices stored up to that time together match the expected digest. For an
+/// unsliced body, and in responses to members, the value is the [`RightSums`](crate::checksums::RightSums). Both uses share one header
+/// because earlier releases strip it, but would leak a new header to clients.
 pub(crate) const VERIFIED: HeaderName = HeaderName::from_static("straightway-verified");
-/// The header with the origin's own identification of a body: its `ETag`, or else its length. A name has it if the
-/// origin's message lacked the digest, and then gives access only to a body with the same value, or an imported one. A
-/// 200 alone proves nothing, because login pages have it too.
+/// Internal header with a fingerprint of the origin's response: its `ETag`, or else its length.
+///
+/// A name entry (a bodiless response that points to a shared body) gets this header if the origin did not state the digest. The entry then
+/// grants access only to an imported body or a body with the same fingerprint. A 200 status alone does not prove access, because login
+/// pages return 200 too.
 pub(crate) const WITNESS: HeaderName = HeaderName::from_static("straightway-witness");
-/// Marks a shared body from a bundle or a folder, which is open to all clients. The lack of a witness does not prove
-/// that: the first release with mirrors has stored none.
+/// Internal header that marks a body imported from a bundle or folder, which all clients may read. A missing [`WITNESS`] header does not
+/// prove an import, because the first release with mirrors never stored that header.
 pub(crate) const IMPORTED: HeaderName = HeaderName::from_static("straightway-imported");
-/// On a name whose body was not stored when it was made: each field of the last name whose body was, as `NAME:VALUE`.
+/// Internal header that preserves the headers of a file's last fully cached version, one `NAME:VALUE` per line. Set when a new version is
+/// known but its body is not cached yet, as a fallback for outages.
 pub(crate) const FORMER: HeaderName = HeaderName::from_static("straightway-former");
-/// In a request for a range: its bytes are compared with those of a verified download, or are a slice for a member that checks its own
-/// client. So an earlier wrong digest does not matter.
+/// Request header stating that the requester verifies the range itself: against a verified download, or as a member that checks its own
+/// client's download. The range is then served even after an earlier digest mismatch.
 pub(crate) const COMPARED: HeaderName = HeaderName::from_static("straightway-compared");
-/// In a request to another member: only verified slices may answer it. Earlier versions ignore that.
+/// Request header that tells another member to serve only digest-verified slices. Earlier releases ignore it.
 pub(crate) const ONLY_VERIFIED: HeaderName = HeaderName::from_static("straightway-only-verified");
-/// In a request to another member: the [`MirrorStep`].
+/// Request header that tells another member which part of the resource ([`MirrorStep`]) is wanted.
 const STEP: HeaderName = HeaderName::from_static("straightway-step");
-/// In a request to another member: the `ETag` of the [`BodyName`].
+/// Request header that tells another member the `ETag` of the wanted body.
 const VERSION: HeaderName = HeaderName::from_static("straightway-version");
-/// In a request to another member: [`BodyName::versioned_path`].
+/// Request header that carries [`BodyName::versioned_path`] to another member.
 const VERSIONED_PATH: HeaderName = HeaderName::from_static("straightway-versioned-path");
-/// In a request to another member: the [`FileListing`](crate::route::FileListing).
+/// Request header that carries the file's index entry ([`FileListing`](crate::route::FileListing)) to another member.
 const LISTING: HeaderName = HeaderName::from_static("straightway-listing");
 
 /// One request that a mirror makes of the cache, on behalf of a client.
@@ -45,42 +49,48 @@ const LISTING: HeaderName = HeaderName::from_static("straightway-listing");
 pub(crate) struct MirrorRequest {
     pub(crate) located: Arc<LocatedResource>,
     pub(crate) step: MirrorStep,
-    /// The client's `Authorization`. It is not among the fields: the key holds it instead, or a name has shown the right to read.
+    /// The client's `Authorization` value. It is left out of the cache request's headers, because it is either hashed into the cache key
+    /// or, for a shared body, was checked by an earlier request.
     pub(crate) credentials: Option<HeaderValue>,
-    /// What the origin's index says about the file, once that was needed.
+    /// The file's entry in the origin's index, looked up on first use.
     pub(crate) listed: Arc<OnceCell<Entry>>,
 }
 
 /// The part of a resource that a mirror requests from the cache.
 #[derive(Debug, Clone)]
 pub(crate) enum MirrorStep {
-    /// The head with its body.
+    /// The headers and the body, as one cache entry.
     Whole,
-    /// The head alone, which says that these credentials may read a certain body.
+    /// The *name entry*: a bodiless response that points to a shared body, and proves that these credentials may read it.
     Name,
-    /// The body that a name identifies, which other names may share.
+    /// The body that a [`Self::Name`] entry points to. Several URLs and users may share it.
     Body(BodyName),
 }
 
-/// Whether two heads with one digest may lead to each other's bytes.
+/// Whether two responses with the same digest may share a body. True if their origin fingerprints ([`WITNESS`]) are equal, or if either
+/// response was imported.
 pub(crate) fn witnesses_agree(one: &HeaderMap, other: &HeaderMap) -> bool {
     one.get(WITNESS) == other.get(WITNESS)
         || one.contains_key(IMPORTED)
         || other.contains_key(IMPORTED)
 }
 
-/// Whether a name proves the right to the bytes of a body with its digest.
+/// Whether the entry with the headers `named` grants access to a shared `body` with the same digest. If the origin did not state that
+/// digest, [`witnesses_agree`] must hold too.
 pub(crate) fn name_opens(named: &HeaderMap, body: &HeaderMap) -> bool {
     !named.contains_key(WITNESS) || witnesses_agree(named, body)
 }
 
-/// Whether a shared body has come from an import, at least in part. The imports of earlier releases have no mark, but each body that an
-/// origin has sent has a witness.
+/// Whether a shared body seems to come from an import, at least in part.
+///
+/// True if the body has the [`IMPORTED`] header. Earlier releases did not set that header, so this is also true if the body lacks
+/// [`WITNESS`], which is set on bodies fetched from an origin.
 pub(crate) fn seems_imported(body: &HeaderMap) -> bool {
     body.contains_key(IMPORTED) || !body.contains_key(WITNESS)
 }
 
-/// Identifies a body. Only the origin's answer to a client's own credentials makes one, so a digest is no password.
+/// Identifies a shared body. It is built only from the origin's response to the client's own credentials, so knowing a digest is not enough
+/// to read the body.
 #[derive(Debug, Clone)]
 pub(crate) struct BodyName {
     /// The body's strong `ETag`. It is made from the digest, if there is one.
@@ -92,7 +102,8 @@ pub(crate) struct BodyName {
 }
 
 impl BodyName {
-    /// The name in the response to [`MirrorStep::Name`]. `None`: nothing identifies the body, so it cannot be shared.
+    /// Reads the body's identity from the headers of a [`MirrorStep::Name`] response. Returns `None` without a strong `ETag`, in which case
+    /// the body cannot be shared.
     pub(crate) fn of(fields: &HeaderMap) -> Option<Self> {
         Self::with(fields.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\""))?, fields)
     }
@@ -119,12 +130,12 @@ impl MirrorRequest {
         self.credentials.is_some() && !matches!(self.step, MirrorStep::Body(_))
     }
 
-    /// Whether the origin's index wants its login sent to the link of the file, wherever that leads.
+    /// Whether the origin's index requires credentials to be sent to the file's download URL, even on another host.
     pub(crate) fn is_login_linked(&self) -> bool {
         self.listed.get().is_some_and(|entry| entry.needs_login)
     }
 
-    /// Adds the fields that describe this step to a request for another member.
+    /// Adds the headers from which another cluster member can reconstruct this request.
     pub(crate) fn tell_member(&self, fields: &mut HeaderMap) {
         let step = match &self.step {
             MirrorStep::Whole if self.located.resource.form == Form::Document(None) => "unchanged",
@@ -148,7 +159,7 @@ impl MirrorRequest {
 }
 
 impl MirrorStep {
-    /// The digest of the body that a name has led to.
+    /// The expected digest, if this is a request for a shared body whose digest is known.
     pub(crate) fn digest(&self) -> Option<&Digest> {
         match self {
             Self::Body(name) => name.digest.as_ref(),
@@ -156,7 +167,8 @@ impl MirrorStep {
         }
     }
 
-    /// Parses the step that another member asks for. That member may want a document without its rewriting.
+    /// Parses which part of the resource another member requests. Also updates `located` with the index entry that the member sent, and
+    /// turns off link rewriting if the member asks for that.
     pub(crate) fn of_member(fields: &HeaderMap, located: &mut LocatedResource) -> Option<Self> {
         if let Some(Ok(listing)) =
             fields.get(LISTING).map(|value| serde_json::from_slice(value.as_bytes()))
@@ -179,12 +191,12 @@ impl MirrorStep {
     }
 }
 
-/// Begins to check the whole body of a mirror's response with these fields. `None`: no digest is promised.
+/// Creates a hasher that verifies a whole body against the digest in `fields`. Returns `None` if there is no digest.
 pub(crate) fn hasher(fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
     parsed::<Digest>(fields, &DIGEST)?.hasher(len.or_else(|| parsed(fields, &LENGTH))).map(Box::new)
 }
 
-/// Replaces a field by a text that the node has made.
+/// Sets the header `name` to `text`. Does nothing if `text` is not a valid header value.
 pub(crate) fn set(fields: &mut HeaderMap, name: HeaderName, text: String) {
     if let Ok(value) = text.try_into() {
         fields.insert(name, value);

@@ -35,16 +35,18 @@ use crate::upstream::{
 /// The fields that make a request conditional.
 pub(crate) static CONDITIONS: [HeaderName; 4] =
     [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE];
-/// The fields of a client that a revalidation in the background keeps. They say nothing about the user.
+/// The client request headers that are copied to a background revalidation. They do not identify the user.
 const HARMLESS: [&str; 5] = ["accept", "accept-encoding", "accept-language", "user-agent", "via"];
-/// The field by which `warm` has a large body stored even in place of hot responses.
+/// The request header that `warm` sends. It makes the cache store a large body even if that evicts frequently used responses.
 pub const WARMING: &str = "straightway-warm";
-/// The value of [`WARMING`] by which a document of npm is stored for clients that name the node by any host.
+/// The [`WARMING`] value that stores an npm document without rewriting its links, so that it can be served under any of the node's host
+/// names.
 pub const FOR_ANY_HOST: &str = "any-host";
-/// Longest host with its port (RFC 1035 §2.3.4). Each link of a rewritten document repeats it.
+/// Maximum length of a host with its port (RFC 1035 §2.3.4). The limit matters because the host is copied into every link of a rewritten
+/// document.
 const MAX_HOST_BYTES: usize = 260;
 
-/// Answers the requests of a step in place of the servers of its route.
+/// Handles the cache misses of a mirror's internal requests, which are not sent directly to the route's origins.
 pub(crate) trait StepOrigin: std::fmt::Debug + Send + Sync {
     /// Sends a request. Returns when the head of the response is here.
     fn send(
@@ -54,7 +56,7 @@ pub(crate) trait StepOrigin: std::fmt::Debug + Send + Sync {
     ) -> BoxFuture<'_, Result<Response<OriginBody>, OriginError>>;
 }
 
-/// A request behind a route.
+/// A request that has been matched to a route.
 #[derive(Debug)]
 pub struct ProxyRequest {
     pub(crate) route: Arc<Route>,
@@ -63,7 +65,7 @@ pub struct ProxyRequest {
     pub(crate) method: Method,
     /// The target URI, by which references in responses are resolved.
     pub(crate) uri: Uri,
-    /// The client's fields, without those that an origin must not believe.
+    /// The client's request headers, without proxy headers such as `X-Forwarded-For`, which the client could forge.
     pub(crate) headers: HeaderMap,
     pub(crate) client: ClientInfo,
     /// Whether a signature may cover the range and the conditions, so that they must not be changed.
@@ -72,11 +74,12 @@ pub struct ProxyRequest {
     pub(crate) own_fields: OwnFields,
     /// Set if a mirror makes the request on behalf of a client.
     pub(crate) mirrored: Option<Box<MirrorRequest>>,
-    /// The request's role in reading a striped body. Only a member can set it.
+    /// The request's role in reading a striped body (one spread across cluster members). Ordinary clients cannot set it.
     pub(crate) stripe: StripeRole,
     /// Whether only stored and verified slices may answer the request, because its reader does not check their bytes.
     pub(crate) needs_verified: bool,
-    /// Whether a member reads the whole body before the download with this range completes, so that the range need not have it hashed.
+    /// Whether a member will read and verify the whole body before this ranged download completes. If so, this range request need not
+    /// trigger hashing of the body.
     pub(crate) precedes_whole: bool,
     /// The mirror that answers this request's misses. `None`: the servers of the route are asked.
     origin: Option<Arc<dyn StepOrigin>>,
@@ -101,7 +104,7 @@ struct UpstreamFields {
 }
 
 impl ProxyRequest {
-    /// A request for `host`, with its port. The caller has removed the fields that end with the client's connection or are meant for
+    /// Creates a request for `host`, which includes the port. The caller must already have removed hop-by-hop headers and headers meant for
     /// the node.
     pub fn new(
         route: Arc<Route>,
@@ -173,8 +176,7 @@ impl ProxyRequest {
         &self.target.key
     }
 
-    /// Whether the request is a step of a login that holds for a connection, and so needs a
-    /// [`LoginHandshake`](crate::LoginHandshake).
+    /// Whether the request is part of connection-based authentication, and so needs a [`LoginHandshake`](crate::LoginHandshake).
     pub fn signs_in(&self) -> bool {
         signs_in(&self.headers)
     }
@@ -188,7 +190,7 @@ impl ProxyRequest {
         self.derived(Method::GET, kept.map(|(name, value)| (name.clone(), value.clone())).collect())
     }
 
-    /// The request for one step of a mirror, for the same client. `at` is the path of the resource at this node.
+    /// Builds one of a mirror's cache requests on behalf of this client. `at` is the resource's path on this node.
     pub(crate) fn for_mirror(
         &self,
         at: PathAndQuery,
@@ -240,7 +242,7 @@ impl ProxyRequest {
             && self.head().has_same_credentials(&other.head())
     }
 
-    /// The length of a body that a mirror has learned before it asks for it.
+    /// The body's length, if a mirror already knows it from an earlier response.
     pub(crate) fn expected_len(&self) -> Option<u64> {
         match &self.mirrored.as_ref()?.step {
             MirrorStep::Body(name) => name.len,
@@ -248,9 +250,8 @@ impl ProxyRequest {
         }
     }
 
-    /// Whether the origin may accept the request now and refuse it in a minute, because of a signature or a login. A
-    /// response that has begun is then worth more than further ranges. A mirror logs in and has URLs signed again by
-    /// itself.
+    /// Whether the request has a signature or credentials that may expire soon. If so, continuing an open response is safer than making
+    /// more range requests. Always false for a mirror, which refreshes its tokens and signed URLs itself.
     pub(crate) fn may_expire(&self) -> bool {
         let query = self.target.path_and_query.query();
         !self.is_step()
@@ -262,13 +263,13 @@ impl ProxyRequest {
         self.origin.clone()
     }
 
-    /// Whether a mirror has made this request as one step towards a client's response. Its origin then behaves well: it
-    /// has no long polls, states every lifetime, and an error says nothing about the next response.
+    /// Whether this is a mirror's internal cache request. The cache can then assume that there are no long polls, that every response
+    /// states its lifetime, and that an error does not predict the next response.
     pub(crate) fn is_step(&self) -> bool {
         self.origin.is_some()
     }
 
-    /// The URL and the digest by which clients may know the body of a step.
+    /// Returns the identifiers of a mirror request's body: its URL and, if known, its digest.
     pub(crate) fn names_of_body(&self) -> impl Iterator<Item = String> {
         self.mirrored.iter().flat_map(|mirrored| {
             [mirrored.located.target.key.clone()]
@@ -282,7 +283,7 @@ impl ProxyRequest {
         self.route.settings.mirror.as_ref().map(|mirror| mirror.preset)
     }
 
-    /// Whether a mirror asks for a body that several names may share.
+    /// Whether this is a mirror's request for a body that several URLs or users may share.
     pub fn is_for_shared_body(&self) -> bool {
         self.mirrored.as_ref().is_some_and(|mirrored| matches!(mirrored.step, MirrorStep::Body(_)))
     }
@@ -292,7 +293,7 @@ impl ProxyRequest {
         self.mirrored.as_ref().is_some_and(|mirrored| mirrored.is_personal())
     }
 
-    /// The key by which a member of a cluster owns the response. All forms of a mirror's URL have one owner.
+    /// The key that determines which cluster member owns the response. All cached variants of a mirror URL have the same owner.
     pub(crate) fn placement(&self) -> &str {
         match &self.mirrored {
             Some(mirrored) if self.key().starts_with(&mirrored.located.target.key) => {
@@ -317,7 +318,8 @@ impl ProxyRequest {
         redacted(url.split('?').next().unwrap_or(url))
     }
 
-    /// The scheme and host that the request names. Links have them until the response is sent.
+    /// The request's scheme and host, such as `http://cache:8080`. Cached links use this address, and any public address is substituted
+    /// only when the response is sent.
     pub(crate) fn node_url(&self) -> String {
         let host =
             self.original.host.to_str().ok().filter(|host| {
@@ -326,8 +328,8 @@ impl ProxyRequest {
         format!("{}://{}", self.scheme(), host.unwrap_or("localhost").to_ascii_lowercase())
     }
 
-    /// A new hasher that checks the whole body of a response with these fields. `None` unless a mirror was promised a
-    /// digest for it.
+    /// Creates a hasher that verifies a whole body against the digest in `fields`. Returns `None` unless this is a mirror's request for a
+    /// body with a known digest.
     pub(crate) fn hasher(&self, fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
         // The digest in a name is that of another response's body.
         self.mirrored.as_ref().filter(|mirrored| !matches!(mirrored.step, MirrorStep::Name))?;
@@ -338,7 +340,7 @@ impl ProxyRequest {
         &self.route.settings.policy
     }
 
-    /// The request as the rules of caching see it.
+    /// The request head to pass to the caching policy. It includes both the client's headers and those sent to the origin.
     pub(crate) fn head(&self) -> RequestHead<'_> {
         self.client_head().sent_as(self.sent())
     }
@@ -353,17 +355,18 @@ impl ProxyRequest {
         RequestHead::new(&self.method, &self.uri, &self.headers)
     }
 
-    /// Whether a response is the one for this request, by `Vary` and the scheme.
+    /// Whether the stored response `head` matches this request's scheme and the headers listed in `Vary`.
     pub(crate) fn fits(&self, head: &Stored) -> bool {
         self.policy().select(self.sent_for(head), &[head]).is_some()
     }
 
-    /// As [`Self::head`], to ask only whether this response may answer the request.
+    /// A cheaper [`Self::head`], valid only for checking whether the stored response `head` may answer this request.
     pub(crate) fn head_for(&self, head: &Stored) -> RequestHead<'_> {
         self.client_head().sent_as(self.sent_for(head))
     }
 
-    /// As [`Self::sent`], as far as the fields matter for this response. Most hits depend on the scheme alone, and format no field.
+    /// Like [`Self::sent`], but returns only the scheme header if nothing else matters for matching `head`. Most hits thus avoid building
+    /// the origin request headers.
     fn sent_for(&self, head: &Stored) -> &HeaderMap {
         static SCHEMES: LazyLock<[HeaderMap; 2]> = LazyLock::new(|| {
             ["http", "https"].map(|scheme| {
@@ -384,12 +387,12 @@ impl ProxyRequest {
         !changes.set.is_empty() || !changes.remove.is_empty()
     }
 
-    /// Whether a whole response with this head could be stored if the origin sent it to a `GET` with the fields of this request.
+    /// Whether the caching policy would allow storing `head` as the full response to a `GET` with this request's headers.
     pub(crate) fn may_store(&self, head: &Stored) -> bool {
         self.refusal_of(head).is_none()
     }
 
-    /// The reason for which [`Self::may_store`] says no.
+    /// Returns why [`Self::may_store`] is false, or `None` if the response may be stored.
     pub(crate) fn refusal_of(&self, head: &Stored) -> Option<NotStored> {
         let whole = ResponseHead { status: head.status(), headers: head.headers() };
         let at = head.times().requested;
@@ -402,8 +405,8 @@ impl ProxyRequest {
         upstream.changed.as_ref().unwrap_or(&upstream.forwarded)
     }
 
-    /// The fields with which a request to an origin or a member begins. The route's `request_headers` are applied last, by the node that
-    /// asks the origin.
+    /// The base headers for a request to an origin or another member. They exclude the route's `request_headers`, which the node that
+    /// contacts the origin applies last.
     pub(crate) fn forwarded(&self) -> HeaderMap {
         self.upstream().forwarded.clone()
     }
@@ -442,7 +445,8 @@ impl ProxyRequest {
         fields::forward(fields, &from);
     }
 
-    /// Whether a response that shows the client's host may be stored for others. The origin learns the host with every unsafe method.
+    /// Whether the client's `Host` is a listen address or part of the cache key, so that a response containing it may be cached for other
+    /// clients. This matters because requests with unsafe methods always pass that host to the origin.
     pub(crate) fn has_trusted_host(&self) -> bool {
         self.client.names_listener
             || fields::is_host_in_key(&self.original.host, &self.route.settings)
@@ -471,7 +475,7 @@ impl ProxyRequest {
         self.range().is_none_or(|range| range == "bytes=0-")
     }
 
-    /// Whether the client asks in order to have the response stored.
+    /// Whether the request comes from the `warm` command, whose purpose is to cache the response.
     pub(crate) fn is_warming(&self) -> bool {
         self.headers.contains_key(WARMING)
     }
@@ -529,14 +533,15 @@ impl ProxyRequest {
     }
 }
 
-/// Whether the signature in a query covers other fields than `Host`. If not, it holds for every range and condition.
+/// Whether a presigned URL's signature covers any header besides `Host`. If not, the signature stays valid when range or conditional
+/// headers change.
 fn signs_fields(query: &str) -> bool {
     query.split('&').filter_map(|parameter| parameter.split_once('=')).any(|(name, fields)| {
         name.to_ascii_lowercase().ends_with("-signedheaders") && fields != "host"
     })
 }
 
-/// Whether a query has a parameter such as those with which CDNs and object stores limit the life of a URL.
+/// Whether `query` looks like that of a signed, expiring URL, judging by parameter names such as `sig`, `token` or `expires`.
 pub(crate) fn looks_signed(query: &str) -> bool {
     let mut names = query
         .split('&')

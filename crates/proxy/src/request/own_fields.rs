@@ -1,15 +1,16 @@
-//! The fields that the origin has sent for one client, also in responses that the client does not get.
+//! Collects the cookies and rate-limit headers that the origin sends for one client, including those in responses that the client never
+//! sees.
 use http::header::{HeaderMap, SET_COOKIE};
 use http::{HeaderName, HeaderValue};
 use parking_lot::Mutex;
 
 use crate::upstream::is_rate_limit;
 
-/// Maximum number of lines that are kept for one request.
+/// Maximum number of cookie and rate-limit header lines collected for one request.
 const MAX_LINES: usize = 64;
 
-/// The latest line for each cookie and rate limit. One request can cause several responses, such as a 304, a slice or an error, and an
-/// origin may set a cookie only once.
+/// The latest `Set-Cookie` and rate-limit headers that the origin sent for one client request. They are collected because one request can
+/// cause several origin responses (a 304, a slice, an error), and the origin may set a cookie only once.
 #[derive(Debug, Default)]
 pub(crate) struct OwnFields(Mutex<Vec<(HeaderName, HeaderValue)>>);
 
@@ -35,7 +36,7 @@ impl OwnFields {
         }
     }
 
-    /// Appends the lines that the client's response lacks.
+    /// Appends the collected header lines that `response` does not already have.
     pub(crate) fn add_to(&self, response: &mut HeaderMap) {
         for (field, value) in self.0.lock().iter() {
             if !response.get_all(field).iter().any(|line| line == value) {

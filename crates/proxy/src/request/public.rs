@@ -1,4 +1,4 @@
-//! What the public address of a client means for its request.
+//! Support for clients that reach the node through a different public address, such as a reverse proxy.
 use http::Method;
 use http::header::{ACCEPT, RANGE};
 use straightway_mirrors::Rewrite;
@@ -7,12 +7,13 @@ use super::ProxyRequest;
 use crate::route::MirrorRouting;
 
 impl ProxyRequest {
-    /// The address to put before the node's paths in a text that is made for this client and never stored.
+    /// The node's base URL as this client sees it. Use it only in responses that are generated for this client and never cached.
     pub(crate) fn public_url(&self) -> String {
         self.client.public_url.as_ref().map_or_else(|| self.node_url(), ToString::to_string)
     }
 
-    /// Where the links of the requested document are, if the stored ones do not work for this client.
+    /// Returns the rule for rewriting the requested document's links to the client's public address. Returns `None` if the cached links
+    /// already work for this client.
     pub(crate) fn public_rewrite(&self) -> Option<Rewrite> {
         let public = self.client.public_url.as_ref()?;
         if !matches!(self.method, Method::GET | Method::HEAD) {

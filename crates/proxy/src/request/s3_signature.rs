@@ -1,4 +1,5 @@
-//! Keeps the signatures of S3 clients from a hub. The mirror would take each one for a new login, and ask the hub about it.
+//! Strips S3 signatures from requests to a model hub mirror. Otherwise the mirror would treat each signature as new credentials, and check
+//! it with the hub.
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method, Uri};
 
@@ -7,7 +8,7 @@ use crate::route::{MirrorRouting, Route};
 /// The parameters of a URL with Signature Version 2.
 const OF_VERSION_2: [&str; 3] = ["AWSAccessKeyId=", "Signature=", "Expires="];
 
-/// Makes a signed request to the mirror of a hub anonymous.
+/// Removes an S3 signature from a request's headers and query, so that the hub mirror treats the request as anonymous.
 pub(super) fn remove(route: &Route, method: &Method, uri: &mut Uri, fields: &mut HeaderMap) {
     let mut logins = fields.get_all(AUTHORIZATION).iter();
     if logins.any(|login| {

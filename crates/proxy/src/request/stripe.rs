@@ -1,23 +1,25 @@
 //! What members say to each other about a *striped* body, whose slices are spread over them.
 use http::{HeaderName, HeaderValue};
 
-/// In a request of a member: its [`StripeRole`]. Earlier versions also remove a client's field with such a name, and would pass on
-/// any other one as their own.
+/// The header that carries the [`StripeRole`] in requests between members. It has the `x-forwarded-` prefix because earlier releases strip
+/// such headers from client requests too. With any other name, they would relay a value forged by a client.
 pub(crate) const STRIPE: HeaderName = HeaderName::from_static("x-forwarded-stripe");
-/// In a response to a member: the [`StripeLayout`]. The response has the fields of the whole body, and none of its bytes.
+/// The header that carries the [`StripeLayout`] in a response to a member. Such a response has the headers for the whole body, but no
+/// content.
 pub(crate) const STRIPED: HeaderName = HeaderName::from_static("straightway-striped");
-/// In a request of a member with `only-if-cached`: a miss is the usual case, so it is answered 204 and counts as no error.
+/// Request header with which a member marks an `only-if-cached` request as likely to miss. A miss then returns 204 and is not counted as an
+/// error.
 pub(crate) const OPTIONAL: HeaderName = HeaderName::from_static("straightway-optional");
 
-/// The part that a request has in the reading of a striped body.
+/// The purpose of a request for a striped body (one whose slices are spread across cluster members).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum StripeRole {
-    /// An ordinary request for bytes, on whichever members they are.
+    /// An ordinary request for the body, regardless of which members store its slices.
     #[default]
     None,
     /// The requesting member reads a striped body by itself, and needs only the head.
     TakesHead,
-    /// Requests bytes of one slice. `is_use`: finding the slice counts as a use when objects are evicted.
+    /// Requests bytes from the slice `index`. If `is_use` is true, a hit counts as an access for the eviction policy.
     Slice { index: u64, is_use: bool },
     /// Asks which slices the member has.
     Survey,
@@ -25,24 +27,25 @@ pub(crate) enum StripeRole {
     Checksums,
     /// Asks for the checksums of the verified slices.
     RightSums,
-    /// Reports that a client has got damaged bytes, which no member may complete.
+    /// Reports that a client has received corrupt bytes, so no member may let that download complete.
     Damaged,
-    /// Reports that the member's slices with this number are right, as far as they were stored until this time.
+    /// Reports that the member's slices of the body with the ID `number` passed the digest check. Applies only to slices stored up to
+    /// `until_ms`.
     Verified { number: u64, until_ms: u64 },
-    /// Makes the member remove its slices, because the body does not have its digest.
+    /// Tells the member to remove its slices, because the body failed its digest check.
     WrongDigest,
-    /// Makes the member remove its slices, because the origin sends another version or none.
+    /// Tells the member to remove its slices, because the origin has changed or removed the file.
     Outdated,
 }
 
-/// How a striped body is cut.
+/// How a body that is spread across members is divided into slices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StripeLayout {
     /// Length of the whole body in bytes.
     pub(crate) len: u64,
     /// Length of each slice but the last. Never 0.
     pub(crate) slice_len: u64,
-    /// Whether this request has caused the body to be stored, so that it is completed even if the client leaves.
+    /// Whether this request started caching the body. If so, the download is completed even if the client disconnects.
     pub(crate) is_new: bool,
 }
 
@@ -96,7 +99,7 @@ impl StripeRole {
         matches!(self, Self::Slice { .. })
     }
 
-    /// Whether the request is about a member's slices, and wants none of their bytes.
+    /// Whether this is a control request about a member's slices, rather than a read of the body.
     pub(crate) fn is_call(self) -> bool {
         !matches!(self, Self::None | Self::TakesHead | Self::Slice { .. })
     }

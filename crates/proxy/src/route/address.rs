@@ -61,7 +61,7 @@ impl FromStr for OriginAddress {
     }
 }
 
-/// A folder, by its absolute path: the keys of its responses hold it.
+/// Parses a folder origin. The path is made absolute, because it becomes part of the cache keys.
 fn folder(text: &str) -> Result<OriginAddress, String> {
     std::path::absolute(text)
         .map(OriginAddress::Folder)
@@ -86,7 +86,7 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Reads what follows the scheme. No message repeats a password.
+/// Parses the part of an origin URL after `scheme://`. Error messages never include a password.
 fn server(scheme: Scheme, rest: &str) -> Result<OriginAddress, String> {
     let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     if authority.contains('@') {
@@ -111,7 +111,7 @@ fn server(scheme: Scheme, rest: &str) -> Result<OriginAddress, String> {
     })
 }
 
-/// Host and port in the form in which they are sent: in lower case, without the scheme's own port.
+/// Parses and normalizes `host[:port]`: lowercases the host and drops the scheme's default port.
 fn normal_authority(scheme: &Scheme, text: &str) -> Result<Authority, String> {
     let refused = || {
         format!(

@@ -1,12 +1,12 @@
-//! The paths under which a mirror serves one resource, so that rights do not depend on a client's spelling.
+//! Lists the equivalent paths of a mirror resource, so that access rules apply whichever path a client uses.
 use http::Uri;
 use straightway_mirrors::Origin;
 
 use super::{MirrorRouting, Route, without_default_port};
 
 impl Route {
-    /// The paths at this node that stand for the resource which a `GET` of `uri` reads, beginning with the one that the mirror uses.
-    /// Empty unless the route is a mirror.
+    /// Returns all paths on this node that refer to the same resource as a `GET` of `uri`, with the canonical path first. Empty unless the
+    /// route is a mirror.
     pub fn aliases(&self, uri: &Uri) -> Vec<String> {
         let (Some(mirror), MirrorRouting::Cached(located)) =
             (&self.settings.mirror, self.locate(uri, ""))
@@ -42,7 +42,7 @@ impl Route {
         names.iter().map(|name| format!("{route_path}{name}")).collect()
     }
 
-    /// The names of a path below the origins, without the route's path.
+    /// Returns the equivalent forms of `path`, which refers to a resource on the origin. All paths are relative to the route.
     fn aliases_at_origin(&self, path: &str) -> Vec<String> {
         let Some(mirror) = &self.settings.mirror else { return Vec::new() };
         let preset = mirror.preset;
@@ -66,7 +66,7 @@ impl Route {
         names
     }
 
-    /// The host and the path that the preset reads in a path below the mirror's.
+    /// Splits a route-relative `path` into the upstream host and path, as the preset interprets it. The host is `None` for the origin.
     fn place_of(&self, path: &str) -> Option<(Option<String>, String)> {
         let mirror = self.settings.mirror.as_ref()?;
         let host = self.places.first()?.host.to_str().ok()?;

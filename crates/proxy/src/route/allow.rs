@@ -9,7 +9,7 @@ use super::hosts::{AllowedHost, HostPattern};
 use super::settings::{OriginAddress, RouteSettings};
 use super::without_default_port;
 
-/// Why a route may ask a server.
+/// The reason why a route is allowed to contact a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ServerTrust {
     /// The server is an origin of the route.
@@ -21,7 +21,8 @@ pub(crate) enum ServerTrust {
 }
 
 impl RouteSettings {
-    /// Whether the route may ask the server of a URL that its origin has named.
+    /// Checks whether the route may contact the server of `url`, a link or redirect from its origin. Returns the reason, or `None` if the
+    /// server is forbidden.
     pub(crate) fn reach(&self, url: &Uri) -> Option<ServerTrust> {
         let scheme = url.scheme()?;
         let authority = url.authority()?;
@@ -39,7 +40,7 @@ impl RouteSettings {
             .then_some(ServerTrust::Public)
     }
 
-    /// The scheme with which `allow_hosts` names a host.
+    /// Returns the scheme that `allow_hosts` permits for `authority`, preferring HTTPS. Returns `None` if the host is not listed.
     pub(super) fn allowed_scheme(&self, authority: &Authority) -> Option<Scheme> {
         let is_allowed = |scheme: &Scheme| {
             self.allow_hosts.iter().any(|allowed| self.allows(allowed, scheme, authority))

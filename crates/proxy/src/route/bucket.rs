@@ -12,10 +12,10 @@ use thiserror::Error;
 use super::settings::{BucketSettings, HostHeader, OriginAddress, QueryRule};
 use super::{Route, spelling};
 
-/// The bytes that Signature Version 4 escapes. A request in this spelling reads the same to every server, also with a plus sign.
+/// The bytes that AWS Signature Version 4 percent-encodes. All servers decode this form the same way, even if the text contains `+`.
 const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const IN_PATH: &AsciiSet = &IN_QUERY.remove(b'/');
-/// The fields of a client that are kept for a bucket, besides those that are meant for nodes.
+/// The client request headers allowed on a bucket route, in addition to `straightway-*` headers.
 const KEPT_FIELDS: [&str; 12] = [
     "accept-encoding",
     "cache-control",
@@ -31,7 +31,7 @@ const KEPT_FIELDS: [&str; 12] = [
     "via",
 ];
 
-/// Why a target is not that of an object below the route. The answer to it is 403.
+/// Why a request to a bucket route is not a plain read of an object inside the route. The client gets a 403.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum NoObject {
@@ -40,7 +40,7 @@ pub enum NoObject {
         "this route only reads objects of a bucket; send the name of one, in UTF-8 and without empty or dot segments"
     )]
     Path,
-    /// The query may choose another operation.
+    /// The query string could select an S3 operation other than reading the object.
     #[error(
         "this route only reads objects of a bucket; leave the query out, or name its parameters in query or ignore_query of the route"
     )]
@@ -57,19 +57,21 @@ pub(crate) struct FolderQuery {
 }
 
 impl Route {
-    /// Why a client's `GET` of this target is refused. `None`: it is not, or the route leads to no bucket.
+    /// Returns why a `GET` of `uri` is refused on a bucket route. Returns `None` if the request is allowed, or if this is not a bucket
+    /// route.
     pub fn bucket_refusal(&self, uri: &Uri) -> Option<NoObject> {
         self.settings.bucket.as_ref()?;
         self.object_at(0, &self.target("", uri).path_and_query).err()
     }
 
-    /// Whether each origin is one bucket or a part of one. If not, a client could choose among all that the key can read.
+    /// Whether every origin is limited to a single bucket. Otherwise a client could choose any bucket that the node's access key can read.
     pub fn names_buckets(&self) -> bool {
         let has_path = |index: usize| !self.places[index].base.trim_matches('/').is_empty();
         (0..self.places.len()).all(|index| has_path(index) || self.is_virtual_host(index))
     }
 
-    /// A target at the origin with this index as it is signed and sent, if it is that of an object below the route.
+    /// Checks that `target` refers to an object inside the base path of the origin at `index`. Returns the target in the canonical encoding
+    /// that is signed and sent.
     pub(crate) fn object_at(
         &self,
         index: usize,
@@ -103,7 +105,8 @@ impl Route {
         named.find_map(|(index, _)| self.object_at(index, target).ok())
     }
 
-    /// The request for the objects below a client's path that ends with a slash. `next` is from the page before.
+    /// Builds the `ListObjectsV2` request for the folder at `uri`, whose path must end with a slash. `next` is the continuation token from
+    /// the previous page.
     pub(crate) fn folder_query(
         &self,
         uri: &Uri,
@@ -126,12 +129,12 @@ impl Route {
         Ok(FolderQuery { target: target.parse().map_err(|_| NoObject::Query)?, prefix })
     }
 
-    /// The rest of a path after the base path of the origin at `index` and a slash.
+    /// Strips the base path of the origin at `index`, and the following slash, from `path`.
     fn below<'a>(&self, index: usize, path: &'a str) -> Option<&'a str> {
         path.strip_prefix(self.places.get(index)?.base.trim_end_matches('/'))?.strip_prefix('/')
     }
 
-    /// Whether the host names the bucket, instead of the first segment of the path.
+    /// Whether the origin at `index` uses virtual-hosted-style addressing (bucket in the host name) rather than path-style.
     fn is_virtual_host(&self, index: usize) -> bool {
         let host = match (&self.settings.host_header, self.settings.origins.get(index)) {
             (HostHeader::Fixed(host), _) => host.to_str().unwrap_or_default(),
@@ -143,21 +146,21 @@ impl Route {
     }
 }
 
-/// Gives the path at the end of a key its one spelling, because clients differ in what they escape.
+/// Normalizes the percent-encoding of the path in `key[start..]`, because clients differ in which characters they encode.
 pub(super) fn respell_from(key: &mut String, start: usize) {
     if let Some(path) = key.get(start..).map(|path| respelled(path, IN_PATH)) {
         key.replace_range(start.., &path);
     }
 }
 
-/// The name of an object as a part of a path.
+/// Percent-encodes an object name for use in a URL path.
 pub(crate) fn path_of_name(name: &str) -> impl fmt::Display {
     percent_encode(name.as_bytes(), IN_PATH)
 }
 
 impl BucketSettings {
-    /// Removes a client's fields that could change what the bucket does, and its credentials. All clients then ask alike, and share
-    /// the responses.
+    /// Removes the client's credentials, and any headers that could change the S3 operation. All clients then send equivalent requests and
+    /// can share cached responses.
     pub(crate) fn limit_fields(headers: &mut HeaderMap) {
         let is_kept = |name: &str| KEPT_FIELDS.contains(&name) || name.starts_with("straightway-");
         let others: Vec<HeaderName> =
@@ -172,7 +175,7 @@ fn respelled(text: &str, escaped: &'static AsciiSet) -> String {
     percent_encode(&percent_decode_str(text).collect::<Vec<_>>(), escaped).to_string()
 }
 
-/// Whether every server takes this part of a path for the name of an object. Some merge slashes and resolve dots.
+/// Whether `path` is an unambiguous object name. Empty and dot segments are rejected, because some servers merge slashes and resolve dots.
 fn is_name(path: &str) -> bool {
     let is_plain =
         |name: &str| !name.contains(char::is_control) && !name.split('/').any(str::is_empty);

@@ -1,13 +1,13 @@
-//! The warning for links and redirects that send a mirror's clients past the node.
+//! Warns about links and redirects that make a mirror's clients bypass the node.
 use http::Uri;
 
 use super::{Route, ServerTrust};
 
-/// Maximum number of servers that the log names for one route.
+/// Maximum number of servers per route for which a warning is logged that clients bypass the node.
 const MAX_WARNINGS: usize = 32;
 
 impl Route {
-    /// As [`Self::path_for`], for a URL that clients will follow. The log names each server once that they would ask themselves.
+    /// Like [`Self::path_for`], for a URL that clients will follow. If clients would bypass the node, logs a warning once per server.
     pub(crate) fn path_for_client(&self, url: &Uri) -> Option<String> {
         let path = self.path_for(url);
         if path.is_none()

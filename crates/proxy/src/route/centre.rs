@@ -1,5 +1,5 @@
-//! A mirror whose origin is the mirror of another node, its *centre*. Only the way of requests changes: keys, paths and the hosts that
-//! clients may name are the same as with any other origin.
+//! Supports a mirror whose origin is another node's mirror, called its *centre*. This only changes where requests are sent. Keys, paths and
+//! allowed hosts are the same as with any other origin.
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -7,11 +7,12 @@ use http::{HeaderName, Uri};
 
 use super::{Route, Target, without_default_port};
 
-/// The path below a mirror's at which the node itself answers, with [`MIRROR_URL`].
+/// The route-relative path that a node requests to detect whether its origin is another Straightway mirror. Such a mirror responds with the
+/// [`MIRROR_URL`] header.
 pub(crate) const CENTRE_PROBE: &str = "-/straightway";
-/// The URL with which the links of a mirror begin.
+/// The response header in which a mirror reports the base URL of its links.
 pub(crate) const MIRROR_URL: HeaderName = HeaderName::from_static("straightway-mirror");
-/// How long the origin is not probed again.
+/// Minimum interval between checks of whether the origin is another Straightway mirror.
 const FINDING_LIFETIME: Duration = Duration::from_mins(1);
 
 /// The two addresses of a *centre*: another node's mirror that is this mirror's origin. Both end with a slash.
@@ -19,22 +20,23 @@ const FINDING_LIFETIME: Duration = Duration::from_mins(1);
 pub(crate) struct Centre {
     /// The origin that has answered the probe.
     pub(crate) origin: Uri,
-    /// The prefix of the centre's links. The node never connects to this address.
+    /// The base URL that the upstream mirror uses in its links. This node never connects to that address.
     pub(crate) public: Uri,
 }
 
-/// The state of a route's probes of whether its origin is another node.
+/// What a route has learned about whether its origin is another Straightway mirror.
 #[derive(Debug, Default)]
 pub(super) struct OriginFinding {
     centre: Option<Centre>,
-    /// When an answer has last been conclusive.
+    /// When a response last showed whether the origin is another Straightway mirror.
     noted: Option<Instant>,
-    /// When a probe has last been slow, or has begun in the background.
+    /// When the last slow probe ended, or the last background probe started.
     attempted: Option<Instant>,
 }
 
 impl Centre {
-    /// The URL at the origin for a link to the public address. A link that was only a path has the origin's host.
+    /// Maps a `link` under the upstream mirror's public address to the configured origin address. Returns `None` for other links. A link
+    /// that was relative already has the origin's host, but still has the public path.
     fn at_origin(&self, link: &Uri) -> Option<Uri> {
         let target = link.path_and_query()?.as_str();
         let rest = target.strip_prefix(self.public.path())?;
@@ -52,18 +54,20 @@ impl Centre {
 }
 
 impl Route {
-    /// Whether the origin is known to be a centre.
+    /// Whether the origin is known to be a centre (an upstream Straightway mirror).
     pub(crate) fn has_centre(&self) -> bool {
         self.finding.lock().centre.is_some()
     }
 
-    /// Whether the origin may be a centre, and no recent answer has settled that. A preset's public service is never one.
+    /// Whether it is time to check if the origin is a centre (an upstream Straightway mirror). Always false for a preset's default public
+    /// service.
     pub(crate) fn needs_centre_probe(&self) -> bool {
         self.settings.mirror.as_ref().is_some_and(|mirror| !mirror.is_public)
             && self.finding.lock().noted.is_none_or(|noted| noted.elapsed() >= FINDING_LIFETIME)
     }
 
-    /// Notes what an answer has shown. A centre stays one, because a proxy in front of it may answer while it is down.
+    /// Records the result of a check for an upstream Straightway mirror. `None` does not clear a known [`Centre`], because a reverse proxy
+    /// may have responded while that mirror was down.
     pub(crate) fn note_centre(&self, centre: Option<Centre>) {
         let mut finding = self.finding.lock();
         finding.noted = Some(Instant::now());
@@ -72,7 +76,7 @@ impl Route {
         }
     }
 
-    /// Restores the route's centre from the known public addresses, which are listed by origin.
+    /// Restores the route's centre (an upstream Straightway mirror) from `addresses`, a saved map from origin URL to public URL.
     pub(crate) fn restore_centre(&self, addresses: &BTreeMap<String, String>) {
         let mut centres = addresses.iter().filter_map(|(origin, public)| {
             Some(Centre { origin: origin.parse().ok()?, public: public.parse().ok()? })
@@ -85,18 +89,19 @@ impl Route {
         self.finding.lock().centre = centre;
     }
 
-    /// Forgets and returns the route's centre, because an ordinary service now answers in its place.
+    /// Removes and returns the route's [`Centre`]. Call this when the origin turns out to be an ordinary service again.
     pub(crate) fn take_centre(&self) -> Option<Centre> {
         self.finding.lock().centre.take()
     }
 
-    /// Whether a request for another host waits for a probe: only until the origin has answered, or has been slow.
+    /// Whether a request for another host should wait for the check of whether the origin is a Straightway mirror. False once any check has
+    /// been conclusive or slow.
     pub(crate) fn waits_for_probe(&self) -> bool {
         let finding = self.finding.lock();
         finding.noted.is_none() && finding.attempted.is_none()
     }
 
-    /// Notes an attempt to probe the origin. `false`: there has been a recent one.
+    /// Records an attempt to probe the origin. Returns `false`, and records nothing, if the previous attempt was within `FINDING_LIFETIME`.
     pub(crate) fn note_probe_attempt(&self) -> bool {
         let mut finding = self.finding.lock();
         let is_due = finding.attempted.is_none_or(|last| last.elapsed() >= FINDING_LIFETIME);
@@ -106,12 +111,14 @@ impl Route {
         is_due
     }
 
-    /// A URL that the origin has named, with the configured address in place of a centre's public one.
+    /// If `url` is under an upstream Straightway mirror's public address, replaces that address with the configured origin. Returns other
+    /// URLs unchanged.
     pub(crate) fn with_configured_address(&self, url: Uri) -> Uri {
         self.finding.lock().centre.as_ref().and_then(|centre| centre.at_origin(&url)).unwrap_or(url)
     }
 
-    /// The target at which a centre serves a URL of another host, or one of its public address.
+    /// Returns the request target for fetching `url` through the centre (an upstream Straightway mirror). `url` may be on another host, or
+    /// under the centre's public address.
     pub(crate) fn target_at_centre(&self, url: &Uri) -> Option<Target> {
         let url = self.with_configured_address(url.clone());
         if let Some(rest) = self.below_origin(&url) {
@@ -122,7 +129,7 @@ impl Route {
         self.target_below(&preset.target_on(&host_of(&url)?, rest))
     }
 
-    /// The target at the origin for a path and query below the mirror's path.
+    /// Returns the origin request target for `rest`, a path and query relative to the mirror's route.
     pub(crate) fn target_below(&self, rest: &str) -> Option<Target> {
         let uri: Uri = format!("{}{rest}", self.settings.path).parse().ok()?;
         Some(self.target("", &uri))

@@ -9,7 +9,7 @@ use http::uri::{Authority, Scheme};
 pub struct ServedHost(String);
 
 impl ServedHost {
-    /// Checks a name.
+    /// Validates and normalizes a host name. Fails if it includes a scheme or port.
     pub fn new(name: &str) -> Result<Self, String> {
         match name.parse::<Authority>() {
             Ok(authority) if authority.as_str() == authority.host() => {
@@ -25,7 +25,7 @@ impl ServedHost {
     }
 }
 
-/// Hosts that a route is for.
+/// A pattern for the host names that a route matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HostPattern {
     /// This host, in lower case and without a port.
@@ -63,13 +63,14 @@ impl fmt::Display for HostPattern {
     }
 }
 
-/// Whether a text holds only what hosts consist of, a port included. URLs allow more, such as `$`, which no host has.
+/// Whether `text` contains only characters that are valid in `host:port`. This is stricter than URL syntax, which also allows characters
+/// such as `$`.
 pub fn has_host_characters(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte))
 }
 
 impl HostPattern {
-    /// Whether the pattern is for this host, which is without a port and without a dot at its end. Case does not count.
+    /// Whether the pattern matches `host`, ignoring case. `host` must have no port and no trailing dot.
     pub fn fits(&self, host: &str) -> bool {
         match self {
             Self::Exact(name) => name.eq_ignore_ascii_case(host),

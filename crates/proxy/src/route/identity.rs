@@ -1,10 +1,11 @@
-//! What purges and writes name in a mirror, however they are spelled.
+//! Maps the URLs in purges and writes to a mirror's normalized cache keys.
 use http::Uri;
 
 use super::{MirrorRouting, Route, Routes, spelling};
 
 impl Routes {
-    /// The other keys, or beginnings of keys, under which mirrors store the URL that `typed` spells.
+    /// Returns the normalized cache keys (or key prefixes) under which mirrors store the user-supplied URL `typed`. The result excludes
+    /// `typed` itself.
     pub fn identities(&self, typed: &str) -> Vec<String> {
         let (url, query) = typed.split_once('?').unwrap_or((typed, ""));
         let query = spelling::query(query).map(|query| format!("?{query}"));
@@ -24,8 +25,8 @@ impl Routes {
 }
 
 impl Route {
-    /// As [`Self::key`], in the spelling of the target. Earlier versions stored a mirror's responses under it, and
-    /// [`Routes::identities`] leads from it to the current key.
+    /// Like [`Self::key`], but without normalizing the URL. Earlier releases stored mirror responses under this key. [`Routes::identities`]
+    /// converts it to the current key.
     pub fn spelled_key(&self, host: &str, uri: &Uri) -> String {
         let MirrorRouting::Cached(located) = self.locate(uri, "") else {
             return self.key(host, uri);
@@ -35,7 +36,7 @@ impl Route {
         spelled.unwrap_or(located.target.key)
     }
 
-    /// Whether the route is a mirror whose service takes the names of repositories in any case.
+    /// Whether the route mirrors a service with case-insensitive repository names.
     pub fn ignores_case(&self) -> bool {
         self.settings.mirror.as_ref().is_some_and(|mirror| mirror.preset.ignores_case())
     }
@@ -50,7 +51,8 @@ impl Route {
         changed.map(|start| format!("{root}{start}")).collect()
     }
 
-    /// A URL without a query in the spelling of keys, if this is a mirror that may have it.
+    /// Normalizes `url`, which has no query, to the form used in cache keys. Returns `None` unless this route is a mirror that could cache
+    /// the URL.
     fn respelled(&self, url: &str) -> Option<String> {
         let preset = self.settings.mirror.as_ref()?.preset;
         if let Some((_, rest)) = self.split_key(url) {

@@ -1,4 +1,4 @@
-//! [`MirrorKeys`]: a mirror keeps the keys of its kept files when its path or its origin changes.
+//! [`MirrorKeys`]: keeps a mirror's cache keys stable when its path or origin changes, so that kept files remain reachable.
 use std::borrow::Cow;
 
 use super::Route;
@@ -9,24 +9,25 @@ use super::settings::HostHeader;
 pub struct MirrorKeys {
     /// The prefix of the keys, in place of the origin's URL.
     pub root: String,
-    /// The text that stands for the route's host and path in the keys that no other route may use.
+    /// The host and path that identify the route in cache keys that are private to it.
     pub path: String,
-    /// The other hosts and paths that the route has had since. Documents with links may be stored for each.
+    /// The other host and path combinations that the route has had since `path`. Documents with rewritten links may be cached under each of
+    /// them.
     pub former_paths: Vec<String>,
 }
 
 impl Route {
-    /// The prefix of the keys that the route makes for its origin.
+    /// The cache key prefix for responses from this route's origin. `None` if the route has no origin.
     pub fn root(&self) -> Option<String> {
         self.inherited_keys.as_ref().map(|keys| keys.root.clone()).or_else(|| self.origin_url())
     }
 
-    /// As [`MirrorKeys::path`].
+    /// The host and path that identify this route in its private cache keys. See [`MirrorKeys::path`].
     pub fn key_path(&self) -> String {
         self.inherited_keys.as_ref().map_or_else(|| self.host_and_path(), |keys| keys.path.clone())
     }
 
-    /// As [`MirrorKeys::former_paths`].
+    /// The host and path combinations that this route had earlier. See [`MirrorKeys::former_paths`].
     pub fn former_paths(&self) -> &[String] {
         self.inherited_keys.as_ref().map_or(&[], |keys| &keys.former_paths)
     }
@@ -51,20 +52,22 @@ impl Route {
         }
     }
 
-    /// The URL at the origin that one of the route's keys stands for. Any other key stays as it is.
+    /// Converts a cache key to its URL at the current origin. The two differ only if the route still uses a former origin's key prefix.
+    /// Other keys are returned unchanged.
     pub(crate) fn url_of<'k>(&self, key: &'k str) -> Cow<'k, str> {
         let rest = self.inherited_keys.as_ref().and_then(|keys| key.strip_prefix(&keys.root));
         rest.map_or(key.into(), |rest| (self.origin_url().unwrap_or_default() + rest).into())
     }
 
-    /// The key for a URL at the route's origin, if that is not the URL itself.
+    /// Converts an origin URL to its cache key, if the route still uses a former origin's key prefix. Returns `None` if the URL itself is
+    /// the key.
     pub(super) fn inherited_key(&self, url: &str) -> Option<String> {
         let keys = self.inherited_keys.as_ref()?;
         Some(format!("{}{}", keys.root, url.strip_prefix(&self.origin_url()?)?))
     }
 
-    /// Returns `keys` if the route must use them in place of its own. A route whose keys contain the client's host
-    /// inherits none.
+    /// Returns the saved `keys` if they differ from what the route's current settings would give. Always returns `None` if the route's
+    /// cache keys contain the client's host.
     pub(super) fn keys_to_inherit(&self, keys: Option<MirrorKeys>) -> Option<MirrorKeys> {
         keys.filter(|keys| *keys != self.ends() && self.settings.host_header != HostHeader::Client)
     }

@@ -12,7 +12,7 @@ impl Routes {
         kinds
     }
 
-    /// The path of each mirror of a kind, and how the keys for its origin begin.
+    /// Returns `(route path, cache key prefix)` for each mirror of this kind.
     pub fn mirrors_of(&self, kind: &'static dyn Preset) -> Vec<(String, String)> {
         let mirrors = self.all.iter().filter(|route| route.preset() == Some(kind));
         mirrors.filter_map(|route| Some((route.settings.path.clone(), route.root()?))).collect()

@@ -1,8 +1,8 @@
-//! [`FileListing`]: what the index that a client has got says about the file that it asks for.
+//! [`FileListing`]: a requested file's entry in the package index that the client has received.
 use serde::{Deserialize, Serialize};
 
-/// An index's statement about a file. Decides which stored response is of the client's version. Members of a cluster
-/// send it along as JSON.
+/// A file's entry in the package index that the client has received. Used to decide whether a cached response matches that index version.
+/// Members pass it to each other as JSON.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct FileListing {
@@ -13,29 +13,30 @@ pub(crate) struct FileListing {
     pub(crate) rule: LifetimeRule,
     /// The index, if it is worth reading again before the file is fetched.
     pub(crate) index: Option<IndexPage>,
-    /// Set if the index has the very link that the client asks for, with its query. It takes the place of that query in the key.
+    /// A stable ID that replaces a signed link's query in the cache key. Set only if the index contains exactly the requested link,
+    /// including its query.
     pub(crate) link_id: Option<String>,
 }
 
-/// How the lifetime of a stored response counts.
+/// Whether a stored response's normal freshness lifetime applies, or is overridden.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LifetimeRule {
     #[default]
     Fresh,
-    /// The lifetime is ignored if the response has the digest, because the client has only just got the index.
+    /// Serve even a stale response if its digest matches the index, because the client has only just received that index.
     Listed,
-    /// The lifetime is ignored, because the node reads the version that a client has received.
+    /// Serve even a stale response. Used when the node rereads the index version that a client has received.
     Stored,
-    /// The lifetime is over if the response was requested before this time.
+    /// Treat the response as stale if it was requested before this time, in Unix milliseconds.
     Since(u64),
 }
 
-/// How a client has asked for an index.
+/// The path and `Accept` header with which a client requested a package index.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct IndexPage {
     /// The index's path at this node.
     pub(crate) target: String,
-    /// The index's path as the preset knows it.
+    /// The index's normalized path, relative to the mirror's route.
     pub(crate) path: String,
     pub(crate) accept: String,
 }

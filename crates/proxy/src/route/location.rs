@@ -6,9 +6,10 @@ use straightway_caching::resolve_reference;
 use super::{OriginAddress, Route, Target, query};
 
 impl Route {
-    /// The path at this node for a URL of one of the route's origins. `None`: the value stays as it is.
+    /// Rewrites a `Location` that points to one of the route's origins into a path on this node. Returns `None` if the header should stay
+    /// unchanged.
     ///
-    /// The client asked for `client_host` by `client_scheme`, and the first origin for `sent`.
+    /// `client_host` and `client_scheme` come from the client's request. `sent` is the request target for the first origin.
     pub(crate) fn map_location(
         &self,
         location: &HeaderValue,

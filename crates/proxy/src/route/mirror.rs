@@ -1,4 +1,4 @@
-//! The paths of a mirror: which URL a client's path stands for, and which path stands for a link.
+//! Maps a mirror's request paths to upstream URLs, and upstream links back to request paths.
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::listing::FileListing;
 use super::settings::{HostHeader, MirrorSettings, OriginAddress, RouteSettings};
 use super::{Route, Routes, Target, has_host_characters, shorten, spelling, without_default_port};
 
-/// How long a mirror uses a response that may change and names no lifetime, and a 404.
+/// A mirror's default freshness lifetime for 404s, and for mutable responses that state no lifetime.
 const DEFAULT_TTL: Duration = Duration::from_mins(1);
 
 /// What a mirror does with a path.
@@ -20,33 +20,33 @@ pub(crate) enum MirrorRouting {
     Cached(Box<LocatedResource>),
     /// The request goes to the origin unchanged.
     Passed,
-    /// The path names this host, which the mirror may not ask.
+    /// The path refers to this host, which the mirror is not allowed to contact.
     Refused(String),
 }
 
-/// A resource of a mirror, and where it is.
+/// A mirror resource with its upstream location and cache key.
 #[derive(Debug, Clone)]
 pub(crate) struct LocatedResource {
     pub(crate) resource: Resource,
-    /// The resource's host, path and query, in the one spelling that all clients share.
+    /// The resource's normalized host, path and query.
     pub(crate) place: Place,
-    /// The target at the origin, in the client's spelling, which a signature may cover. Its key is the URL of `place`,
-    /// to which the keys of stored responses may append parts after `#`.
+    /// The origin request target. Its path and query keep the client's encoding, because a signature may cover them. Its key is the
+    /// normalized URL, to which cache entries may append a `#` suffix.
     pub(crate) target: Target,
     /// The prefix of the service's keys, below which its blobs are stored.
     pub(crate) root: String,
-    /// The URL, if it is on a host that the client has named.
+    /// The resource's full URL, if the request path selects an upstream host. `None` for the route's origin.
     pub(crate) elsewhere: Option<Uri>,
-    /// Whether the host in `elsewhere` is only asked for files that the origin's index links to.
+    /// Whether the file may be fetched from the host in `elsewhere` only if the origin's index links to it.
     pub(crate) needs_link: bool,
-    /// The client's spelling, if it differs from `place`.
+    /// The path and key before normalization, if they differ from `place`.
     pub(crate) spelled: Option<Box<ClientSpelling>>,
-    /// Whether the origin may have the resource although it answers 404 to the client's spelling.
+    /// Whether the origin might have the resource under another spelling of its name. If so, a 404 is not cached.
     pub(crate) is_ambiguous: bool,
     pub(crate) listing: Option<Box<FileListing>>,
 }
 
-/// A resource in a client's spelling.
+/// A resource's path and cache key as the client wrote them, before normalization.
 #[derive(Debug, Clone)]
 pub(crate) struct ClientSpelling {
     pub(crate) path: String,
@@ -54,17 +54,17 @@ pub(crate) struct ClientSpelling {
 }
 
 impl LocatedResource {
-    /// The path of `place` as the origin gets it.
+    /// The path to send to the origin: the client's original form if it was preserved, or else the normalized path.
     pub(crate) fn spelled_path(&self) -> &str {
         self.spelled.as_ref().map_or(&self.place.path, |spelled| &spelled.path)
     }
 
-    /// The URL that the resource's key or root stands for.
+    /// Converts `key`, which is this resource's cache key or key prefix, to its upstream URL.
     pub(crate) fn url_of<'k>(&self, route: &Route, key: &'k str) -> Cow<'k, str> {
         if self.elsewhere.is_some() { key.into() } else { route.url_of(key) }
     }
 
-    /// Attaches an index's statement about the resource. A signed link's query is replaced by its ID in the key.
+    /// Attaches the resource's index entry. For a signed link, also replaces the query in the cache key with `listing.link_id`.
     pub(crate) fn set_listing(&mut self, listing: FileListing) {
         if let Some((id, (url, _))) = listing.link_id.as_ref().zip(self.target.key.split_once('?'))
         {
@@ -82,12 +82,13 @@ impl LocatedResource {
 }
 
 impl RouteSettings {
-    /// The origin that stands for the service of an offline mirror without a URL. No resolver knows it (RFC 2606).
+    /// Returns a placeholder origin for an offline mirror that has no URL. Its `.invalid` host never resolves (RFC 2606).
     fn nowhere(preset: &dyn Preset) -> Result<OriginAddress, String> {
         format!("https://{}.invalid", preset.about().name).parse()
     }
 
-    /// Gives a further mirror without a URL an origin of its own, or it would share the content of the usual one.
+    /// Gives a mirror that has no URL and a non-default path its own placeholder origin. Otherwise it would share cache entries with the
+    /// mirror at the default path.
     pub(super) fn set_apart(&mut self) {
         let Some(about) = self
             .mirror
@@ -108,7 +109,7 @@ impl RouteSettings {
         }
     }
 
-    /// The message for the operator, if the route is a mirror that would have to ask a service whose URL is not given.
+    /// Returns an error message if this route is an online mirror that needs an origin URL but has none.
     #[doc(hidden)]
     pub fn missing_url(&self) -> Option<String> {
         let about =
@@ -159,7 +160,7 @@ impl RouteSettings {
 }
 
 impl Routes {
-    /// Whether a mirror may keep names and other forms of this URL, under keys that continue it with `#`.
+    /// Whether a mirror may have more cache entries for the URL `key`, under keys of the form `key#suffix`.
     pub fn may_have_forms(&self, key: &str) -> bool {
         let Ok(url) = key.parse::<Uri>() else { return false };
         self.all.iter().any(|route| {
@@ -177,7 +178,7 @@ impl Routes {
 }
 
 impl Route {
-    /// The key that a purge of this target names. In a mirror, keys that continue with `#` belong to it too.
+    /// Returns the cache key to purge for this request target. For a mirror, keys of the form `key#suffix` belong to the same resource.
     pub fn key(&self, host: &str, uri: &Uri) -> String {
         match self.locate(uri, "") {
             MirrorRouting::Cached(located) => located.target.key,
@@ -209,7 +210,7 @@ impl Route {
         }
     }
 
-    /// As [`Self::locate`], by one way to read a path and a query.
+    /// Like [`Self::locate`], but uses `read` to parse the path and query.
     fn locate_by(
         &self,
         mirror: &MirrorSettings,
@@ -265,7 +266,7 @@ impl Route {
         Some(MirrorRouting::Cached(Box::new(located)))
     }
 
-    /// Drops a host that only stands for an origin.
+    /// Rewrites `place` relative to the origin, if its explicit host and path point into one of the route's origins.
     pub(super) fn move_to_origin(&self, preset: &dyn Preset, place: &mut Place) {
         let below = place.host.as_ref().filter(|host| has_host_characters(host)).and_then(|host| {
             let scheme = self.scheme_of(&host.parse().ok()?);
@@ -278,20 +279,22 @@ impl Route {
         }
     }
 
-    /// Whether clients may read any page below the origin. With the route's credentials, the operator must have named a folder for that.
+    /// Whether clients may read arbitrary pages under the origin URL. If the route has its own credentials, this requires the configured
+    /// URL to include a folder.
     fn opens_all_pages(&self, mirror: &MirrorSettings) -> bool {
         let named = mirror.origin_path.trim_end_matches('/');
         self.settings.credentials.is_none()
             || !named.is_empty() && mirror.preset.base(named).trim_end_matches('/') == named
     }
 
-    /// The same place with another path.
+    /// Returns the resource `located` at a different `path`, with the same host and query.
     pub(crate) fn moved(&self, located: &LocatedResource, path: String) -> Option<LocatedResource> {
         let place = Place { path, ..located.place.clone() };
         self.located(self.settings.mirror.as_ref()?, place, located.resource.clone())
     }
 
-    /// The resource as the service's own clients spell it. `None`: this client does so too, or that may mean another file.
+    /// Returns the resource with its path spelled as the service's official clients would send it. Returns `None` if the request already
+    /// uses that spelling, or if that spelling could refer to a different file.
     pub(crate) fn in_usual_spelling(&self, located: &LocatedResource) -> Option<LocatedResource> {
         let preset = self.settings.mirror.as_ref()?.preset;
         let path = &located.place.path;
@@ -359,7 +362,7 @@ impl Route {
         })
     }
 
-    /// The path and query at this node for a URL that the origin has named. `None`: the mirror would not serve it.
+    /// Maps an upstream link or redirect URL to a path and query on this node. Returns `None` if the mirror would not serve the URL.
     pub(crate) fn path_for(&self, url: &Uri) -> Option<String> {
         let preset = self.settings.mirror.as_ref()?.preset;
         let route_path = &self.settings.path;
@@ -394,7 +397,7 @@ impl Route {
         places.find_map(|place| target.strip_prefix(place.base.as_str()))
     }
 
-    /// Whether a URL is on the server of an origin, for which credentials are meant.
+    /// Whether `url` is on one of the route's origin servers, and so may receive credentials.
     pub(crate) fn is_origin(&self, url: &Uri) -> bool {
         self.settings.reach(url) == Some(ServerTrust::Origin)
     }
@@ -406,7 +409,7 @@ impl Route {
         [Scheme::HTTPS, Scheme::HTTP].into_iter().find(is_at)
     }
 
-    /// The scheme for a host that a path names.
+    /// Chooses the scheme for an upstream host given in a request path. Uses HTTPS unless an origin or `allow_hosts` specifies HTTP.
     fn scheme_of(&self, authority: &Authority) -> Scheme {
         let named =
             self.origin_scheme(authority).or_else(|| self.settings.allowed_scheme(authority));

@@ -79,7 +79,7 @@ const IN_FOLDER: &AsciiSet = &CONTROLS
     .add(b'`')
     .add(b'{')
     .add(b'}');
-/// Longest key of a response. The store appends up to 84 bytes for a variant and the number of a slice.
+/// Maximum length of a response's cache key. It leaves room for the variant and slice suffixes, which take up to 84 bytes.
 const MAX_KEY_BYTES: usize = straightway_cache::MAX_KEY_BYTES - 100;
 
 /// The routes of a node, in the order in which they are tried.
@@ -88,15 +88,15 @@ pub struct Routes {
     all: Vec<Arc<Route>>,
     /// Identifies this set of routes in the threads' caches ([`hot`](crate::cache::hot)).
     pub(crate) number: u64,
-    /// How many bytes of a path can decide on its route.
+    /// The maximum number of leading path bytes that can affect route selection.
     longest_path: usize,
-    /// Whether it matters how an origin resolves a path: a route has a path, or an origin has one.
+    /// Whether any route or origin has a path prefix or pattern. Only then must request paths be checked for ambiguity.
     by_path: bool,
     names: RouteNames,
 }
 
-/// The path of a request belongs to one route as it stands, and to another one, or to none, as an origin may read it. Or it leads out
-/// of the origin's own path.
+/// The error for a request path that could escape its route. After decoding and resolving, the path would match a different route or no
+/// route, or would leave the origin's base path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
     "the path leads out of its route, as it stands or once it is decoded and resolved; send it in its resolved form, with a slash \
@@ -117,11 +117,12 @@ pub struct Route {
     readings: Vec<Vec<u8>>,
     /// The host and base path of each origin, in the order of the origins.
     places: Vec<Place>,
-    /// How the keys begin: with scheme, origin and host, but without the host if that is the client's.
+    /// The cache key prefix, made of the scheme, origin address and `Host`. If the route forwards the client's `Host`, that part is
+    /// appended per request.
     key_start: String,
-    /// The origin and path that a mirror still uses in its keys, if its own have changed.
+    /// The former origin and path that a mirror still uses in its cache keys after a configuration change.
     inherited_keys: Option<MirrorKeys>,
-    /// The servers for which a warning was logged that clients are sent to them past the node.
+    /// The servers for which a warning that clients bypass the node has already been logged.
     bypassed: parking_lot::Mutex<Vec<String>>,
     /// Whether the origin of a mirror is another node.
     finding: parking_lot::Mutex<OriginFinding>,
@@ -139,15 +140,17 @@ struct Place {
     is_confined: bool,
 }
 
-/// The target at the origin, and the cache key, of a request behind a route.
+/// The origin request target and the cache key for a routed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     /// Path and query for the first origin; [`Route::path_at`] has those for the others.
     pub path_and_query: PathAndQuery,
     /// The host that the first origin is sent; [`Route::host_at`] has those for the others.
     pub host: HeaderValue,
-    /// The key of the responses: scheme and host as sent to the origin, then the target byte for byte. The origin's address stands
-    /// before the host, as a URL's user name, if the host is another one or the client's: two origins may be sent the same host.
+    /// The cache key: the scheme, `Host`, path and query as sent to the origin.
+    ///
+    /// If `Host` is overridden or taken from the client, the key has the form `scheme://ORIGIN@HOST/path`, because two origins may receive
+    /// the same `Host`.
     pub key: String,
 }
 
@@ -157,7 +160,8 @@ impl Routes {
         Self::default().followed_by(settings.into_iter().map(Route::new).collect(), Vec::new())
     }
 
-    /// Makes the routes that replace these. Names keep their [numbers](RouteId). `keys` has those of the mirrors among the routes.
+    /// Builds the routing table that replaces this one on a reload. Route names keep their [IDs](RouteId). `keys[i]` holds the saved cache
+    /// key prefixes for `routes[i]`, if any.
     pub(crate) fn followed_by(&self, routes: Vec<Route>, keys: Vec<Option<MirrorKeys>>) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -181,7 +185,7 @@ impl Routes {
         Self { all, number, longest_path, by_path, names }
     }
 
-    /// Whether the mirrors among these routes already use these keys.
+    /// Whether each route already uses the cache key prefixes at its index in `keys`.
     pub(crate) fn have_keys(&self, keys: &[Option<MirrorKeys>]) -> bool {
         self.all
             .iter()
@@ -189,7 +193,7 @@ impl Routes {
             .all(|(route, keys)| route.inherited_keys == route.keys_to_inherit(keys.clone()))
     }
 
-    /// The name of one of these routes, or of an earlier one.
+    /// Returns the route name for `id`, even if a reload has since removed the route.
     pub fn name_of(&self, id: RouteId) -> Arc<str> {
         self.names.name(id)
     }
@@ -214,7 +218,7 @@ impl Routes {
         self.all.iter().filter(|route| !route.settings.origins.is_empty()).count()
     }
 
-    /// The first route for requests to this host, with or without a port, with this path. The answer to an error is 400.
+    /// Returns the first route that matches `host` and `path`. `host` may include a port. On error, the caller should respond with 400.
     pub fn choose(&self, host: &str, path: &str) -> Result<Option<&Arc<Route>>, AmbiguousPath> {
         let host = bare_host(host);
         let literal = self.all.iter().find(|route| route.settings.takes(host, path));
@@ -293,7 +297,7 @@ impl Route {
         &self.name
     }
 
-    /// The target of the request to the first origin. `host` is the one that the client named, with its port.
+    /// Computes the cache key, and the request target for the first origin. `host` is the client's `Host`, including the port.
     pub fn target(&self, host: &str, uri: &Uri) -> Target {
         let requested = uri.path_and_query();
         let (path, query) =
@@ -347,7 +351,7 @@ impl Route {
         Target { path_and_query, host, key }
     }
 
-    /// Path and query for the origin at `index` of the settings, from those for the first one ([`Target::path_and_query`]).
+    /// Converts the first origin's path and query ([`Target::path_and_query`]) for use with the origin at `index`.
     pub fn path_at(&self, index: usize, first: &PathAndQuery) -> PathAndQuery {
         let (Some(from), Some(to)) = (self.places.first(), self.places.get(index)) else {
             return first.clone();
@@ -363,7 +367,7 @@ impl Route {
             .unwrap_or_else(|_| PathAndQuery::from_static("/"))
     }
 
-    /// The `Host` for the origin at `index` of the settings, from that for the first one ([`Target::host`]).
+    /// Returns the `Host` header for the origin at `index`. `first` is the header for the first origin ([`Target::host`]).
     pub fn host_at(&self, index: usize, first: &HeaderValue) -> HeaderValue {
         match (&self.settings.host_header, self.places.get(index)) {
             (HostHeader::Origin, Some(place)) => place.host.clone(),
@@ -371,8 +375,8 @@ impl Route {
         }
     }
 
-    /// The client's host without its default port, if the route forwards it, or else an empty text. The origin's own
-    /// host replaces a missing or invalid one.
+    /// Returns the client's `host` without a default port, or `""` if the route does not forward the client's host. Falls back to the
+    /// origin's host if `host` is empty or invalid.
     fn client_host<'a>(&'a self, host: &'a str) -> &'a str {
         let scheme = self.key_start.split(':').next().unwrap_or_default();
         let origin_host =
@@ -386,7 +390,7 @@ impl Route {
         }
     }
 
-    /// Whether an origin is asked for other paths than the client.
+    /// Whether any origin replaces the route's path prefix with a base path of its own.
     fn moves_paths(&self) -> bool {
         self.places.iter().any(|place| place.is_confined)
     }
@@ -397,8 +401,8 @@ impl Route {
         path.get(route_path.strip_suffix('/').unwrap_or(route_path).len()..).unwrap_or_default()
     }
 
-    /// Whether the path continues the last segment of the route's path, although an origin has a folder in its place. `/filesa` would
-    /// be a second name of `/files/a`, with other rights, or name a neighbour of the folder.
+    /// Whether `path` extends the route's prefix without a slash, such as `/filesa` for `/files`, while the origin maps that prefix to a
+    /// folder. Such a path could bypass the access rules for `/files/a`, or reach a sibling of the folder.
     fn is_glued(&self, path: &str) -> bool {
         let rest = self.rest(path);
         if rest.is_empty() || rest.starts_with('/') || self.settings.path.is_empty() {
@@ -410,8 +414,8 @@ impl Route {
         !has_slash && self.moves_paths()
     }
 
-    /// Whether each origin stays below its own path, however it resolves this one. A path that leaves it and comes back is refused as
-    /// well, because rights were checked for another name than the one that it ends at.
+    /// Whether `path` stays inside each origin's base path, however the origin resolves it. A path that leaves through `..` and comes back
+    /// is rejected too, because access was checked for a different path than it resolves to.
     fn keeps_inside(&self, path: &str) -> bool {
         !self.moves_paths() || reading::all(self.rest(path)).all(|read| !read.climbs)
     }
@@ -458,12 +462,13 @@ impl Place {
     }
 }
 
-/// An origin's address as the user name of a URL, which holds no brackets (RFC 3986 §3.2.1).
+/// Formats an origin's address as the `user@` part of a URL. IPv6 brackets are percent-encoded (RFC 3986 §3.2.1).
 fn user(authority: &Authority) -> String {
     authority.as_str().replace('[', "%5B").replace(']', "%5D") + "@"
 }
 
-/// Replaces the end of a key that is too long for the cache by a digest of the whole key. No request target contains `#`.
+/// Truncates an overlong `key`, and appends `#` and the SHA-256 of the full key. The result cannot collide with a URL, because request
+/// targets never contain `#`.
 fn shorten(key: &mut String) {
     if key.len() <= MAX_KEY_BYTES {
         return;
@@ -491,7 +496,7 @@ fn push_moved(out: &mut String, path: &str, from: &str, to: &str) {
     out.push_str(rest);
 }
 
-/// A host as routes know it: without port and trailing dot.
+/// Strips the port and any trailing dot from `host`, for route matching.
 fn bare_host(host: &str) -> &str {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,

@@ -3,12 +3,12 @@ use straightway_mirrors::{ArtifactName, Origin, Place, Preset};
 
 use super::pattern::PathPattern;
 
-/// Takes the place of a star while the preset reads a pattern as a name.
+/// A placeholder for `*`, so that a wildcard pattern can be parsed as an ordinary artifact name.
 const STAR: &str = "zq0star0qz";
-/// Maximum number of characters of a name that a refusal repeats.
+/// Maximum number of characters of a repository name or rule to include in an error message.
 const MAX_SHOWN_CHARS: usize = 200;
 
-/// The keys `allow` and `deny` of a mirror.
+/// A mirror's `allow` and `deny` settings, which limit the repositories that it serves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NameRules {
     /// The patterns of the allowed repositories. `None` allows all that are not denied.
@@ -17,23 +17,23 @@ pub struct NameRules {
     pub deny: Vec<NamePattern>,
 }
 
-/// A pattern for names of repositories, in any case. A star stands for any text.
+/// A case-insensitive pattern for repository names, in which `*` matches any text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamePattern {
     typed: String,
-    /// The pattern in the service's usual form, and in lower case.
+    /// The pattern, normalized like the service's repository names and lowercased.
     name: String,
-    /// Set if the name has a star.
+    /// The compiled matcher, if the pattern contains `*`.
     wildcards: Option<PathPattern>,
-    /// Whether the pattern was written with the origin's host, and so fits nothing on other hosts.
+    /// Whether the pattern includes the origin's host. If so, it does not match repositories on other hosts.
     is_at_origin: bool,
 }
 
 impl NamePattern {
-    /// Reads a pattern for a mirror, with or without its `KIND:`.
+    /// Parses an `allow` or `deny` pattern, with an optional `KIND:` prefix.
     ///
     /// # Errors
-    /// A message for the operator. A pattern that could never fit is refused, because its `deny` would silently deny nothing.
+    /// Returns a user-facing message if the pattern could never match, because such a `deny` rule would silently do nothing.
     pub(super) fn new(
         preset: &dyn Preset,
         origin: Origin<'_>,
@@ -75,7 +75,7 @@ impl NamePattern {
 }
 
 impl NameRules {
-    /// Why `deny` refuses a place.
+    /// Returns an error message if a `deny` rule matches the repository that `place` belongs to.
     pub(super) fn denial(&self, preset: &dyn Preset, place: &Place) -> Option<String> {
         let bare = without_slash(place);
         let subjects =
@@ -90,7 +90,7 @@ impl NameRules {
         })
     }
 
-    /// Why a place is refused.
+    /// Checks the resource at `place` against both `allow` and `deny`. Returns an error message if it is refused.
     pub(super) fn refusal(&self, preset: &dyn Preset, place: &Place) -> Option<String> {
         if let Some(why) = self.denial(preset, place) {
             return Some(why);
@@ -118,13 +118,13 @@ impl NameRules {
     }
 }
 
-/// The place without the slash at its end, which some servers ignore behind the name of a file.
+/// Returns `place` without trailing slashes, or `None` if it has none. Some servers ignore a slash after a file name.
 fn without_slash(place: &Place) -> Option<Place> {
     let path = place.path.strip_suffix('/')?.trim_end_matches('/').to_owned();
     Some(Place { path, ..place.clone() })
 }
 
-/// A name in a form that a header can hold.
+/// Makes `name` safe for an error header by truncating it and replacing all but visible ASCII characters with `?`.
 fn shown(name: &str) -> String {
     let chars = name.chars().take(MAX_SHOWN_CHARS);
     chars.map(|char| if char.is_ascii_graphic() { char } else { '?' }).collect()

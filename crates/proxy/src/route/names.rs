@@ -1,26 +1,26 @@
 //! Numbers for the names of routes, so that a request can say which route it took without touching shared memory.
 use std::sync::Arc;
 
-/// Maximum number of names that get a number while a node runs.
+/// Maximum number of distinct route names that get a [`RouteId`] while the node runs.
 const MAX_NAMES: usize = 4096;
-/// The name of all routes that have no number.
+/// The name reported for routes that have no [`RouteId`] of their own.
 const OTHER: &str = "other";
 
-/// The number of a route's name. Routes with the same name share it, also across reloads. Numbers count up from 0.
+/// A numeric ID for a route name, counting up from 0. Routes with the same name share an ID, even across reloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RouteId(pub u16);
 
 impl RouteId {
-    /// Stands for all routes without a number of their own.
+    /// The shared ID of all routes that were not assigned their own.
     pub const OTHER: Self = Self(u16::MAX);
 }
 
-/// The names of the routes that a node has had, in the order of their numbers.
+/// All route names seen since startup, indexed by [`RouteId`].
 #[derive(Debug, Clone, Default)]
 pub(super) struct RouteNames(Vec<Arc<str>>);
 
 impl RouteNames {
-    /// The number of a name, which is added if it is new.
+    /// Returns the ID for `name`, and assigns one if the name is new. Returns [`RouteId::OTHER`] if the table is full.
     pub(super) fn id(&mut self, name: &Arc<str>) -> RouteId {
         let at = self.0.iter().position(|known| known == name).unwrap_or(self.0.len());
         if at == MAX_NAMES {

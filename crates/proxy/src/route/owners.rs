@@ -1,4 +1,4 @@
-//! From stored keys to the routes that have them, and to the paths that clients use. Made for a million keys in a row.
+//! Maps cache keys back to their routes and client paths. Optimized for scanning millions of keys.
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
@@ -10,37 +10,36 @@ use super::settings::{HostHeader, OriginAddress};
 use super::{Route, Routes, bare_host};
 use crate::key::{KeyForm, ResponseKey};
 
-/// Maximum number of servers, besides origins, whose mirror is remembered. The keys of further ones have no route.
+/// Maximum number of non-origin servers in the server-to-mirror lookup table. Keys for any further servers are reported as having no route.
 const MAX_SERVERS: usize = 4096;
 
-/// Finds the routes of keys.
+/// Finds the route that a cache key belongs to.
 #[derive(Debug)]
 pub struct KeyOwners<'a> {
     routes: &'a Routes,
-    /// The indices of the routes, each with a host that it is for. Those with the narrowest part of an origin come
-    /// first.
+    /// Each route's index and host pattern, sorted by key prefix length so that the most specific route is tried first.
     candidates: Vec<(usize, String)>,
-    /// For each other server, the mirror that has fetched from it.
+    /// Maps each non-origin server to the index of the mirror route that fetches from it, if any.
     mirrors: HashMap<String, Option<usize>>,
     /// A buffer for a client's path.
     path: String,
 }
 
-/// The route of a key.
+/// The route that a cache key belongs to.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyOwner<'a> {
     /// The route's index in the routing table.
     pub place: usize,
     /// The route itself.
     pub route: &'a Route,
-    /// The length of the key's prefix that stands for the route's path, and for the server if that is not the origin.
+    /// The length of the upstream base URL at the start of the key. The rest of the key starts with the resource's relative path.
     pub base: usize,
     /// Whether the key names another server than the origin.
     pub is_elsewhere: bool,
 }
 
 impl<'a> KeyOwners<'a> {
-    /// Prepares to find the keys of these routes.
+    /// Creates a key-to-route lookup for `routes`.
     pub fn new(routes: &'a Routes) -> Self {
         let host = |route: &Route| route.settings.host.as_ref().map(ToString::to_string);
         let hosts = routes.all.iter().map(|route| host(route).unwrap_or_default());
@@ -52,7 +51,7 @@ impl<'a> KeyOwners<'a> {
         Self { routes, candidates, mirrors: HashMap::new(), path: String::new() }
     }
 
-    /// The route of a key. `None`: no present route has the key.
+    /// Finds the route that `key` belongs to. Returns `None` if no current route produces this key.
     pub fn of(&mut self, key: &ResponseKey<'_>) -> Option<KeyOwner<'a>> {
         let url = key.url;
         let all = &self.routes.all;
@@ -83,7 +82,8 @@ impl<'a> KeyOwners<'a> {
         Some(KeyOwner { place, route, base, is_elsewhere: true })
     }
 
-    /// The mirror that has a URL of another server. Finding that out is slow, so the first URL decides for its server.
+    /// Returns the index of the mirror route that serves `url`, which is on a non-origin `server`. The lookup is slow, so the first result
+    /// is reused for all URLs on that server.
     fn mirror_of(&mut self, server: &str, url: &str) -> Option<usize> {
         if let Some(known) = self.mirrors.get(server) {
             return *known;
@@ -102,7 +102,7 @@ impl<'a> KeyOwners<'a> {
 }
 
 impl Routes {
-    /// Another route that serves what `route` has stored for a URL of its origin.
+    /// Finds another route that would serve the response that `route` has cached for the origin URL `url`.
     pub(crate) fn sharing(&self, route: &Route, url: &str) -> Option<&Route> {
         let serves = |other: &&Route| {
             let Some((host, rest)) = other.split_key(url) else { return false };
@@ -125,7 +125,8 @@ impl Routes {
 }
 
 impl Route {
-    /// The client's host, if the route's keys hold it, and what follows the route's path. `None`: its keys begin otherwise.
+    /// Splits a cache key into the client's host (if this route's keys include it) and the route-relative remainder. Returns `None` if the
+    /// key lacks this route's prefix.
     pub(super) fn split_key<'k>(&self, key: &'k str) -> Option<(Option<&'k str>, &'k str)> {
         if let Some(keys) = &self.inherited_keys {
             return Some((None, key.strip_prefix(&keys.root)?));
@@ -144,7 +145,7 @@ impl Route {
         rest.starts_with('/').then_some((host, below))
     }
 
-    /// The path that clients use for the beginning of one of the route's keys. A URL, if they must name another host than `node`.
+    /// Converts a cache key prefix to the path that clients request. Returns a full URL if clients must use a host other than `node`.
     pub(crate) fn client_path(&self, prefix: &str, node: &str) -> Option<String> {
         let (host, rest) = match self.split_key(prefix) {
             Some((host, rest)) => (host, rest.to_owned()),
@@ -157,7 +158,7 @@ impl Route {
         Some(format!("{start}{}{rest}", self.settings.path))
     }
 
-    /// The path below a mirror's own for the beginning of a URL on another server.
+    /// Converts a URL prefix on a non-origin server to a path relative to the mirror's route.
     pub(crate) fn path_elsewhere(&self, url: &str) -> Option<String> {
         let preset = self.settings.mirror.as_ref()?.preset;
         let server = server_of(url)?;
@@ -165,7 +166,7 @@ impl Route {
         Some(preset.path_on(server.split_once("://")?.1, rest))
     }
 
-    /// Whether this is a mirror that stores the blobs of another server below `root`.
+    /// Whether this route is a mirror that caches blobs from the non-origin `server` under the key prefix `root`.
     fn keeps_blobs_at(&self, root: &str, server: &str) -> bool {
         let (Some(mirror), Ok(url)) = (&self.settings.mirror, root.parse::<Uri>()) else {
             return false;
@@ -179,7 +180,8 @@ impl Route {
     }
 }
 
-/// The place of a URL whose first `base` bytes stand for a mirror's path, or for another server.
+/// Splits `url` into host, relative path and query. The first `base` bytes are the upstream base URL. The host is set only if
+/// `is_elsewhere` says that the URL is not on the origin.
 pub fn place_of(url: &str, base: usize, is_elsewhere: bool) -> Place {
     let (root, target) = url.split_at_checked(base).unwrap_or_default();
     let (path, query) =

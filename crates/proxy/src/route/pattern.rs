@@ -1,31 +1,31 @@
 //! Patterns in the path of a route: `*` within a segment, `**` across segments.
 use std::fmt;
 
-/// Maximum number of characters and wildcards of a pattern. Each is one bit of the set of states, and one more bit
-/// stands for the end.
+/// Maximum number of characters and wildcards in a pattern. Each needs one bit of the matcher's `u128` state, and one more bit marks a
+/// complete match.
 const MAX_STEPS: usize = u128::BITS as usize - 1;
 
-/// The part of a pattern behind its literal folders.
+/// A compiled wildcard pattern for the part of a route's path after its literal prefix.
 ///
-/// All ways to match are followed at once, so a path costs one step for each of its bytes (the shift-and algorithm).
+/// Matching uses the shift-and algorithm, so it takes one step per byte of the path.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PathPattern {
-    /// The pattern's text, from the slash that ends the literal folders.
+    /// The pattern's text, starting at the last slash of the literal prefix.
     text: String,
-    /// For each byte, the states that it leaves for the next one.
+    /// For each byte value, a bit mask of the pattern positions that match this byte literally.
     literals: Box<[u128; 256]>,
     stars: u128,
     double_stars: u128,
-    /// Each `**` that is a whole segment. It may stand for no segment, so the slash after it can be left out.
+    /// A bit mask of the positions where `**` is a whole segment. Such a wildcard may match zero segments, which skips the following slash.
     optional: u128,
     end: u128,
 }
 
 impl PathPattern {
-    /// Divides the text of `path` into its literal prefix and the pattern for the rest, if it needs one.
+    /// Splits a route's `path` setting into its literal prefix and an optional wildcard pattern for the rest.
     ///
     /// # Errors
-    /// A message for the operator.
+    /// Returns a user-facing message if the pattern is invalid.
     pub fn split(text: &str) -> Result<(String, Option<Self>), String> {
         let Some(star) = text.find('*') else { return Ok((text.to_owned(), None)) };
         let (prefix, mut rest) = match text[..star].rfind('/') {
@@ -54,7 +54,7 @@ impl PathPattern {
         Ok((prefix.to_owned(), pattern))
     }
 
-    /// The pattern for names that have these parts, with any text between them.
+    /// Builds a pattern that matches `parts` in order, with any text between them.
     pub(super) fn of_name(parts: &[&str]) -> Result<Self, String> {
         let mut text = format!("/{}", parts.join("**"));
         while text.contains("***") || text.contains("/**/**/") {
@@ -63,7 +63,7 @@ impl PathPattern {
         Self::new(text)
     }
 
-    /// The pattern, from the slash that ends the literal folders.
+    /// The pattern's text, starting at the last slash of the literal prefix.
     pub(super) fn as_str(&self) -> &str {
         &self.text
     }
@@ -100,7 +100,7 @@ impl PathPattern {
         Ok(Self { text, literals, stars, double_stars, optional, end: 1 << steps })
     }
 
-    /// Whether the pattern matches the rest of a path, after the literal folders and their last slash.
+    /// Whether the pattern matches `rest`, the part of a path after the literal prefix and its final slash.
     pub fn fits(&self, rest: &[u8]) -> bool {
         let step = |states: u128, byte: &u8| {
             let entered = (states & self.literals[usize::from(*byte)]) << 1;
@@ -111,8 +111,8 @@ impl PathPattern {
         b"/".iter().chain(rest).fold(1, step) & self.end != 0
     }
 
-    /// Whether this pattern surely matches every path that `other` matches. `is_deeper`: the other one begins in a
-    /// folder below.
+    /// Whether this pattern is certain to match every path that `other` matches. `is_deeper` means that the literal prefix of `other` is a
+    /// subfolder of this pattern's prefix.
     pub(super) fn covers(&self, other: &Self, is_deeper: bool) -> bool {
         match self.text.strip_prefix("/**").filter(|end| end.starts_with('/')) {
             Some(end) => other.text.ends_with(end),

@@ -1,13 +1,13 @@
 //! Protocols of build tools, which expect other answers than those of a plain cache.
 use std::str::FromStr;
 
-/// A protocol of clients that changes answers of the node.
+/// A build tool's remote cache protocol that needs different responses than a plain HTTP cache gives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Protocol {
     /// The remote cache of Nx: an entry is stored once, and answered 200; a second `PUT` is answered 409.
     Nx,
-    /// The HTTP cache of Bazel: an action result is found only while all its outputs are.
+    /// Bazel's HTTP cache. An action result is served only while all of its outputs are still cached.
     Bazel,
 }
 

@@ -1,4 +1,4 @@
-//! Requests of a mirror that only read although their method is `POST`, and what else is special about a model hub.
+//! Recognizes a mirror's read-only `POST` requests, and other requests specific to model hubs.
 use http::Method;
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::{GitPost, LfsObject, XET_FROM};
@@ -6,12 +6,13 @@ use straightway_mirrors::{GitPost, LfsObject, XET_FROM};
 use super::Route;
 
 impl Route {
-    /// Whether a request with this path needs no more rights at the node than a `GET`, unless its body says otherwise.
+    /// Whether this is a `POST` that may need only read permission on the node. Its body can still turn out to be a write, such as a Git
+    /// LFS upload.
     pub fn may_only_read(&self, method: &Method, path: &str) -> bool {
         self.is_query(method, path) || self.git_post(method, path).is_some()
     }
 
-    /// Whether a request with this path needs no more rights than a `GET`, at the node and at the service.
+    /// Whether this is a read-only `POST`, which needs only read permission on both the node and the service.
     pub(crate) fn is_query(&self, method: &Method, path: &str) -> bool {
         let (Some(mirror), Some(path)) =
             (&self.settings.mirror, path.strip_prefix(&self.settings.path))
@@ -23,7 +24,7 @@ impl Route {
         method == Method::POST && mirror.preset.is_query(path) && is_plain()
     }
 
-    /// Whether a request only asks whose token it has.
+    /// Whether this is a `whoami` request, which only asks which user a token belongs to.
     pub fn is_whoami(&self, method: &Method, path: &str) -> bool {
         let below = path.strip_prefix(&self.settings.path).filter(|_| method == Method::GET);
         below.and_then(|below| self.preset()?.whoami(below, "")).is_some()
@@ -35,7 +36,7 @@ impl Route {
         GitPost::of(path.strip_prefix(&self.settings.path)?)
     }
 
-    /// The repository and the object of Git LFS that a path below the mirror's stands for.
+    /// Parses a route-relative `path` as a Git LFS download, and returns the repository and the object.
     pub(crate) fn lfs_object<'a>(&self, path: &'a str) -> Option<(&'a str, LfsObject)> {
         self.xet_from().and_then(|_| LfsObject::of(path))
     }

@@ -1,9 +1,9 @@
-//! The part of a query that the origin is sent, and that tells responses apart.
+//! Filters the query parameters that are sent to the origin and included in the cache key.
 use percent_encoding::percent_decode_str;
 
 use super::settings::QueryRule;
 
-/// Appends the parts of a query that its rule keeps or that are `unkeyed`, with the question mark. They stay unchanged and in their order.
+/// Appends `?` and the query parameters that `rule` allows or `unkeyed` lists to `out`. Their order and encoding are preserved.
 pub(super) fn push(out: &mut String, query: Option<&str>, rule: &QueryRule, unkeyed: &[String]) {
     let Some(query) = query else { return };
     let is_kept = |parameter: &str| match rule {
@@ -23,7 +23,7 @@ pub(super) fn push(out: &mut String, query: Option<&str>, rule: &QueryRule, unke
     );
 }
 
-/// Takes parameters out of a key whose path begins at `start`.
+/// Removes the query parameters listed in `unkeyed` from the cache `key`. `start` is the offset of the path in `key`.
 pub(super) fn remove_unkeyed(key: &mut String, start: usize, unkeyed: &[String]) {
     let Some(mark) = key[start..].find('?') else { return };
     let query = key.split_off(start + mark);
@@ -51,7 +51,7 @@ fn is_unkeyed(parameter: &str, unkeyed: &[String]) -> bool {
     })
 }
 
-/// Whether a parameter as it stands in a query has this name, which is written plainly.
+/// Whether the name of the raw query `parameter` equals `name` after percent-decoding.
 fn is_named(parameter: &str, name: &str) -> bool {
     let typed = parameter.split('=').next().unwrap_or_default();
     percent_decode_str(typed).eq(name.bytes())

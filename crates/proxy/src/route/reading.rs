@@ -61,8 +61,8 @@ fn read(path: &[u8], manner: u8) -> PathReading {
     PathReading { path, climbs }
 }
 
-/// Whether every server reads the first `len` bytes of a path as they stand, and resolves nothing behind them that could change them.
-/// Allocates nothing: this is asked for each request.
+/// Whether all servers interpret the first `len` bytes of `path` literally, and no later dot segment can change them. Does not allocate,
+/// because it runs for every request.
 pub fn is_literal(path: &str, len: usize) -> bool {
     let bytes = path.as_bytes();
     // Dots since the last separator, unless something else stands there.

@@ -1,4 +1,4 @@
-//! Applies a mirror's [`NameRules`](super::NameRules) to all that a request may stand for.
+//! Applies a mirror's [`NameRules`](super::NameRules) to every repository that a request could refer to.
 use http::uri::PathAndQuery;
 use http::{Response, Uri};
 use straightway_mirrors::{Origin, Place, Preset};
@@ -23,7 +23,8 @@ impl RouteSettings {
 }
 
 impl Route {
-    /// Why the rules refuse a client's target. `is_forwarded`: the origin would get its path as it stands, whichever host it names.
+    /// Returns an error message if the `allow` or `deny` rules refuse `target`. `is_forwarded` means that the path goes to the origin
+    /// unchanged, so no part of it is interpreted as another host.
     pub(crate) fn refusal(&self, target: &PathAndQuery, is_forwarded: bool) -> Option<String> {
         let mirror = self.settings.mirror.as_ref()?;
         let rules = mirror.rules.as_ref()?;
@@ -53,7 +54,7 @@ impl Route {
         })
     }
 
-    /// All repositories that a hub may take the path of a request to be about.
+    /// Returns every repository that the hub could interpret `path` as referring to.
     pub(crate) fn repositories_in(&self, path: &str) -> Vec<String> {
         let Some(preset) = self.preset() else { return Vec::new() };
         let mut all = Vec::new();
@@ -68,7 +69,8 @@ impl Route {
         all
     }
 
-    /// The answer in place of a redirect to a denied repository. `allow` does not apply, because it may list the former name.
+    /// Returns an error response if the redirect target `url` is in a denied repository. `allow` is not checked, because it may list a
+    /// renamed repository's former name.
     pub(crate) fn refusal_of_redirect(&self, url: &Uri) -> Option<Response<()>> {
         let mirror = self.settings.mirror.as_ref()?;
         let rules = mirror.rules.as_ref()?;

@@ -23,61 +23,61 @@ use super::transport::{NoProxy, OutgoingProxy, RouteTls};
 pub struct RouteSettings {
     /// The host that a request must name. `None`: any.
     pub host: Option<HostPattern>,
-    /// How the path of a request must begin. Empty: any path.
+    /// The path prefix that a request must have. An empty prefix matches any path.
     pub path: String,
     /// The origins, of which the first reachable one is asked. If empty, the route serves the node's own objects.
     pub origins: Vec<OriginAddress>,
-    /// Whether the node's own objects are served as a web server does (`--web`). `None`: as
-    /// the node's settings say. Only for a route without origins.
+    /// Whether objects stored directly on the node are served as a static website (`--web`). `None` uses the node-wide setting. Applies
+    /// only to routes without origins.
     pub web: Option<bool>,
-    /// A protocol that changes answers for the node's own objects. `None`: as the node's settings say. Only for a route without
+    /// The build cache protocol for objects stored directly on the node. `None` uses the node-wide setting. Applies only to routes without
     /// origins.
     pub protocol: Option<Protocol>,
     /// Whether responses are stored and shared. If not, requests are only passed through.
     pub cache: bool,
     /// Whether a `Location` that names the origin is mapped back to the route.
     pub rewrite_location: bool,
-    /// How long responses are used.
+    /// The caching policy, which decides how long responses stay usable.
     pub policy: Policy,
-    /// The host that the origin is sent.
+    /// The `Host` header to send to the origin.
     pub host_header: HostHeader,
-    /// Which parameters of the query tell responses apart.
+    /// Which query parameters are part of the cache key.
     pub query: QueryRule,
     /// Changes to the fields of requests, made before they are sent to the origin.
     pub request_headers: FieldChanges,
-    /// Changes to the fields of responses, made as they arrive: the rules of caching read the changed fields.
+    /// Changes to response headers. They are applied on arrival, so the caching policy sees the changed headers.
     pub response_headers: FieldChanges,
     /// The maximum length of a stored body in bytes. Larger responses are passed on without being stored. `None`: the
     /// limit of the node.
     pub max_object: Option<u64>,
-    /// How long a connection to an origin may take.
+    /// Timeout for connecting to an origin.
     pub connect_timeout: Duration,
     /// How long an origin may take to begin its response.
     pub response_timeout: Duration,
     /// How long an origin may send nothing in the middle of a body.
     pub stall_timeout: Duration,
-    /// The preset by which the route mirrors a service.
+    /// The mirror settings, if this route mirrors a service.
     #[doc(hidden)]
     pub mirror: Option<MirrorSettings>,
     /// Whether the node follows redirects, and stores the result under the first URL.
     #[doc(hidden)]
     pub follow_redirects: bool,
-    /// Further hosts that redirects, links and token services may name.
+    /// Hosts besides the origins that the node may contact for redirects, links and token requests.
     #[doc(hidden)]
     pub allow_hosts: Vec<AllowedHost>,
-    /// The `Authorization` for clients that bring none.
+    /// The `Authorization` header to send to the origin if the client provides none.
     #[doc(hidden)]
     pub credentials: Option<HeaderValue>,
-    /// Whether no origin is asked.
+    /// Whether the route serves only from the cache and never contacts an origin.
     #[doc(hidden)]
     pub offline: bool,
-    /// The pattern for the rest of the path after [`Self::path`], which then is empty or ends with a slash.
+    /// A wildcard pattern that the request path must match after [`Self::path`]. If set, `path` is empty or ends with a slash.
     #[doc(hidden)]
     pub pattern: Option<PathPattern>,
-    /// Whether successful responses are never asked for again.
+    /// Whether successful responses are treated as immutable and never revalidated.
     #[doc(hidden)]
     pub immutable: bool,
-    /// Parameters that are sent but left out of the key. A name may end with `*`.
+    /// Query parameters that are sent to the origin but left out of the cache key. A trailing `*` matches any suffix.
     #[doc(hidden)]
     pub unkeyed_query: Vec<String>,
     /// The route's own TLS settings. `None`: the TLS settings of the node.
@@ -89,13 +89,14 @@ pub struct RouteSettings {
     /// The servers that are reached without the proxy. `None`: as the node's settings say.
     #[doc(hidden)]
     pub no_proxy: Option<Vec<NoProxy>>,
-    /// The answers after which the next origin is asked.
+    /// The response statuses that trigger a failover to the next origin.
     #[doc(hidden)]
     pub next_origin: NextOrigin,
-    /// Maximum number of requests at a time for the slices of one body. `None`: as the node's settings say.
+    /// Maximum number of concurrent origin requests for the slices of one body. `None` uses the node-wide setting.
     #[doc(hidden)]
     pub fill_connections: Option<usize>,
-    /// The clients that need no token of the node, while all others need one. `None`: as the node's settings say.
+    /// The client networks that may use this route without an access token. All other clients need a token. `None` uses the node-wide
+    /// setting.
     #[doc(hidden)]
     pub allow_clients: Option<Vec<IpNet>>,
     /// Set if the origins are buckets, for which the node signs its requests.
@@ -107,9 +108,10 @@ pub struct RouteSettings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BucketSettings {
-    /// The region that signatures name.
+    /// The region used in request signatures.
     pub region: String,
-    /// Whether the host names the bucket, instead of the first segment of the path. `None`: only a host of AWS does.
+    /// Whether to use virtual-hosted-style addressing (bucket in the host name) rather than path-style. `None` enables it only for AWS
+    /// bucket host names.
     pub is_virtual_host: Option<bool>,
     /// The access key for signing. `None`: the key comes from the node's environment.
     pub key: Option<BucketKey>,
@@ -122,7 +124,7 @@ impl BucketSettings {
     }
 }
 
-/// An access key. `Debug` shows nothing of it.
+/// An S3 access key. Its `Debug` output omits all fields.
 #[derive(Clone, PartialEq, Eq)]
 pub struct BucketKey {
     pub(crate) id: Box<str>,
@@ -131,12 +133,12 @@ pub struct BucketKey {
 }
 
 impl BucketKey {
-    /// The key with this ID.
+    /// Creates a key from an access key ID and a secret access key.
     pub fn new(id: &str, secret: &str) -> Self {
         Self { id: id.into(), secret: secret.into(), session_token: None }
     }
 
-    /// The same key with the token that a temporary one needs.
+    /// Sets the session token, which temporary credentials require.
     #[must_use]
     pub fn with_session_token(self, session_token: Option<String>) -> Self {
         Self { session_token: session_token.map(Into::into), ..self }
@@ -149,7 +151,7 @@ impl std::fmt::Debug for BucketKey {
     }
 }
 
-/// The answers after which the next origin of a route is asked.
+/// The response statuses that trigger a failover to a route's next origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct NextOrigin {
@@ -194,7 +196,7 @@ pub enum OriginAddress {
         scheme: Scheme,
         /// Host and port.
         authority: Authority,
-        /// Takes the place of the route's path in requests to the server. `None`: the path stays as it is.
+        /// The base path that replaces the route's path prefix in requests to this server. `None` forwards paths unchanged.
         path: Option<String>,
     },
     /// A folder whose files are the responses.
@@ -213,7 +215,7 @@ pub enum HostHeader {
     Fixed(HeaderValue),
 }
 
-/// Which parameters of a query belong to the key of a response. The origin is sent only those.
+/// Which query parameters are part of the cache key. Only those parameters are sent to the origin.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum QueryRule {
     /// All parameters, unchanged.
@@ -227,7 +229,7 @@ pub enum QueryRule {
     Without(Vec<String>),
 }
 
-/// Fields that are taken out of a head, and fields that are put in their place.
+/// Headers to remove from, or set on, a request or response.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FieldChanges {
     /// Names of the fields to remove.
@@ -237,7 +239,7 @@ pub struct FieldChanges {
 }
 
 impl FieldChanges {
-    /// Removes and sets the fields in a head.
+    /// Applies these changes to the headers in `fields`.
     pub fn apply(&self, fields: &mut HeaderMap) {
         for name in self.remove.iter().chain(self.set.iter().map(|(name, _)| name)) {
             fields.remove(name);
@@ -248,7 +250,7 @@ impl FieldChanges {
     }
 }
 
-/// Which hosts stand in the keys of a route's responses.
+/// Which hosts can appear in a route's cache keys.
 enum KeyHosts {
     /// Only the origin's address.
     Origin,
@@ -256,7 +258,7 @@ enum KeyHosts {
     Named(Option<HostPattern>),
 }
 
-/// Whether a host fits both patterns.
+/// Whether at least one host matches both patterns. `None` matches every host.
 fn meet(first: Option<&HostPattern>, other: Option<&HostPattern>) -> bool {
     match (first, other) {
         (None, _) | (_, None) => true,
@@ -268,7 +270,7 @@ fn meet(first: Option<&HostPattern>, other: Option<&HostPattern>) -> bool {
     }
 }
 
-/// The rules of a route unless its settings say otherwise.
+/// The default caching policy for a route.
 fn policy() -> Policy {
     let mut policy = Policy::default();
     policy.match_language = true;
@@ -291,7 +293,7 @@ impl RouteSettings {
         }))
     }
 
-    /// Whether the route is for requests to this host, written as for [`HostPattern::fits`].
+    /// Whether the route matches `host`, which must have no port and no trailing dot.
     pub fn is_for(&self, host: &str) -> bool {
         self.host.as_ref().is_none_or(|pattern| pattern.fits(host))
     }
@@ -303,19 +305,20 @@ impl RouteSettings {
             && self.fits_pattern(path.as_bytes(), self.path.len())
     }
 
-    /// Whether a path fits the pattern, if there is one, behind the `prefix` bytes that are the route's path.
+    /// Whether `path` matches the route's wildcard pattern after its first `prefix` bytes. True if the route has no pattern.
     pub(super) fn fits_pattern(&self, path: &[u8], prefix: usize) -> bool {
         let Some(pattern) = &self.pattern else { return true };
         path.starts_with(b"/") && path.get(prefix.max(1)..).is_some_and(|rest| pattern.fits(rest))
     }
 
-    /// Whether the node changes the cache directives of responses by other keys than `response_headers`.
+    /// Whether a setting other than `response_headers` makes the node change the cache directives of responses. Always false for a mirror.
     pub(crate) fn changes_caching(&self) -> bool {
         (self.follow_redirects || self.immutable || !self.unkeyed_query.is_empty())
             && self.mirror.is_none()
     }
 
-    /// Whether the route is a mirror that the origin can tell from other clients. Its keys then name the route.
+    /// Whether this is a mirror that identifies itself to the origin with credentials, a client certificate or custom headers. Its cache
+    /// keys then include the route, so that other routes cannot share its responses.
     pub(crate) fn has_own_keys(&self) -> bool {
         self.mirror.is_some()
             && (self.credentials.is_some()
@@ -330,7 +333,7 @@ impl RouteSettings {
         self.proxy.as_ref().filter(|_| !is_direct())
     }
 
-    /// Whether the route takes all requests that the other one is for.
+    /// Whether this route matches every request that `other` matches.
     pub fn takes_all_of(&self, other: &Self) -> bool {
         let has_hosts = match (&self.host, &other.host) {
             (None, _) => true,
@@ -349,8 +352,8 @@ impl RouteSettings {
         has_hosts && others.starts_with(&self.path) && has_pattern
     }
 
-    /// Whether responses to requests of one route are served to clients of the other one, although the routes change requests
-    /// differently: the key of a response holds what its origin is asked for, but no header except the host.
+    /// Whether the two routes would share cached responses even though they send different headers or credentials to the origin. This can
+    /// happen because a cache key includes the origin URL, but no header except `Host`.
     pub fn mixes_with(&self, other: &Self) -> bool {
         // The keys of mirrors tell their credentials apart.
         let are_mirrors = self.mirror.is_some() && other.mirror.is_some();
@@ -414,7 +417,7 @@ impl RouteSettings {
         }
     }
 
-    /// A route for all requests, with the defaults of everything else.
+    /// Creates a route that sends all requests to `origins`, with default settings.
     pub fn new(origins: Vec<OriginAddress>) -> Self {
         Self {
             host: None,

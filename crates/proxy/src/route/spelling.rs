@@ -1,10 +1,10 @@
-//! The one spelling of a path or query under which a mirror knows it (RFC 3986 §6.2.2).
+//! Normalizes paths and queries for a mirror's cache keys (RFC 3986 §6.2.2).
 use std::borrow::Cow;
 
 use percent_encoding::{percent_decode_str, percent_encode_byte};
 
-/// The path without `.` segments and needless escapes. An escaped slash, backslash or semicolon stays, because servers tell it from
-/// the plain one.
+/// Normalizes a path by removing `.` segments and unnecessary percent-encoding. An encoded slash, backslash or semicolon stays encoded,
+/// because servers distinguish it from the literal character.
 pub fn path(typed: &str) -> Cow<'_, str> {
     if is_simple(typed) {
         return typed.into();
@@ -19,7 +19,7 @@ pub fn path(typed: &str) -> Cow<'_, str> {
     if path == typed { typed.into() } else { path.into() }
 }
 
-/// The query with its parameters in the order of their names. `None`: it has none.
+/// Normalizes a query's percent-encoding, and sorts its parameters by name. Returns `None` if there are no parameters.
 pub(super) fn query(typed: &str) -> Option<String> {
     let is_plain = |byte: u8| is_unreserved(byte) || b":@/,".contains(&byte);
     let parameters = typed.split('&').filter(|parameter| !parameter.is_empty());
@@ -30,13 +30,15 @@ pub(super) fn query(typed: &str) -> Option<String> {
     (!parameters.is_empty()).then(|| parameters.join("&"))
 }
 
-/// Whether no server resolves the path to one that a preset would judge otherwise.
+/// Whether `path` has no `.` or `..` segments, even after percent-decoding. A server could resolve such segments to a different resource
+/// than the mirror expects.
 pub(super) fn is_resolved(path: &str) -> bool {
     let decoded = percent_decode_str(path).decode_utf8_lossy();
     decoded.split(['/', '\\', ';']).all(|segment| !matches!(segment, "." | ".."))
 }
 
-/// Whether a path has no escape and no segment that begins with a dot, as most have.
+/// Whether `path` needs no normalization: it has only characters that need no percent-encoding, and no segment starts with a dot. This is
+/// the common case.
 pub(super) fn is_simple(path: &str) -> bool {
     let mut rest = path.as_bytes();
     let mut before = b'/';
@@ -53,7 +55,7 @@ pub(super) fn is_simple(path: &str) -> bool {
     true
 }
 
-/// Whether a path escapes a letter, a digit or one of `-._`, as no client has to.
+/// Whether `path` percent-encodes a letter, a digit, `-`, `.` or `_`, such as `%61` for `a`. These characters never need encoding.
 pub(super) fn escapes_a_word(path: &str) -> bool {
     path.split('%').skip(1).any(|rest| {
         let byte = rest.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
@@ -69,7 +71,8 @@ fn is_plain_in_path(byte: u8) -> bool {
     is_unreserved(byte) || b"!$&'()*+,=:@".contains(&byte)
 }
 
-/// Escapes exactly the bytes that are not plain, with capital digits. `delimiters` keep the form that they have.
+/// Normalizes percent-encoding: bytes accepted by `is_plain` are decoded, and all others are encoded with uppercase hex digits. Bytes in
+/// `delimiters` stay encoded or literal, as in the input.
 fn respelled(text: &str, is_plain: impl Fn(u8) -> bool, delimiters: &[u8]) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text.as_bytes();

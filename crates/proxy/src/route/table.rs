@@ -1,10 +1,10 @@
-//! `[[route]]` tables for routes that come from flags, so that an operator can give them further keys.
+//! Generates `[[route]]` TOML tables for routes defined by command-line flags, so that a user can add more settings to them.
 use percent_encoding::percent_decode_str;
 
 use super::settings::{FieldChanges, HostHeader, OriginAddress};
 use super::{Route, reading};
 
-/// Maximum number of bytes of a file's name in a pattern, whose length is limited.
+/// Maximum number of file name bytes to put in a generated path pattern, so that it stays within the pattern length limit.
 const MAX_NAME_BYTES: usize = 120;
 
 impl Route {
@@ -22,7 +22,7 @@ impl Route {
             && settings.response_headers == FieldChanges::default()
     }
 
-    /// The table that stands for the `--mirror` of this route.
+    /// Returns the `[[route]]` TOML table equivalent to this route's `--mirror` flag. Returns `None` if the route is not a mirror.
     pub fn mirror_table(&self) -> Option<String> {
         let mirror = self.settings.mirror.as_ref()?;
         let mut table = format!("[[route]]\nmirror = \"{}\"\n", mirror.preset.about().name);
@@ -37,8 +37,8 @@ impl Route {
         Some(table)
     }
 
-    /// The table of a plain route to the same origins, for the paths that begin like this one and are in its folder. `None`: a table
-    /// cannot name the path.
+    /// Returns a `[[route]]` TOML table for a non-mirror route with the same origins, limited to a pattern such as `/folder/name*` derived
+    /// from `path`. Returns `None` if no pattern can express `path` safely.
     pub fn narrow_table(&self, path: &str) -> Option<String> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~@+=,:".contains(&byte);
         let (folder, name) = path.split_at(path.rfind('/')? + 1);

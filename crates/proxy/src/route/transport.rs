@@ -17,14 +17,14 @@ use sha2::{Digest as _, Sha256};
 
 use super::hosts::{HostPattern, has_host_characters};
 
-/// The TLS settings of a route that has its own.
+/// Per-route TLS settings, which override the node's.
 pub struct RouteTls {
-    /// Whether the route names certificates to trust.
+    /// Whether the route configures its own trusted CA certificates.
     pub(crate) has_authorities: bool,
     pub(crate) for_origins: Arc<ClientConfig>,
     /// The settings for servers other than the origins, without the client certificate.
     pub(crate) for_others: Arc<ClientConfig>,
-    /// The name that origins are asked for, and that their certificates must have.
+    /// Overrides the server name used for SNI and certificate verification when connecting to origins.
     pub(crate) name: Option<ServerName<'static>>,
     /// A digest of the client certificate, if there is one.
     pub(crate) identity: Option<String>,
@@ -33,7 +33,8 @@ pub struct RouteTls {
 }
 
 impl RouteTls {
-    /// These settings with the trusted certificates of `default`. `None`: the route names its own.
+    /// Returns a copy of these settings that trusts the CA certificates of `default`. Returns `None` if the route configures its own CA
+    /// certificates.
     #[must_use]
     pub fn trusting(&self, default: &Self) -> Option<Self> {
         if self.has_authorities {
@@ -89,7 +90,7 @@ impl fmt::Debug for OutgoingProxy {
 impl FromStr for OutgoingProxy {
     type Err = String;
 
-    /// Reads `http://[user:password@]host[:port]`. Errors do not repeat the text, because of the password.
+    /// Parses `http://[user:password@]host[:port]`. Error messages omit the input, because it may contain a password.
     fn from_str(text: &str) -> Result<Self, String> {
         let refused = || {
             "this is not the URL of an HTTP proxy; write http://HOST:PORT or http://USER:PASSWORD@HOST:PORT".to_owned()
@@ -128,7 +129,7 @@ impl FromStr for OutgoingProxy {
 pub enum NoProxy {
     /// All servers.
     All,
-    /// Servers whose URL has an address in this network. Names are not resolved for it.
+    /// Servers whose URL has a literal IP address in this network. Host names are not resolved for this check.
     Network(IpNet),
     /// Servers whose name fits this pattern.
     Hosts(HostPattern),

@@ -1,4 +1,4 @@
-//! From what an operator has typed to keys: the path or URL that clients use, or a key.
+//! Resolves user input (a path, a client URL or a cache key) to cache keys.
 use http::Uri;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
@@ -6,16 +6,17 @@ use super::settings::HostHeader;
 use super::{Route, Routes, bare_host};
 use crate::key::{KeyForm, ResponseKey};
 
-/// Bytes that cannot stand in a request's target. All others stay, because keys have the target as the client sent it.
+/// The bytes to percent-encode in a user-supplied path, because they are invalid in a request target. Other bytes stay unchanged, because
+/// cache keys contain the target as the client sent it.
 const IN_TARGET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'`');
 
-/// A key behind a route, and a request that has it.
+/// A route's cache key, with the host and target of a request that maps to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ResolvedKey {
     /// The key, as [`Route::key`] gives it.
     pub key: String,
-    /// The key in the client's spelling, as [`Route::spelled_key`] gives it.
+    /// The key without URL normalization, as returned by [`Route::spelled_key`].
     pub spelled_key: String,
     /// The `Host` of the request.
     pub host: String,
@@ -24,8 +25,8 @@ pub struct ResolvedKey {
 }
 
 impl Routes {
-    /// Resolves a path, a client's URL or a key to a key and a request for it. `node` is the host by which the operator
-    /// reaches the node. `None`: no route to an origin leads there.
+    /// Resolves the user input `typed` (a path, client URL or cache key) to a cache key and a matching request. `node` is the host through
+    /// which the user reaches the node. Returns `None` if no route with an origin matches.
     pub fn resolve(&self, typed: &str, node: &str) -> Option<ResolvedKey> {
         if ResponseKey::parse(typed).is_shortened() {
             return None;
@@ -65,8 +66,8 @@ impl Routes {
         prefixes
     }
 
-    /// For each route, the rest of the prefix `typed` after the route's path. `None` for a route that is no mirror, or
-    /// that the prefix does not reach.
+    /// Returns the user-supplied prefix `typed` relative to each route's path, in route order. An entry is `None` if the route is not a
+    /// mirror or does not overlap the prefix.
     pub(crate) fn below_mirrors(&self, typed: &str, node: &str) -> Vec<Option<String>> {
         let (host, target) = split(typed, node);
         let below = |route: &Route| {
@@ -108,14 +109,15 @@ impl Routes {
 }
 
 impl Route {
-    /// Whether a URL with this host is meant as a client's URL. A route for all hosts must not take the key of another origin for one.
+    /// Whether a user-supplied URL with this `host` should be treated as a client URL for this route. This keeps a catch-all route from
+    /// mistaking another origin's cache key for a client URL.
     fn is_named_by(&self, host: &str, node: &str) -> bool {
         host.eq_ignore_ascii_case(node)
             || self.settings.host.is_some()
             || matches!(self.settings.host_header, HostHeader::Client)
     }
 
-    /// The host and the target of a request for which this route would make the key.
+    /// Reconstructs the `(host, path and query)` of a request that this route would cache under `key`.
     fn request_for(&self, key: &str, node: &str) -> Option<(String, String)> {
         let host = match &self.settings.host {
             Some(pattern) if !self.settings.is_for(bare_host(node)) => {
@@ -135,12 +137,13 @@ impl Route {
     }
 }
 
-/// Whether a prefix covers the routes whose paths begin with it. `p`, meant for the node's own objects, must not cover `/pypi/`.
+/// Whether the user-supplied prefix `typed` may select whole routes, which requires a leading `/` or a scheme. A bare `p` refers to objects
+/// stored directly on the node, and must not select `/pypi/`.
 fn covers_routes(typed: &str) -> bool {
     typed.starts_with('/') || without_scheme(typed).is_some()
 }
 
-/// The host and the target of a URL, or of a path at the node.
+/// Splits a user-supplied URL or path into the host and the percent-encoded request target. A plain path gets the host `node`.
 fn split<'a>(typed: &'a str, node: &'a str) -> (&'a str, String) {
     let (host, path) = match without_scheme(typed) {
         Some(rest) => rest.split_once('/').unwrap_or((rest, "")),

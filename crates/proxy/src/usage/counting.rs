@@ -1,4 +1,4 @@
-//! [`UsageCounter`] sorts stored keys into rows.
+//! [`UsageCounter`] groups stored keys into the rows of a disk usage report.
 use std::collections::HashMap;
 
 use bytes::Bytes;
@@ -11,9 +11,10 @@ use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 use crate::route::{KeyOwner, KeyOwners, Routes, place_of};
 use crate::store::attributes::{DecodedAttributes, decode};
 
-/// Blobs, and names, that are matched with each other. Further blobs count as having no name. Both together take about 16 MiB.
+/// Maximum number of blobs, and of references to blobs, that are tracked to attribute blobs to repositories. Further blobs are reported as
+/// unattributed. Both tables together take about 16 MiB.
 const MAX_BLOBS: usize = 100_000;
-/// Limit on the bytes of the prefixes that blobs may count for.
+/// Maximum total length of the row prefixes that are remembered for attributing blobs to report rows.
 const MAX_LABEL_BYTES: usize = 1 << 20;
 /// The index of the group for the node's own objects. The groups for unrouted responses and for each route follow.
 const OWN: usize = 0;
@@ -28,10 +29,11 @@ pub struct UsageCounter<'a> {
     node: &'a str,
     /// The prefixes of the wanted keys. No prefix begins with another.
     prefixes: Vec<String>,
-    /// For each mirror that the prefix reaches, how the wanted paths below its own begin. Its keys for other servers have no prefix.
+    /// The requested prefix relative to each route's path, or `None` if the route is not a matching mirror. Used to select a mirror's files
+    /// from non-origin servers, whose keys do not start with any of `prefixes`.
     below_mirrors: Vec<Option<String>>,
     largest: LargestPrefixes,
-    /// The places of the labels that blobs may count for, by group and prefix.
+    /// Maps `(group, prefix)` to a label index, for each report row that blobs may be attributed to.
     labels: HashMap<(usize, String), usize>,
     label_bytes: usize,
     blobs: HashMap<u64, (UsageAmount, Option<usize>)>,
@@ -124,7 +126,7 @@ impl<'a> UsageCounter<'a> {
         }
     }
 
-    /// Ends the count, and returns this cache's survey.
+    /// Finishes counting, and returns the usage totals for this cache.
     pub fn finish(self) -> UsageSurvey {
         let routes: Vec<_> = self.routes.iter().collect();
         let label = |group: usize, prefix: String| {
@@ -156,7 +158,8 @@ impl<'a> UsageCounter<'a> {
         UsageSurvey { rows, labels, blobs: blobs.collect(), names: self.names }
     }
 
-    /// The bytes of a mirror's URL on another server that the typed path covers. `None`: the path does not cover the URL.
+    /// Matches the requested prefix against a mirror's `url` on a non-origin server. Returns the length of the matched part of `url`, or
+    /// `None` if it does not match.
     fn matched_elsewhere(&self, owner: KeyOwner<'_>, url: &str) -> Option<usize> {
         let wanted = self.below_mirrors[owner.place].as_ref().filter(|_| owner.is_elsewhere)?;
         let server = owner.route.path_elsewhere(&url[..owner.base])?;
@@ -166,7 +169,7 @@ impl<'a> UsageCounter<'a> {
         }
     }
 
-    /// Counts a blob. `row` is where the blob counts if it has no name.
+    /// Adds `amount` to the blob with the ID `number`. `row` is the report row to use if no cached URL refers to the blob.
     fn add_blob(&mut self, number: u64, group: usize, row: Option<&str>, amount: UsageAmount) {
         if let Some((sum, _)) = self.blobs.get_mut(&number) {
             *sum += amount;
@@ -195,7 +198,8 @@ impl<'a> UsageCounter<'a> {
         }
     }
 
-    /// The place of a label. `None`: there is no room for it.
+    /// Returns the label index for `(group, prefix)`, and adds the label if it is new. Returns `None` if that would exceed
+    /// `MAX_LABEL_BYTES`.
     fn label(&mut self, group: usize, prefix: &str) -> Option<usize> {
         let label = (group, prefix.to_owned());
         let next = self.labels.len();
@@ -225,14 +229,14 @@ fn disjoint(mut prefixes: Vec<String>) -> Vec<String> {
     prefixes
 }
 
-/// The text up to the first slash from `start` on, or all of it.
+/// Returns `text` up to and including the first slash at or after `start`, or all of `text` if there is no such slash.
 fn up_to_slash(text: &str, start: usize) -> &str {
     let slash = text.as_bytes()[start..].iter().position(|byte| *byte == b'/');
     slash.map_or(text, |slash| &text[..=start + slash])
 }
 
-/// The prefix of a response's row: its URL up to the end of the first segment behind the `matched` bytes and behind `start`. It ends
-/// before the query, which may hold secrets.
+/// Returns the prefix under which a response is reported: its URL through the first slash after offset `max(matched, start)`. The query may
+/// hold secrets, so it is left out unless the `matched` bytes include it.
 fn row_of<'k>(key: &'k str, url: &'k str, matched: usize, start: usize) -> &'k str {
     let path = url.split('?').next().unwrap_or(url);
     let start = start + usize::from(path.as_bytes().get(start) == Some(&b'/'));
@@ -242,8 +246,8 @@ fn row_of<'k>(key: &'k str, url: &'k str, matched: usize, start: usize) -> &'k s
     up_to_slash(path, matched.max(start).min(path.len()))
 }
 
-/// A number for the blob with these hexadecimal digits below this root. It is the same on all members, and has 48 bits to keep their
-/// answers short.
+/// Derives a blob's ID from its key prefix `root` and its hex digest. The ID is the same on all members, and has only 48 bits to keep their
+/// JSON responses short.
 fn blob_number(root: &str, digits: &str) -> u64 {
     let start = digits.get(..12).and_then(|start| u64::from_str_radix(start, 16).ok());
     start.unwrap_or(0) ^ crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, root.as_bytes())

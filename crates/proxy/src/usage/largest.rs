@@ -1,25 +1,25 @@
-//! Sums by prefix in bounded memory. When that is full, the smaller half of the prefixes gives way.
+//! Sums usage by prefix in bounded memory. At the memory limit, the half of the prefixes with the least usage is dropped.
 //!
-//! The sums of the groups are always exact. A prefix that gives way and comes again lacks its earlier part. Most keys come in their
-//! order, so that is rare.
+//! Group totals are always exact. If a dropped prefix appears again, its sum lacks the earlier part. That is rare, because most keys arrive
+//! in sorted order.
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use super::survey::UsageAmount;
 
-/// Memory for the prefixes: for about 50,000 usual ones, or 4,000 of the longest.
+/// Memory limit for tracked prefixes. Enough for about 50,000 typical prefixes, or 4,000 of maximum length.
 const MAX_BYTES: usize = 8 << 20;
 /// Memory that a prefix takes besides its text.
 const ENTRY_BYTES: usize = 96;
 
-/// The largest prefixes of several groups.
+/// Tracks the key prefixes that use the most space, in several groups (such as one per route) with a shared memory limit.
 #[derive(Debug)]
 pub(super) struct LargestPrefixes {
     groups: Vec<PrefixGroup>,
     held_bytes: usize,
 }
 
-/// The sums of one group.
+/// The usage per key prefix within one group, such as a route.
 #[derive(Debug, Default)]
 pub(super) struct PrefixGroup {
     pub(super) prefixes: HashMap<Box<str>, UsageAmount>,
@@ -44,7 +44,7 @@ impl LargestPrefixes {
         self.groups[group].prefixes.insert(prefix.into(), amount);
     }
 
-    /// The groups, with at most `max_prefixes` prefixes together.
+    /// Returns the groups, keeping only the `max_prefixes` largest prefixes across all of them.
     pub(super) fn into_groups(mut self, max_prefixes: usize) -> Vec<PrefixGroup> {
         self.keep(max_prefixes);
         self.groups

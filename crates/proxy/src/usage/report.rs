@@ -1,4 +1,4 @@
-//! [`UsageReport`], the answer that operators get.
+//! [`UsageReport`], the disk usage report shown to users.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,18 +9,18 @@ use super::survey::{UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
 /// The space used on a node or in a cluster, by key prefix and by route.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct UsageReport {
-    /// The sum of `rows` and `rest`, and that of `routes`.
+    /// The total usage. It equals the sum of `rows` plus `rest`, and also the sum of `routes`.
     #[serde(flatten)]
     pub total: UsageAmount,
-    /// The largest rows, in falling order.
+    /// The largest rows, in descending order of size.
     pub rows: Vec<UsageRow>,
     /// The sum of all other rows, if there are some.
     pub rest: Option<UsageAmount>,
-    /// The sum of each route, in falling order.
+    /// The total for each route, in descending order of size.
     pub routes: Vec<RouteUsage>,
 }
 
-/// The objects of one route, the node's own objects, or the responses without a route.
+/// The total usage of one category: a route, the objects stored directly on the node, or the responses that match no route.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RouteUsage {
     /// The name of the route.
@@ -33,7 +33,7 @@ pub struct RouteUsage {
 }
 
 impl UsageReport {
-    /// Adds surveys up, to at most `limit` rows.
+    /// Merges the usage data of several caches into one report with at most `limit` rows.
     pub fn of(surveys: &[UsageSurvey], limit: usize) -> Self {
         let mut names: HashMap<u64, &UsageLabel> = HashMap::new();
         for survey in surveys {

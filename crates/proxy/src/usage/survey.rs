@@ -13,7 +13,7 @@ pub const MAX_ROWS: usize = 1000;
 pub struct UsageAmount {
     /// Bytes in the cache file, headers included.
     pub bytes: u64,
-    /// The number of objects. A response is one, with all its variants and slices.
+    /// The number of objects. A response counts once, including all its variants and slices.
     pub objects: u64,
 }
 
@@ -28,20 +28,20 @@ impl AddAssign for UsageAmount {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UsageKind {
-    /// The node's own objects.
+    /// Objects stored directly on the node, rather than cached from an origin.
     Own,
-    /// Responses behind a route or mirror.
+    /// Responses cached by a route or mirror.
     Route,
-    /// Blobs of a mirror for which no name was found.
+    /// A mirror's digest-addressed blobs that could not be attributed to a repository.
     Digests,
-    /// Responses that no present route has.
+    /// Cached responses that belong to no current route.
     Unrouted,
 }
 
 /// Which objects a row stands for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UsageLabel {
-    /// The prefix of the objects' keys. Empty for all objects of a route that have no other row.
+    /// The objects' key prefix. Empty for the catch-all row that sums up a route's remaining objects.
     pub prefix: String,
     /// The name of the objects' route.
     pub route: Option<String>,
@@ -65,22 +65,23 @@ pub struct UsageRow {
 /// The space that the objects of one cache take, before blobs are assigned to repositories.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct UsageSurvey {
-    /// All objects but `blobs`.
+    /// The usage by prefix, excluding the blobs listed in `blobs`.
     pub(super) rows: Vec<UsageRow>,
-    /// The rows that blobs may count for.
+    /// The labels of the rows that blobs can be attributed to. `blobs` and `names` hold indices into this list.
     pub(super) labels: Vec<UsageLabel>,
     pub(super) blobs: Vec<BlobAmount>,
     pub(super) names: Vec<BlobName>,
 }
 
-/// A blob's number, bytes and objects, and the place of its label if it has no name. Without a label, it only counts under a name.
-/// Tuples keep the JSON short.
+/// A blob's usage: `(blob ID, bytes, objects, fallback label index)`. The fallback label applies if no cached URL refers to the blob. If it
+/// is `None`, such a blob is not counted. A tuple keeps the JSON short.
 pub(super) type BlobAmount = (u64, u64, u64, Option<usize>);
-/// A name: the number and the length of its blob, and the place of its label.
+/// A reference from a cached URL to a blob: `(blob ID, blob length, label index)`.
 pub(super) type BlobName = (u64, u64, usize);
 
 impl UsageSurvey {
-    /// Keeps only the largest `max_rows` rows, blobs and names. The sums of the routes stay, as far as their blobs need no name to count.
+    /// Keeps only the `max_rows` largest rows, blobs and blob references. Route totals are preserved, except for blobs that are counted
+    /// only through a reference.
     pub fn shorten(&mut self, max_rows: usize) {
         let mut rows: BTreeMap<UsageLabel, UsageAmount> = BTreeMap::new();
         self.blobs.sort_unstable_by_key(|(_, bytes, ..)| Reverse(*bytes));
@@ -114,7 +115,7 @@ impl UsageSurvey {
 }
 
 impl UsageLabel {
-    /// The label for the objects of the same route that have no row of their own.
+    /// Returns the label of this route's catch-all row, which sums up the objects without a row of their own.
     pub(super) fn of_rest(&self) -> Self {
         let kind = if self.kind == UsageKind::Digests { UsageKind::Route } else { self.kind };
         Self { prefix: String::new(), route: self.route.clone(), kind, path: None }

@@ -2,8 +2,8 @@
 use reqsign_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The earliest date that is derived from a commit ID, in Unix seconds (2001). All such dates lie within nine years of
-/// it.
+/// The base for synthetic commit dates, in Unix seconds (in 2001). A commit without a known date gets this value plus an offset of up to
+/// nine years, derived from its ID.
 const FIRST_MADE_UP_DATE: u32 = 1_000_000_000;
 
 /// A commit of a model.
@@ -28,7 +28,7 @@ impl Commit {
         Some(Self { id: revision.to_ascii_lowercase(), date_seconds: FIRST_MADE_UP_DATE + offset })
     }
 
-    /// Reads the hub's description of a revision, which may state the true date.
+    /// Parses the commit from the hub's JSON description of a revision. Uses `lastModified` as the date if it is present and in the past.
     pub fn described_by(document: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]

@@ -1,4 +1,4 @@
-//! Keeps a branch at one commit for each reader, because S3 clients send no condition with their ranges.
+//! Pins a branch to one commit per client. S3 clients send unconditional range requests, and could otherwise mix bytes from two commits.
 mod commit;
 mod service;
 mod table;

@@ -1,8 +1,9 @@
-//! [`CommitPins`]: has the members of a cluster agree on the commit of each reader.
+//! [`CommitPins`]: makes the cluster members agree on which commit a branch resolves to for each client.
 //!
-//! Every member holds every pin in memory and in a file. They are not in the Raft log, which would then grow with reads. A reader gets an answer
-//! only while most voters hold its pin, and no member replaces a live pin. So it gets an error, and never two commits. A serve lease
-//! could not replace that count, because it outlasts a cut. A member that does not know the call counts as unreachable.
+//! Every member holds every pin in memory and in a file. Pins are not in the Raft log, which would then grow with reads. A client is served
+//! only while a majority of voters holds its pin, and no member replaces a live pin. So a client may get an error, but never two commits. A
+//! serve lease could not replace the majority check, because a lease stays valid after a partition begins. A member that does not support
+//! the call counts as unreachable.
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -28,7 +29,7 @@ pub enum PinError {
     /// The table has no room.
     #[error("too many branches are being read; try again later, or use ORG/MODEL@COMMIT")]
     Full,
-    /// The other members may hold a pin that this one cannot see.
+    /// This member cannot reach a majority, so other members may have pinned the branch without its knowledge.
     #[error(
         "this member cannot reach most of its cluster to look up the branch; ask another one, or use ORG/MODEL@COMMIT"
     )]
@@ -79,7 +80,7 @@ impl CommitPins {
         }
     }
 
-    /// The commit that any member holds for a name. It renews nothing.
+    /// Returns the commit that any member has pinned for `name`, or `None` if there is no pin. Does not extend the pin's lifetime.
     pub async fn find(&self, name: &PinName) -> Result<Option<Commit>, PinError> {
         if let Some(commit) = self.confirmed(name) {
             return Ok(Some(commit));
@@ -114,7 +115,7 @@ impl CommitPins {
         self.answer(name, Some(commit)).commit.ok_or(PinError::Full)
     }
 
-    /// Has all members hold or renew the pin, unless that was done within [`Self::RENEWAL`].
+    /// Asks all members to store the pin or extend its lifetime. Does nothing if the pin was confirmed within [`Self::RENEWAL`].
     pub async fn confirm(&self, name: &PinName, commit: &Commit) -> Result<(), PinError> {
         if self.confirmed(name).is_some_and(|held| held.id == commit.id) {
             return Ok(());
@@ -141,7 +142,7 @@ impl CommitPins {
         Ok(())
     }
 
-    /// Takes the pins of the last run from this file, and saves further ones there. Blocks.
+    /// Loads saved pins from the file at `path`, and appends future pins to that file. Blocks.
     pub(crate) fn open_journal(&self, path: PathBuf) {
         let now_ms = self.now_ms();
         let replay = |(name, commit): (PinName, Commit), age: Duration| {
@@ -158,7 +159,7 @@ impl CommitPins {
         serde_json::to_value(self.answer(&name, offered.as_ref())).ok()
     }
 
-    /// Whether the members with these holdings may decide on a pin.
+    /// Whether the members that sent these replies form a quorum. Always true outside a cluster.
     fn suffices(&self, holdings: &[Holding]) -> bool {
         let ids = holdings.iter().map(|holding| holding.member);
         self.members.as_ref().is_none_or(|members| members.is_quorum(ids))
@@ -190,7 +191,8 @@ impl CommitPins {
         Some(Holding { member: Some(member), ..serde_json::from_value(answer).ok()? })
     }
 
-    /// The holdings of this member and of all that answer.
+    /// Asks every member, including this one, which commit it has pinned for `name`. A member without a pin stores `offered`. Returns the
+    /// replies that arrived.
     async fn ask_all(&self, name: &PinName, offered: Option<&Commit>) -> Vec<Holding> {
         let others = self.members.as_ref().map(Peers::other_ids).unwrap_or_default();
         let asking = join_all(others.into_iter().map(|member| self.ask(member, name, offered)));
@@ -198,7 +200,7 @@ impl CommitPins {
         answers.into_iter().flatten().chain([self.answer(name, offered)]).collect()
     }
 
-    /// The time of day, without the jumps of the system's clock since the start.
+    /// The current time in Unix milliseconds, unaffected by system clock changes since startup.
     fn now_ms(&self) -> u64 {
         self.started_ms + u64::try_from(self.started.elapsed().as_millis()).unwrap_or_default()
     }

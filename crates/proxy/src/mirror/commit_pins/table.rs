@@ -9,8 +9,8 @@ use super::commit::Commit;
 
 /// How long a member uses a confirmed pin without asking the others.
 pub(super) const RENEWAL_MS: u64 = 30_000;
-/// How long a pin lasts without a renewal. A pin outlasts a pause of ten minutes, such as that of vLLM between a
-/// model's configuration and its weights.
+/// How long an unused branch stays pinned to its commit. This covers a ten-minute pause, such as vLLM makes between reading a model's
+/// configuration and its weights.
 pub(super) const LIFETIME_MS: u64 = 600_000 + RENEWAL_MS;
 const MAX_PINS: usize = 100_000;
 pub(super) const MAX_PINS_OF_ADDRESS: usize = 4096;
@@ -20,7 +20,7 @@ pub(super) const MAX_PINS_OF_ADDRESS: usize = 4096;
 pub struct PinName(Option<IpAddr>, [u8; 32]);
 
 impl PinName {
-    /// The name for a client's address, and the texts that identify its login and the branch.
+    /// Creates a pin ID from the client's address and the strings that identify its credentials and the branch.
     pub fn new(address: Option<IpAddr>, texts: &[&str]) -> Self {
         let mut hasher = Sha256::new();
         for text in texts {
@@ -35,14 +35,14 @@ impl PinName {
 pub(super) struct CommitPin {
     pub(super) commit: Commit,
     expires_ms: u64,
-    /// Until when this member need not ask the others.
+    /// Until this time, in Unix milliseconds, this member may use the pin without asking the other members.
     pub(super) confirmed_until_ms: u64,
     /// Until when a majority is known to hold the pin.
     pub(super) agreed_until_ms: u64,
 }
 
 impl CommitPin {
-    /// Whether a majority holds the pin until its next renewal.
+    /// Whether a majority of members is known to hold the pin for at least another `RENEWAL_MS`.
     pub(super) fn is_agreed(&self, now_ms: u64) -> bool {
         now_ms + RENEWAL_MS <= self.agreed_until_ms
     }
@@ -60,7 +60,7 @@ impl PinTable {
         self.pins.get_mut(name).filter(|pin| pin.expires_ms > now_ms)
     }
 
-    /// Makes or renews a pin, unless the name has one for another commit or there is no room. Returns whether it has.
+    /// Pins `name` to `commit`, or extends that pin's lifetime. Returns `false` if `name` is pinned to another commit or the table is full.
     pub(super) fn offer(&mut self, name: &PinName, commit: &Commit, now_ms: u64) -> bool {
         if now_ms >= self.next_sweep_ms {
             self.pins.retain(|_, pin| pin.expires_ms > now_ms);

@@ -9,35 +9,35 @@ use crate::mirror::pulls::Pull;
 use crate::mirror::served::ServedIndex;
 use crate::store::responses::now;
 
-/// How long a derived answer, which may depend on any stored response, is reused. `Age` counts in the same unit.
+/// How long a response is reused if its dependencies cannot be tracked individually. One second is also the resolution of `Age`.
 const DERIVED_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The inputs of a mirror's answer. The answer may be reused while none of them changes.
 #[derive(Debug, Clone)]
 pub(in crate::mirror) struct AnswerBasis {
-    /// The response whose fields the client gets. `None`: the answer is *derived*, which means that any stored response may count.
+    /// The stored response that supplies the headers. `None` if the answer is *derived*, meaning that it may depend on any stored response.
     pub(super) head: Option<FreshSource>,
     /// The response whose bytes the client gets, if it differs from `head`.
     pub(super) body: Option<FreshSource>,
     pub(super) watches: Vec<ChangeWatch>,
-    /// Set if the answer is an index, which has to stay noted as served.
+    /// Set if the response is a package index. Reusing the response must update the time when this index was last served.
     pub(super) index: Option<Weak<ServedIndex>>,
-    /// After this time the answer has to be made again.
+    /// The maximum time for which the response may be reused. `None` if only `head` and `body` limit it.
     pub(super) lifetime: Option<Duration>,
     pub(super) pull: Option<Pull>,
 }
 
-/// The name that has led to the body of a response.
+/// Response extension with the name entry (a bodiless response that points to a shared body) through which the body was found.
 #[derive(Debug, Clone)]
 struct NameSource(FreshSource);
 
-/// Marks a response for which no origin would be asked during this time.
+/// Response extension that allows a generated response to be reused for this long, because no origin would be contacted in that time.
 #[derive(Debug, Clone)]
 struct DerivedFor(Duration);
 
 impl AnswerBasis {
-    /// Attaches a basis to the final response of a visit, if its steps were fresh hits and nothing else has decided, or
-    /// if it is derived.
+    /// Attaches an [`AnswerBasis`] to the final response, which makes it reusable. Does nothing unless the response came only from fresh
+    /// cache hits or is marked with [`DerivedFor`].
     pub(in crate::mirror) fn settle(response: &mut ProxyResponse, pull: Option<Pull>) {
         let extensions = response.head.extensions_mut();
         let (head, body, lifetime) = match (extensions.remove::<FreshSource>(), extensions.remove())
@@ -52,12 +52,13 @@ impl AnswerBasis {
         extensions.insert(Self { head, body, watches: Vec::new(), index: None, lifetime, pull });
     }
 
-    /// Marks a response as derived, for a request that never goes to an origin.
+    /// Marks `response` as reusable for [`DERIVED_LIFETIME`]. Only for requests that never go to an origin.
     pub(in crate::mirror) fn derive(response: &mut ProxyResponse) {
         response.head.extensions_mut().insert(DerivedFor(DERIVED_LIFETIME));
     }
 
-    /// Marks a response as derived from `replaced`, whose place it takes. No origin is asked while that is a fresh hit.
+    /// Marks `response`, which is sent instead of `replaced`, as briefly reusable. Reuse ends no later than `replaced` becomes stale,
+    /// because the origin must then be asked.
     pub(in crate::mirror) fn derive_from(replaced: &ProxyResponse, response: &mut ProxyResponse) {
         if let Some(source) = replaced.head.extensions().get::<FreshSource>() {
             let lifetime = DERIVED_LIFETIME.min(source.time_to_live(now()));
@@ -65,7 +66,8 @@ impl AnswerBasis {
         }
     }
 
-    /// Notes that a name has led to a body.
+    /// Records that `body` was found through the cache entry `named`, so that reuse depends on both. If `named` was not a fresh hit, `body`
+    /// is not reusable.
     pub(in crate::mirror) fn join(named: &mut ProxyResponse, body: &mut ProxyResponse) {
         match named.head.extensions_mut().remove::<FreshSource>() {
             Some(name) => drop(body.head.extensions_mut().insert(NameSource(name))),
@@ -73,7 +75,7 @@ impl AnswerBasis {
         }
     }
 
-    /// Keeps a response from being reused, because it depends on an input that a basis cannot track.
+    /// Prevents reuse of `response`. Call this if the response depends on an input that [`AnswerBasis`] cannot track.
     pub(in crate::mirror) fn forget(response: &mut ProxyResponse) {
         let extensions = response.head.extensions_mut();
         extensions.remove::<FreshSource>();

@@ -60,12 +60,13 @@ thread_local! {
 pub struct MirrorHit {
     /// Whether the answer counts as a hit, and if not, why.
     pub result: CacheResult,
-    /// The step that has found the body, and whether it had the client's login. `None`: only the cache has the body, if there is one.
+    /// The kind of cache request that found the body, and whether that request had the client's credentials. `None` if there is no body
+    /// that could be fetched again from the origin.
     pub(super) step: Option<(MirrorStep, bool)>,
     pull: Option<Pull>,
 }
 
-/// The counters that every answer depends on, as they were before a visit.
+/// A snapshot of the node's change counters, taken before a request is handled. A later change invalidates the remembered response.
 pub(super) struct NodeCounters {
     soft_purges: u64,
     records: Option<ChangeWatch>,
@@ -85,14 +86,14 @@ struct HotAnswer {
     /// When the answer expires at the latest, in Unix milliseconds. The head in `source` may expire earlier.
     until_ms: u64,
     status: StatusCode,
-    /// The fields to send at any time in `valid_ms`.
+    /// The response headers. They include `Age`, so they are only correct during `valid_ms`.
     fields: HeaderMap,
     valid_ms: Range<u64>,
     hit: Arc<MirrorHit>,
 }
 
 enum AnswerSource {
-    /// The response whose fields the client gets, and whether another one has the body.
+    /// The headers come from the fresh stored response `head`. `is_name` is true if the body is stored in a separate entry.
     Fresh {
         head: FreshSource,
         is_name: bool,
@@ -103,13 +104,12 @@ enum AnswerSource {
 enum KnownBody {
     Stored(Known, Range<u64>),
     Made(Bytes),
-    /// A stored page, and its text with the links for a public address.
+    /// A stored page, and a copy whose links were rewritten to the client's public address.
     Rewritten(Known, Bytes),
 }
 
 impl MirrorService {
-    /// Answers a request without a body with this thread's remembered answer to an equal request. `None`: it needs
-    /// [`Self::get_for_client`].
+    /// Looks up a bodiless request in this thread's table of recent responses. On `None`, the caller must use [`Self::get_for_client`].
     pub(crate) fn find_hot(
         &self,
         routes: &ArcSwap<Routes>,
@@ -153,14 +153,14 @@ impl MirrorService {
         })
     }
 
-    /// Counts a hit of [`Self::find_hot`] as a pull, if it is one.
+    /// Updates the download statistics for a hit from [`Self::find_hot`], if the hit counts as a pull of an artifact.
     pub(crate) fn count_pull(&self, hit: &MirrorHit, address: Option<IpAddr>) {
         if let Some(pull) = &hit.pull {
             self.pulls.count(pull, address);
         }
     }
 
-    /// Reads the counters that every answer depends on. `None`: this member lacks changes of the ledger.
+    /// Reads the change counters that invalidate remembered responses. Returns `None` if this member's artifact records are not up to date.
     pub(super) fn node_counters(&self) -> Option<NodeCounters> {
         let records = match self.cache.record_source() {
             Some(source) => Some(source.watch_changes()?),
@@ -170,7 +170,7 @@ impl MirrorService {
         Some(NodeCounters { soft_purges, records, revision: self.settled_revision() })
     }
 
-    /// Remembers the answer to a client, if it has a basis.
+    /// Adds `answer` to this thread's table of recent responses, if an [`AnswerBasis`] marks it as reusable.
     pub(super) fn note_hot(
         &self,
         request: &ProxyRequest,

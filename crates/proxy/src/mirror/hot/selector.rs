@@ -1,4 +1,4 @@
-//! [`RequestSelector`]: all that a mirror reads of a request whose answer may be remembered.
+//! [`RequestSelector`]: the lookup key in a thread's table of recent mirror responses.
 use std::sync::Arc;
 
 use http::header::{ACCEPT, HOST, HeaderMap};
@@ -19,7 +19,7 @@ pub(super) struct RequestSelector<T> {
     public_url: Option<Arc<PublicUrl>>,
     target: T,
     accept: Option<T>,
-    /// A login at the service, or a token of the node.
+    /// The `Authorization` header: credentials for the mirrored service, or an access token for this node.
     authorization: Option<T>,
     if_none_match: Option<T>,
     if_modified_since: Option<T>,
@@ -30,8 +30,8 @@ pub(super) struct RequestSelector<T> {
 pub(super) type OwnedSelector = RequestSelector<Box<[u8]>>;
 
 impl<'a> RequestSelector<&'a [u8]> {
-    /// The selector of a request as it has arrived, with its client's public address as an extension. `None`: the
-    /// answer may depend on more.
+    /// Builds the selector for an incoming request, and takes the public address from its extensions. Returns `None` if the response may
+    /// depend on something outside the selector, such as `Range`.
     pub(super) fn of_parts(request: &'a Parts, is_https: bool) -> Option<Self> {
         let Parts { method, uri, headers, .. } = request;
         let mut selector = Self::new(method, uri, headers.get(HOST)?, headers, is_https)?;
@@ -39,7 +39,7 @@ impl<'a> RequestSelector<&'a [u8]> {
         Some(selector)
     }
 
-    /// As [`Self::of_parts`], after the server has taken out a token of the node.
+    /// Like [`Self::of_parts`], for a request from whose headers the server has already removed the node's access token.
     pub(super) fn of_request(request: &'a ProxyRequest) -> Option<Self> {
         let ProxyRequest { method, uri, original, headers, client, .. } = request;
         let selector = Self::new(method, uri, &original.host, headers, client.is_https)?;
@@ -110,7 +110,7 @@ impl<'a> RequestSelector<&'a [u8]> {
         url_hash(self.host, self.target)
     }
 
-    /// The selector's hash in a table, from its login and its [`Self::url_hash`]. Many logins may ask for one URL.
+    /// Combines the URL hash `of_url` with the credentials, so that different users of one URL do not collide in the table.
     pub(super) fn table_hash(&self, of_url: u64) -> u64 {
         self.authorization.map_or(of_url, |login| url_hash(&of_url.to_le_bytes(), login))
     }

@@ -1,7 +1,7 @@
-//! Finds out whether the service gives everybody what it has given a login.
+//! Finds out whether a resource that was fetched with credentials is public.
 //!
-//! No response to a login is ever stored for others. The node asks again without the login, and that response is stored as it would be
-//! for an anonymous client. Each path needs its own, because a gated model shows everybody its list and its README.
+//! An authenticated response is never stored for other users. The node repeats the request without credentials, and stores that response as
+//! for an anonymous client. Each path is checked separately, because even a gated model has a public file list and README.
 use futures_util::StreamExt as _;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, Method, StatusCode};
@@ -17,8 +17,8 @@ use crate::reason::served::Served;
 use crate::request::mirrored::{MirrorStep, parsed};
 
 impl Lesson {
-    /// Has the response stored for everybody, if it is public. The first request of a lifetime decides whether the other paths of the
-    /// repository are tried, so a private one costs one refusal.
+    /// Returns whether the resource is public, and if so caches it for anonymous clients. A refusal is remembered for the whole repository,
+    /// so a private repository costs one refused request per `ttl`.
     pub(super) async fn is_public(&self) -> bool {
         let lessons = &self.mirrors.lessons;
         let form = self.mirrored.located.resource.form;

@@ -3,33 +3,37 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of runs that are remembered.
+/// Maximum number of uptime periods that are remembered.
 const MAX_RUNS: usize = 512;
 /// Maximum number of members that are remembered one by one after they have left.
 const MAX_FORMER_MEMBERS: usize = 256;
-/// A clock that differs from the running time by more than this has been set.
+/// If the wall clock drifts from the monotonic clock by more than this, it is treated as having jumped.
 const STEP_MS: u64 = 2000;
-/// Longest time between the last record of a run and a start that continues it. An idle node writes only once an hour.
+/// Maximum gap between the last saved timestamp and a restart for the uptime to count as continuous. The gap must exceed an hour, because
+/// an idle node saves only hourly.
 const MAX_RESTART_MS: u64 = 2 * 3_600_000;
 
-/// When a node has counted pulls. All times are those of its clock, in milliseconds since 1970. The default covers nothing.
+/// The periods for which a node's pull statistics are complete. Times are Unix milliseconds on that node's clock. The default value has no
+/// periods.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PullCoverage {
     /// The start and end of each period in which the node ran with a steady clock, the oldest first.
     runs: VecDeque<(u64, u64)>,
-    /// Whether the first of `runs` began with a new node, through which nothing was pulled before.
+    /// Whether `runs` goes back to the node's very first start, so that no earlier pulls can be missing.
     pub(super) has_first_run: bool,
     /// The time of the latest pull that was dropped from the full table.
     forgotten_ms: Option<u64>,
-    /// The ID of each member seen so far, and when it left and took its counts along. `None` if it was present at the
-    /// last check.
+    /// Maps each known member's ID to the time when it left the cluster, which loses its pull counts. The time is `None` if the member was
+    /// present at the last check.
     members: BTreeMap<u64, Option<u64>>,
 }
 
 impl PullCoverage {
-    /// The earliest time that the clock has shown in the last `length_ms` of running time. So what has an earlier time is really that old,
-    /// even if the clock has jumped. `None`: pulls may be missing since then. `members` are those of the cluster now.
+    /// Returns a timestamp such that any earlier pull is at least `length_ms` old, even if the clock has jumped. This is the lowest clock
+    /// reading in the last `length_ms` of uptime.
+    ///
+    /// Returns `None` if pulls since then may be missing from the statistics. `members` holds the current cluster members' IDs.
     pub fn cutoff_ms(&self, length_ms: u64, members: &[u64]) -> Option<u64> {
         let cutoff_ms = self.earliest_within(length_ms)?;
         let former = self.members.iter().filter(|(id, _)| !members.contains(id));
@@ -51,7 +55,7 @@ impl PullCoverage {
         self.has_first_run.then(|| earliest_ms.saturating_sub(length_ms))
     }
 
-    /// Notes that the node has restarted. After a short break, its last run continues.
+    /// Records a restart at `time_ms`. Extends the last uptime period if the downtime was short, and otherwise starts a new period.
     pub(super) fn resume(&mut self, time_ms: u64) {
         let recent = time_ms.saturating_sub(MAX_RESTART_MS)..=time_ms;
         match self.runs.back_mut() {
@@ -68,7 +72,7 @@ impl PullCoverage {
         self.runs.push_back((time_ms, time_ms));
     }
 
-    /// Notes that the clock shows `time_ms` after a further `elapsed_ms` of running time.
+    /// Extends the current uptime period by `elapsed_ms`. Starts a new period if `time_ms` shows that the wall clock has jumped.
     pub(super) fn advance(&mut self, time_ms: u64, elapsed_ms: u64) {
         let Some((_, to_ms)) = self.runs.back_mut() else { return };
         *to_ms = to_ms.saturating_add(elapsed_ms);

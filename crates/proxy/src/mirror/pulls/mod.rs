@@ -25,14 +25,15 @@ use crate::request::ProxyRequest;
 
 /// Maximum number of clients that are remembered for a version.
 const MAX_CLIENTS: usize = 10;
-/// Longest name with its version, in bytes.
+/// Maximum combined length of a repository name and version, in bytes. Pulls with longer names are not counted.
 const MAX_NAME_BYTES: usize = 512;
 
 /// The pulls of one version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PullCount {
-    /// The number of downloads of one of a model's files, of an image's manifest, or of any file of a package.
+    /// The number of pulls. For a model, this counts downloads of one representative file. For an image it counts manifest downloads, and
+    /// for a package downloads of any file.
     pub count: u64,
     /// When a client last asked for a part of the version, in milliseconds since 1970.
     pub last_ms: Option<u64>,
@@ -42,7 +43,7 @@ pub struct PullCount {
     pub last_token: Option<String>,
     /// The latest clients, the newest first.
     pub clients: Vec<PullClient>,
-    /// A hash of the path of the model's file that is counted.
+    /// For a model, the path hash of the first downloaded file. Only that file increments `count`, because one pull fetches many files.
     marker: Option<u64>,
 }
 
@@ -60,7 +61,7 @@ pub struct PullClient {
 /// The kind of mirror, the repository and the version.
 type VersionKey = (Cow<'static, str>, String, String);
 
-/// What one response means for the pulls of a version.
+/// One response's contribution to the pull statistics of an artifact version.
 #[derive(Debug, Clone)]
 pub(super) struct Pull {
     version: VersionKey,
@@ -71,7 +72,7 @@ pub(super) struct Pull {
 }
 
 impl PullCount {
-    /// Adds the pulls through another member, or under another name.
+    /// Merges `other` into these statistics. Used to combine the counts from several members or repository names.
     pub fn add(&mut self, other: &Self) {
         let count = self.count.saturating_add(other.count);
         let mut clients = std::mem::take(&mut self.clients);

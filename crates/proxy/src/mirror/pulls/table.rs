@@ -1,8 +1,8 @@
-//! [`PullTable`]: the pulls through this node, and their file.
+//! [`PullTable`]: this node's pull statistics, and the file that persists them.
 //!
-//! The file has a line of JSON with all counts, and one with the coverage. Until it is replaced, a line is appended for the first pull of
-//! each version, for each client that lengthens its list, and while the file is short for the first pull in each second. So a kill loses
-//! counts, but not that a version is in use.
+//! The file has one JSON line with all counts, and one with the periods that they cover. Between full rewrites, a line is appended for a
+//! version's first pull and whenever its client list grows. While the file is short, a version's first pull in each second is appended too.
+//! So a crash may lose counts, but not the fact that a version is in use.
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -23,9 +23,9 @@ use crate::store::replace::replace_file;
 
 /// Maximum number of versions whose pulls are remembered.
 const MAX_VERSIONS: usize = 32 * 1024;
-/// After this many appended versions, a repeated pull waits until the file is replaced.
+/// Once this many entries have been appended to the statistics file, repeat pulls are saved only by the next full rewrite.
 const MAX_APPENDED: usize = 1024;
-/// How often a node without pulls writes that it has been counting.
+/// How often an idle node rewrites the statistics file, to record that it was running and saw no pulls.
 const IDLE_PERIOD: Duration = Duration::from_hours(1);
 
 type SavedCounts = Vec<(VersionKey, PullCount)>;
@@ -40,7 +40,7 @@ pub struct PullTable {
 #[derive(Debug)]
 struct TableState {
     versions: HashMap<Arc<VersionKey>, CountedVersion, DefaultHashBuilder>,
-    /// The versions that wait to be appended, each once.
+    /// The versions whose counts are queued for appending to the statistics file, without duplicates.
     news: Vec<Arc<VersionKey>>,
     /// The number of versions that were appended since the file was replaced.
     appended: usize,
@@ -57,7 +57,7 @@ struct CountedVersion {
     save_state: SaveState,
 }
 
-/// What the file says about the pulls of a version since it was replaced.
+/// Whether a version was pulled since the statistics file was last rewritten, and whether that pull has been appended yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum SaveState {
     #[default]
@@ -101,7 +101,7 @@ impl PullTable {
         }
     }
 
-    /// The repositories that a name selects, with each version and its pulls.
+    /// Returns `(repository, version, pulls)` for each pulled version of the repositories that match `name`.
     pub(crate) fn of(&self, name: &ArtifactName) -> Vec<(String, String, PullCount)> {
         let mut selected = Vec::new();
         let state = self.state.lock();
@@ -118,7 +118,8 @@ impl PullTable {
         self.state.lock().cover_now().clone()
     }
 
-    /// Notes who is in the cluster, because a member that leaves takes its counts along.
+    /// Records the current cluster members. When a member leaves, its pull counts are lost, so the statistics before that time are
+    /// incomplete.
     pub fn note_members(&self, members: &[u64]) {
         let mut state = self.state.lock();
         let is_changed = state.coverage.note_members(members, now_ms());
@@ -159,14 +160,14 @@ impl PullTable {
         Ok(())
     }
 
-    /// Whether the file is outdated. A call each minute also notices when the clock is set.
+    /// Whether the statistics file needs to be saved. Call this every minute, because it also detects jumps of the system clock.
     pub fn is_due(&self) -> bool {
         let mut state = self.state.lock();
         state.cover_now();
         state.is_changed || state.saved_at.is_none_or(|time| time.elapsed() >= IDLE_PERIOD)
     }
 
-    /// Replaces the file. Blocks.
+    /// Writes all statistics to the file at `path`, replacing its contents. Blocks.
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         let coverage = state.cover_now().clone();

@@ -27,7 +27,7 @@ pub enum TransferError {
         "the bundle has artifacts of the kind {1}, but the node has no such mirror named {0:?}; check --route, and make a bundle for each kind"
     )]
     NoRoute(String, &'static str),
-    /// The package of a second index would be offered by the main one.
+    /// The package comes from an additional index for which this node has no mirror. Importing it would publish it through the main index.
     #[error(
         "{0} comes from a further index at {1:?}, and the node has no mirror there; add that route, or choose another one with --route"
     )]
@@ -35,7 +35,7 @@ pub enum TransferError {
     /// Requests to this host do not reach the named route.
     #[error("requests to {1} do not reach the route {0:?}; name one of its hosts in --url")]
     OtherHost(String, String),
-    /// The second route would serve what is imported for the first.
+    /// The target route (first field) shares its cache entries with another route (second field), which would serve the imported files too.
     #[error(
         "the route {0:?} shares its stored responses with the route {1:?}, which would serve the import too; give {0:?} another origin or a credentials_file"
     )]
@@ -65,7 +65,7 @@ pub enum TransferError {
     /// A response cannot be exported.
     #[error("{0:?} is not stored or cannot be read; warm it, or export the rest with --partial")]
     Unreadable(String),
-    /// Another member has failed, with the status that stands for its error.
+    /// Another cluster member failed. Holds the member's name, the HTTP status and the error message.
     #[error("member {0}: {2}")]
     Member(String, StatusCode, String),
     /// The node is stopping, or the other side has left.
@@ -74,7 +74,7 @@ pub enum TransferError {
 }
 
 impl TransferError {
-    /// The status of the answer to the operator.
+    /// The HTTP status with which this error is reported to the user.
     pub fn status(&self) -> StatusCode {
         match self {
             Self::Bundle(_) => StatusCode::BAD_REQUEST,

@@ -39,7 +39,7 @@ impl BodyHasher {
         self.hashing.finish().await.map_err(|_| TransferError::Interrupted)
     }
 
-    /// Fails unless the file with this name has all of its digests.
+    /// Checks that the hashed body matches the expected length and all expected digests. `name` is only used in the error message.
     pub async fn verify(self, name: &str) -> Result<(), TransferError> {
         let is_right = self.finish().await?.iter().all(Hasher::matches);
         if is_right { Ok(()) } else { Err(BundleError::WrongDigest(format!("{name:?}")).into()) }

@@ -43,9 +43,9 @@ use crate::upstream::{FOREVER, OriginClient, RequestBody, no_body};
 
 /// The header in a member's `PUT` that carries a [`HolderCall`] for an import or an export.
 pub const BUNDLE_CALL: HeaderName = HeaderName::from_static("straightway-bundle");
-/// With this field, a member that does not know [`BUNDLE_CALL`] refuses the `PUT`, and does not send it to the origin.
+/// A header that makes a member without support for [`BUNDLE_CALL`] reject the `PUT` instead of forwarding it to the origin.
 const OWN_COMMAND: (&str, &str) = ("straightway-command", "own");
-/// Maximum number of keys of one URL that are looked at. Slices have such keys too.
+/// Maximum number of cache keys to scan when searching for any stored variant of a URL. Slice keys count towards the limit.
 const MAX_FORMS: usize = 65_536;
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
@@ -61,37 +61,38 @@ pub enum HolderCall {
         /// The digests that the body must have, as `ALGORITHM:HEX`.
         digests: Vec<String>,
     },
-    /// Store one slice of a striped body, or without `index` the head that makes this member's slices readable.
+    /// Store one slice of a body that is spread across members. If `index` is `None`, store the response head instead, which makes this
+    /// member's slices readable.
     StoreStriped {
         /// The header fields of the response.
         fields: Vec<(String, String)>,
         /// The length of the whole body in bytes.
         len: u64,
-        /// The number in the keys of the slices, and the length of a slice in bytes.
+        /// The body's ID, which is part of each slice key, and the slice length in bytes.
         slices: (u64, u64),
         /// The index of the slice to store. `None` stores the head.
         index: Option<u64>,
     },
     /// Check whether the whole response is stored.
     Check {
-        /// The file that the response must be. `None`: any successful response will do.
+        /// The digest and length that the response must have. If `None`, any 200 response matches.
         file: Option<WantedFile>,
         /// Whether the check counts as a use, which delays the response's eviction.
         is_use: bool,
     },
     /// Read the response's body.
     Read,
-    /// Read a response for the request's URL, whichever login has fetched it: this file, or else a document after
-    /// `skip` others.
+    /// Read any stored response for the request's URL, regardless of the credentials that fetched it. Selects the response that matches
+    /// `file`, or skips the first `skip` responses if `file` is `None`.
     ReadAny {
         /// The file to read. `None` for a document.
         file: Option<WantedFile>,
         /// The number of documents that were read already.
         skip: usize,
     },
-    /// Check whether a keep covers the response. Only a member of the previous release asks that.
+    /// Check whether the response is kept (protected from eviction). Only members running the previous release send this call.
     IsKept,
-    /// Look whether the cache has room for these bytes beside the kept ones, and for the longest file among them.
+    /// Check that the cache has room for `bytes` in addition to its kept files, and that it accepts a file of `longest` bytes.
     Room {
         /// The total length of all files in bytes.
         bytes: u64,
@@ -112,7 +113,7 @@ pub struct WantedFile {
     pub seen_at: Option<String>,
 }
 
-/// The length of a body, and its bytes. They end early if they cannot be read.
+/// A body's length and byte stream. The stream ends early on a read error.
 pub type FoundBody = (u64, TransferStream<'static>);
 
 /// Stores and reads the responses of one import or export, on the members that hold them.
@@ -121,8 +122,8 @@ pub struct ResponseHolders {
     pub(super) mirrors: Arc<MirrorService>,
     /// Chooses the members for imported files. `None`: all responses go to their owners.
     pub placement: Option<Box<dyn ImportPlacement>>,
-    /// A separate client for calls to members. Connections live on the event loop that has opened them, and this is no
-    /// network thread.
+    /// A separate HTTP client for calls to other members. Connections are tied to the event loop that opened them, and transfers do not run
+    /// on the network threads.
     client: std::sync::OnceLock<OriginClient>,
 }
 
@@ -131,7 +132,7 @@ impl ResponseHolders {
         Self { mirrors: mirrors.clone(), placement: None, client: std::sync::OnceLock::new() }
     }
 
-    /// The member that gets these bytes of a body. The owner goes first, because requests ask it first.
+    /// Chooses the member that stores this byte range of an imported body. Prefers the key's owner, because requests go to the owner first.
     pub(super) fn holder_of(&self, request: &ProxyRequest, bytes: Range<u64>) -> Holder {
         let owner = self.owner_of(request);
         let placed = self.placed(request, bytes).unwrap_or_default();
@@ -409,7 +410,7 @@ async fn run(
     Ok(opened.await.map(|bytes| (body.len, until_error(bytes).boxed())))
 }
 
-/// Whether this member has all of a body, or the members have all slices of a striped one.
+/// Whether the whole body is stored: on this member or, for a striped body, across the cluster.
 async fn is_complete(
     mirrors: &MirrorService,
     request: &ProxyRequest,
@@ -423,7 +424,8 @@ async fn is_complete(
     }
 }
 
-/// A striped body that was found for the URL of `request`, and the request by which the members find their slices of it.
+/// If the body of `entry` is striped (spread across members), returns a request for reading its slices from the members, and the body's
+/// layout.
 fn striped(
     mirrors: &MirrorService,
     request: &ProxyRequest,
@@ -573,7 +575,7 @@ fn check_room(
     Err(TransferError::NoRoom(why))
 }
 
-/// All bytes of a body. `None`: it has more than `limit`, or cannot be read.
+/// Reads a whole body into memory. Returns `None` if the body is missing, unreadable, or longer than `limit` bytes.
 pub async fn collect(found: Option<FoundBody>, limit: u64) -> Option<Vec<u8>> {
     let (len, mut body) = found.filter(|(len, _)| *len <= limit)?;
     let mut all = Vec::new();

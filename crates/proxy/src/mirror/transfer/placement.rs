@@ -11,8 +11,10 @@ pub enum Holder {
     Member(u64),
 }
 
-/// Knows which members have room for each file. Their owners, which are chosen by the key alone, may be too small or too full.
+/// Chooses the cluster members that store each imported file, based on free space. A file's default owner is chosen by its key alone, and
+/// may be too small or too full.
 pub trait ImportPlacement: Debug + Send + Sync {
-    /// The members that answer and are to hold all of these bytes under a stem. `None`: the stem is left to its owner.
+    /// Returns the reachable members that should store the whole range `bytes` of the file with the key prefix `stem`. `None` means that
+    /// the key's default owner stores the file.
     fn holders(&self, stem: &str, bytes: Range<u64>) -> Option<Vec<Holder>>;
 }

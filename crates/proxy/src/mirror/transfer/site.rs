@@ -1,4 +1,4 @@
-//! [`MirrorSite`]: the mirror that an import or an export deals with, and the requests that stand for its responses.
+//! [`MirrorSite`]: selects the mirror for an import or export, and builds the cache requests for its files.
 use std::sync::Arc;
 
 use http::header::{ACCEPT_RANGES, ETAG};
@@ -14,14 +14,14 @@ use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorRequest, MirrorSt
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{HostPattern, MirrorRouting, Route, Routes, spelling};
 
-/// The operator who imports or exports.
+/// The host, route and credentials of the user who runs an import or export.
 #[derive(Debug, Clone, Default)]
 pub struct BundleOperator {
     /// The host by which the operator reaches the data listener. It chooses among routes with a `host`.
     pub host: String,
-    /// The name of a route, which is then the only one that is used.
+    /// The name of the only route to use. If `None`, the route is chosen by the artifact's kind.
     pub route: Option<String>,
-    /// The operator's `Authorization`, which other members want for private paths.
+    /// The user's `Authorization` header. Other members require it for private paths.
     pub token: Option<HeaderValue>,
 }
 
@@ -34,10 +34,10 @@ pub struct MirrorSite {
     client: ProxyRequest,
 }
 
-/// Which of the responses for a path is meant.
+/// Selects one of the cache entries that a mirror may have for a path.
 #[derive(Debug, Clone)]
 pub enum ResponseForm {
-    /// The name: a head that gives all clients access to a file.
+    /// The public name entry (a bodiless response that points to a shared body), which gives all clients access to the file.
     Name,
     /// Any response that has a body, whichever login has fetched it.
     Any,
@@ -46,14 +46,17 @@ pub enum ResponseForm {
 }
 
 impl ResponseForm {
-    /// The bytes of a file.
+    /// Selects the body with the digest and size of `file`.
     pub fn of(file: &RecordedFile) -> Self {
         Self::Bytes(file.digest.clone(), file.size)
     }
 }
 
 impl MirrorSite {
-    /// The mirror that the operator names, or else one of a kind that the operator's requests would reach: that at `path`, or the first.
+    /// Finds the mirror for an import or export.
+    ///
+    /// Uses `operator.route` if it is set. Otherwise considers the mirrors of `kind` that serve `operator.host`, and picks the mirror at
+    /// `path`, or else the first.
     pub(crate) fn find(
         (mirrors, routes): (&Arc<MirrorService>, &Arc<Routes>),
         operator: &BundleOperator,
@@ -102,7 +105,7 @@ impl MirrorSite {
         self.client.client_url().0
     }
 
-    /// The digest that the path of a request from [`Self::request`] promises.
+    /// Returns the digest in the path of `request`, if the path is digest-addressed. `request` must come from [`Self::request`].
     pub fn digest_in(request: &ProxyRequest) -> Option<Digest> {
         request.mirrored.as_ref()?.located.resource.digest.clone()
     }
@@ -112,12 +115,12 @@ impl MirrorSite {
         request.placement()
     }
 
-    /// The prefix of the keys of the service that a request is for.
+    /// Returns the cache key prefix of the mirrored service that `request` targets.
     pub fn root_of(request: &ProxyRequest) -> Option<String> {
         Some(request.mirrored.as_ref()?.located.root.clone())
     }
 
-    /// Fails if another route would serve the response to one of this mirror's requests.
+    /// Checks that no other route shares the cache entry for `request`. Such a route would expose the imported file to its own clients.
     pub fn require_own(&self, request: &ProxyRequest) -> Result<(), TransferError> {
         let located = request.mirrored.as_ref().map(|mirrored| &mirrored.located);
         // The keys for other servers name their route.
@@ -129,12 +132,13 @@ impl MirrorSite {
         })
     }
 
-    /// The request for a response at a path below the mirror's.
+    /// Builds the cache request for `path`, which is relative to the mirror's route.
     pub fn request(&self, path: &str, form: &ResponseForm) -> Result<ProxyRequest, TransferError> {
         self.try_request(path, form, "").ok_or_else(|| TransferError::NotServed(path.to_owned()))
     }
 
-    /// The requests of a client without a login for each form of a page. `link` shows by which name that client reaches the node.
+    /// Builds an anonymous cache request for each `Accept` variant of the page at `path`. If `link` is given, the requests use its scheme
+    /// and host as the node's address.
     pub fn anonymous_requests(&self, path: &str, link: Option<&str>) -> Vec<ProxyRequest> {
         let linked = link.and_then(|link| self.reached_by(link));
         let site = linked.as_ref().unwrap_or(self);
@@ -212,7 +216,7 @@ fn takes(routes: &Routes, route: &Arc<Route>, host: &str, path: &str) -> bool {
     matches!(routes.choose(host, path), Ok(Some(chosen)) if Arc::ptr_eq(chosen, route))
 }
 
-/// The fields by which a mirror knows a file.
+/// Builds the headers that a mirror stores with a file: its `ETag`, digest, length and `Accept-Ranges`.
 pub fn file_fields(digest: &Digest, len: u64) -> HeaderMap {
     let mut fields = HeaderMap::from_iter([
         (ACCEPT_RANGES, HeaderValue::from_static("bytes")),

@@ -14,9 +14,11 @@ use super::placement::Holder;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
 
-/// A file is striped if it would take more than a cache's size divided by this, or if no member is to hold all of it.
+/// An imported file larger than `cache capacity / CACHE_PART` is striped (spread across members). So is a file that is not assigned to any
+/// single member in full.
 const CACHE_PART: u64 = 4;
-/// Maximum number of slices by which the shares of the members are estimated. A bundle may state any length.
+/// Maximum number of slices sampled to estimate how much of a file each member would store. This bounds the work, because a bundle may
+/// claim any file length.
 const MAX_SAMPLES: u64 = 4096;
 
 /// The share of one or more imported files that one member would store.
@@ -24,12 +26,12 @@ const MAX_SAMPLES: u64 = 4096;
 pub struct FileShare {
     /// The bytes of the member's slices and whole files.
     pub bytes: u64,
-    /// The length that has to be within the member's limit on objects.
+    /// The length to check against the member's maximum object size. 0 if no check is needed.
     pub object_len: u64,
 }
 
 impl ResponseHolders {
-    /// Where [`Self::store`] would put a file.
+    /// Estimates how much of a file of `len` bytes [`Self::store`] would put on each member.
     pub fn shares(&self, request: &ProxyRequest, len: u64) -> BTreeMap<Holder, FileShare> {
         let head_holder = self.head_holder(request, len);
         if !self.is_striped(request, len) {
@@ -74,8 +76,8 @@ impl ResponseHolders {
             && (len > bodies.store.largest_possible() / CACHE_PART || is_spread())
     }
 
-    /// Stores a file in slices across the members. The heads go last, so no client finds a slice before the whole body
-    /// has passed its digests.
+    /// Stores a file in slices across the members. The response heads are stored last, so that clients cannot read any slice before the
+    /// digests of the whole body are verified.
     pub(super) async fn store_striped(
         &self,
         request: &ProxyRequest,

@@ -1,5 +1,7 @@
-//! A document whose links name the node is stored once for each host. `warm` cannot know the hosts that clients will use, so it also has
-//! the service's own text stored. In an outage, that is rewritten for each client.
+//! Serves warmed documents under any host name.
+//!
+//! A document with absolute links to the node is stored once per host. `warm` cannot know which hosts clients will use, so it also stores
+//! the service's original text. During an outage, that text is rewritten for each client.
 use std::sync::Arc;
 
 use http::header::{CONTENT_LENGTH, ETAG, LAST_MODIFIED};
@@ -15,7 +17,7 @@ use crate::request::{FOR_ANY_HOST, ProxyRequest, WARMING};
 use crate::route::LocatedResource;
 
 impl MirrorVisit<'_> {
-    /// Whether `warm` asks for the unchanged text.
+    /// Whether this is a `warm` request to store the document without rewriting its links.
     pub(super) fn warms_for_any_host(&self) -> bool {
         matches!(self.mirrored.located.resource.form, Form::Document(Some(_)))
             && self.client.headers.get(WARMING).is_some_and(|value| value == FOR_ANY_HOST)
@@ -33,7 +35,7 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// The stored text with the links for this client.
+    /// Returns the cached original document, with its links rewritten for this client.
     pub(super) async fn stored_for_any_host(&self) -> Option<ProxyResponse> {
         let stored = self.reader().known(&self.unchanged_path()?, MirrorStep::Whole).await?;
         Some(self.rewritten(stored))
@@ -67,7 +69,8 @@ impl MirrorVisit<'_> {
     }
 }
 
-/// The step for the unchanged text of a document, in the short form that serves every installation. `None`: it has no such form.
+/// Builds the cache request for a document without link rewriting, in the abbreviated format that suffices for installs. Returns `None` if
+/// the document has no such format or no absolute links to the node.
 pub(super) fn unchanged(request: &ProxyRequest, mirrored: &MirrorRequest) -> Option<MirrorRequest> {
     let preset = request.preset()?;
     let located = &*mirrored.located;

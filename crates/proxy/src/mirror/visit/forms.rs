@@ -1,4 +1,4 @@
-//! A document that its service has in several forms, of which `Accept` or the path chooses one. Another one answers if the chosen one cannot.
+//! Falls back to another format of a document when the requested format is unavailable. `Accept` or the path selects the format.
 use std::sync::Arc;
 
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG, LAST_MODIFIED};
@@ -18,12 +18,13 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::route::LocatedResource;
 
-/// The extension of a response in another form than the client has chosen, with the `Accept` of that form.
+/// Response extension that marks a document served in a different format than the client requested. Holds the `Accept` value of the served
+/// format.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::mirror) struct OtherForm(pub(in crate::mirror) &'static str);
 
 impl MirrorVisit<'_> {
-    /// The stored response in the other form, for an outage.
+    /// Returns the cached document in its alternative `Accept` format, as a fallback during an outage.
     pub(super) async fn stored_in_other_form(&self) -> Option<ProxyResponse> {
         let other = in_other_form(self.client, &self.mirrored)?;
         let path = NodePath { located: other.located.clone(), ..self.node_path() };
@@ -39,7 +40,7 @@ impl MirrorVisit<'_> {
         None
     }
 
-    /// The response in the other form, for a service that lacks the chosen one.
+    /// Requests the document in its alternative `Accept` format, after the service has rejected the requested format.
     pub(super) async fn run_in_other_form(&self) -> Option<ProxyResponse> {
         let mirrored = in_other_form(self.client, &self.mirrored)?;
         let other = MirrorVisit { mirrored, source: self.source.clone(), ..*self };
@@ -48,7 +49,8 @@ impl MirrorVisit<'_> {
         self.if_readable(response, &other.mirrored)
     }
 
-    /// A 404, if a path that the client may turn to is stored for it. It would give up after a 5xx.
+    /// Returns a 404 if the client has a fallback path for this document and that path is cached. Clients try the fallback after a 404, but
+    /// give up after a 5xx.
     pub(super) async fn refer_to_alternative(&self) -> Option<ProxyResponse> {
         let preset = self.client.preset()?;
         let LocatedResource { place, target, .. } = &*self.mirrored.located;
@@ -68,7 +70,8 @@ impl MirrorVisit<'_> {
         None
     }
 
-    /// Whether a path is stored for this client. A file that was fetched with a login is stored behind a name.
+    /// Whether `path` is cached for this client, either as a whole response or as a name entry (a bodiless response that points to a shared
+    /// body).
     async fn is_stored(&self, path: &str) -> bool {
         let reader = self.reader();
         let Some(path) = reader.locate(path) else { return false };
@@ -102,7 +105,8 @@ impl MirrorVisit<'_> {
 }
 
 impl MirrorService {
-    /// Removes the other forms of a refused step, which would restore the access in the next outage.
+    /// Invalidates a document's other cached formats after the service has refused `request`. Otherwise they would restore the client's
+    /// access during the next outage.
     pub(in crate::mirror) async fn forget_other_form(&self, request: &ProxyRequest) {
         let Some(mirrored) = request.mirrored.as_deref() else { return };
         for other in

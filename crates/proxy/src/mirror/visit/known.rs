@@ -1,7 +1,8 @@
-//! Answers a client from the stored responses for other URLs, while the service fails.
+//! Answers a client from the cached responses for other URLs during an outage.
 //!
-//! Only responses that the client could have asked for itself are read. A list never opens a body, because a gated model shows its list
-//! to all clients. That takes a name, for the same file in any revision.
+//! Only responses that the client could have requested itself are read. A file list never grants access to a body, because a gated model
+//! shows its list to all clients. Access requires a name entry (a bodiless response that points to a shared body) for the same file, in any
+//! revision.
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -19,15 +20,17 @@ use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{BodyName, MirrorStep, parsed};
 
-/// Maximum number of revisions in which a file is looked for, and most names that are tried as a proof of access.
+/// Maximum number of revisions to search for a file. Also limits how many cached files are checked to prove that a client may read a
+/// repository.
 const MAX_TRIES: usize = 32;
 
-/// The extension of a response that is made from a list.
+/// Response extension that marks a response generated from a stored file list or artifact record.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::mirror) struct FromList;
 
 impl MirrorVisit<'_> {
-    /// Answers from stored lists and from the names of other revisions. `None`: the node does not know the answer.
+    /// Answers the request from stored file lists, or from the same file in another revision. Returns `None` if the cache has too little
+    /// information.
     pub(super) async fn known(&self) -> Option<ProxyResponse> {
         let hub = self.hub_request();
         match self.mirrored.located.resource.form {
@@ -38,7 +41,8 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// As [`Self::known`], in the recorded commit that the revision stands for. `last` has the fields of the service's last answer.
+    /// Like [`Self::known`], but resolves the revision from the artifact records. `last` holds the headers of the service's last response.
+    /// Returns `None` if that response is already from the resolved commit.
     pub(super) async fn recorded_model(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let hub = self.hub_request()?;
         let reader = self.reader();
@@ -58,7 +62,7 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// The document in another form, or as it was warmed.
+    /// Returns the cached document in another `Accept` format, or else the host-independent copy that `warm` stored.
     pub(super) async fn stored_elsewhere(&self) -> Option<ProxyResponse> {
         match Box::pin(self.stored_in_other_form()).await {
             None => Box::pin(self.stored_for_any_host()).await,
@@ -66,8 +70,8 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// The file in the commit that its branch has moved to since the stale response with these fields. Otherwise the client would mix
-    /// the files of two commits.
+    /// Returns the file from the branch's newer commit, if the branch has moved since the response with the headers `stale` was cached.
+    /// Serving the stale response would mix files from two commits.
     pub(super) async fn newer_than(&self, stale: &HeaderMap) -> Option<ProxyResponse> {
         let hub = self.hub_request()?;
         let former = HubRequest::commit_of(stale)?;
@@ -114,7 +118,7 @@ impl MirrorVisit<'_> {
         NodePath { at, located }
     }
 
-    /// A reader's request whose response goes to the client.
+    /// Builds a cache request through `reader`, using the client's method, because the response is sent to the client.
     pub(super) fn for_client(
         &self,
         reader: OwnReader<'_>,
@@ -127,7 +131,7 @@ impl MirrorVisit<'_> {
         request
     }
 
-    /// Parses the request as one to a hub, for the commit that an earlier `HEAD` has bound the download to, if any.
+    /// Parses the request as a model hub request. If an earlier `HEAD` has tied the download to a commit, uses that commit.
     pub(super) fn hub_request(&self) -> Option<HubRequest> {
         let preset = self.client.preset()?;
         let place = &self.mirrored.located.place;
@@ -164,7 +168,8 @@ impl MirrorVisit<'_> {
         self.stored_body(named?, &paths).await
     }
 
-    /// The name of a file in a commit, or in another revision that has the same bytes. The error is what the list says about the file.
+    /// Finds a file's name entry (a bodiless response that points to a shared body) in the commit of `pinned`, or in another revision with
+    /// identical content. On failure, the error holds the response derived from the commit's file list, if that list is available.
     async fn name_in_commit(
         &self,
         pinned: &HubRequest,
@@ -194,8 +199,8 @@ impl MirrorVisit<'_> {
         Err(Some(listed))
     }
 
-    /// Answers from the commit's list for a file without a stored name: with a 404, or with the head for a `HEAD` if
-    /// the client may read another file of the repository.
+    /// Answers from the commit's file list for a file that is not cached for this client. Returns a 404 if the file is not listed. Answers
+    /// a `HEAD` only if the client may read another file in the repository.
     async fn without_name(
         &self,
         pinned: &HubRequest,
@@ -219,7 +224,7 @@ impl MirrorVisit<'_> {
         None
     }
 
-    /// `REVISION/FILE` of the names that this node has for the client in a repository.
+    /// Lists the repository's files that have local cache entries readable by this client, as `REVISION/FILE`.
     async fn stored_files(&self, hub: &HubRequest) -> Vec<String> {
         const ANY: &str = "revision/file";
         let reader = self.reader();
@@ -237,8 +242,8 @@ impl MirrorVisit<'_> {
         reader.keys(prefix).await.iter().filter_map(file).collect()
     }
 
-    /// The paths of a file in its commit, and then in other revisions. The default branch is always tried, because its names may lie on
-    /// other members.
+    /// Returns the paths to try for a file: first in `commit`, then in other revisions. Always includes the default branch, because its
+    /// cache entries may be on other members.
     fn in_revisions(
         &self,
         hub: &HubRequest,
@@ -257,8 +262,8 @@ impl MirrorVisit<'_> {
             .collect()
     }
 
-    /// The stored body that a name identifies. A body without a SHA-256 is stored under the path that fetched it, so
-    /// each of `paths` is tried.
+    /// Finds the cached body that the headers of `named` identify, and combines both into one response. A body without a SHA-256 is stored
+    /// under the path that fetched it, so each of `paths` is tried.
     pub(super) async fn stored_body(
         &self,
         named: ProxyResponse,
@@ -295,7 +300,7 @@ impl MirrorVisit<'_> {
     }
 }
 
-/// The client's response for an answer of the list.
+/// Converts `answer`, which was generated from a file list or artifact record, into a client response marked as stale.
 pub(in crate::mirror) fn from_list(
     request: &ProxyRequest,
     answer: Response<impl Into<Bytes>>,

@@ -1,5 +1,7 @@
-//! A plain file lies under its URL if a client without a login has fetched it, and behind a name if one with a login has. Each kind of
-//! client uses the body of the other kind, so that a public file is downloaded once.
+//! Shares a public file's body between anonymous and authenticated clients, so that it is downloaded only once.
+//!
+//! An anonymous fetch stores the file under its URL. An authenticated fetch stores it behind a name entry (a bodiless response that points
+//! to a shared body). Each kind of client also looks for the other kind's copy.
 use std::sync::Arc;
 
 use http::header::{CONTENT_LENGTH, ETAG};
@@ -14,7 +16,8 @@ use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorRequest, MirrorSt
 use crate::route::LocatedResource;
 
 impl MirrorVisit<'_> {
-    /// The name for everybody, if its body is here. Only the service's answer to a request without a login makes that name.
+    /// Returns the file's public name entry (a bodiless response that points to a shared body), if that body is cached. Only the service's
+    /// response to an anonymous request creates a public entry.
     pub(super) async fn public_name(&self) -> Option<ProxyResponse> {
         let stored = self.reader().stored(&self.node_path(), MirrorStep::Name).await?;
         // A name that only answered a `HEAD` was not compared with the index.
@@ -34,7 +37,8 @@ impl MirrorVisit<'_> {
         self.has_body(&confirmed.head).await.then_some(confirmed)
     }
 
-    /// Whether any version lies under the URL. It has to be renewed then, because the node reads it as the index that clients have got.
+    /// Whether any version of the file is cached directly under its URL. Such a copy must be refreshed rather than bypassed, because the
+    /// node treats it as the index version that clients have received.
     async fn has_whole(&self) -> bool {
         let located =
             Arc::new(LocatedResource { listing: None, ..(*self.mirrored.located).clone() });
@@ -44,7 +48,7 @@ impl MirrorVisit<'_> {
         reader.stored_for(request).await.is_some()
     }
 
-    /// Whether the body of a name is stored or arriving.
+    /// Whether the body that the headers of `named` identify is cached or being downloaded.
     async fn has_body(&self, named: &Response<()>) -> bool {
         let is_found = named.status() == StatusCode::OK;
         let Some(name) = BodyName::of(named.headers()).filter(|_| is_found) else {
@@ -61,7 +65,7 @@ impl MirrorVisit<'_> {
         body.is_some_and(|body| opens(named, &body.head) && may_be_equal(len, length(&body)))
     }
 
-    /// The file that is stored for everybody, if it has the bytes that this request for a body asks for.
+    /// Returns the anonymously cached copy of the file, if its digest or `ETag` matches the body that `request` asks for.
     pub(super) async fn public_body(
         &self,
         request: &ProxyRequest,

@@ -34,7 +34,7 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, set};
 use crate::route::{LocatedResource, MirrorRouting};
 
-/// Longest page that is read into memory. The records take the place of a longer one.
+/// Maximum length of a package page that is read into memory. A longer page is replaced by one generated from the artifact records.
 const MAX_PAGE_BYTES: usize = 64 << 20;
 
 type Page = Box<dyn PackagePage>;
@@ -47,7 +47,8 @@ struct AddedRecords {
 }
 
 impl MirrorVisit<'_> {
-    /// Builds a package's page without the service. `None` if the service's last page will do, or nothing is known.
+    /// Builds a package's index page from cached data and artifact records. Returns `None` if the service's last page needs no changes, or
+    /// if the package is unknown.
     pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
         let client = self.client;
         let located = &self.mirrored.located;
@@ -60,7 +61,8 @@ impl MirrorVisit<'_> {
         Some(self.respond_with(made??))
     }
 
-    /// Adds the kept files to the page that the service has sent with these fields. `None` if none is added.
+    /// Adds kept (eviction-protected) files that are missing from the service's package page. `fields` holds that page's headers. Returns
+    /// `None` if nothing was added.
     pub(super) async fn with_kept_versions(&self, fields: &HeaderMap) -> Option<ProxyResponse> {
         let reader = self.reader();
         let path = self.node_path();
@@ -98,7 +100,8 @@ impl MirrorVisit<'_> {
         Some(response)
     }
 
-    /// Whether [`Self::with_kept_versions`] has found each kept file on the page with these fields.
+    /// Whether the package page with the headers `fields` already lists every kept file, according to an earlier call of
+    /// [`Self::with_kept_versions`].
     pub(super) async fn lists_kept_files(&self, fields: &HeaderMap) -> bool {
         let reader = self.reader();
         let path = self.node_path();
@@ -150,7 +153,8 @@ impl MirrorVisit<'_> {
         false
     }
 
-    /// The service's last page for this client, in any form.
+    /// Reads the cached package page for this client, in any format. `former_links` selects a copy that was stored under one of the route's
+    /// former paths.
     async fn last_page(&self, former_links: Option<u8>) -> Option<Vec<u8>> {
         let mut get = self.client.derived(Method::GET, HeaderMap::new());
         get.client.takes_mapped = false;
@@ -168,7 +172,7 @@ impl MirrorVisit<'_> {
         bytes_of(stored, MAX_PAGE_BYTES).await.ok()
     }
 
-    /// The document with relative links in which versions without records have stored their imports of an npm package.
+    /// Reads the npm package document, with relative links, that older releases stored on import before artifact records existed.
     async fn imported_document(&self) -> Option<Vec<u8>> {
         let reader = self.reader().anonymous();
         let located = &self.mirrored.located;
@@ -180,7 +184,7 @@ impl MirrorVisit<'_> {
         bytes_of(stored, MAX_PAGE_BYTES).await.ok()
     }
 
-    /// Adds the files that are stored for this client.
+    /// Adds the files of the records in `added` to `page`, if they are cached and this client may read them.
     async fn add_records(
         &self,
         page: &mut Page,
@@ -220,7 +224,7 @@ impl MirrorVisit<'_> {
         AddedRecords { is_changed, has_each_file: left_out.is_empty() }
     }
 
-    /// Leaves out the files of the mirror that are not stored. Returns whether there were any.
+    /// Removes links to uncached mirror files from `page`. Returns whether any link was removed.
     async fn drop_absent(&self, page: &mut Page, records: &RecordReader<'_>) -> bool {
         let mut links = Vec::new();
         page.retain(&mut |link| {
@@ -270,7 +274,7 @@ impl MirrorVisit<'_> {
         stored
     }
 
-    /// How the links to the mirror's files begin.
+    /// The URL prefix of links to this mirror's files.
     fn link_base(&self) -> String {
         let names_node = self.mirrored.located.resource.rewrite().is_some_and(Rewrite::names_node);
         let node = if names_node { self.client.node_url() } else { String::new() };
@@ -305,7 +309,7 @@ impl MirrorVisit<'_> {
     }
 }
 
-/// Identifies the service's page with these fields, together with the records that it is compared with.
+/// Returns a key that changes whenever the service's page (identified by its headers, `fields`) or the artifact records change.
 fn page_version<'a>(
     records: &'a RecordReader<'_>,
     request: &ProxyRequest,

@@ -1,4 +1,5 @@
-//! Requests that a mirror passes on. Those that clients send before a download have substitutes: `whoami`, `ping`, `auth-check` and `raw/`.
+//! Requests that a mirror forwards without caching. Clients send `whoami`, `ping`, `auth-check` and `raw/` before a download, so these have
+//! local fallbacks for outages.
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::route::MirrorRouting;
 
-/// The user name shown for a token that only the service could check. The answer grants nothing.
+/// The user name in a `whoami` response when the service is unavailable to check the token. The response grants no access.
 const UNVERIFIED: &str = "(unverified)";
 const NO_LOGIN: &str = "the request has no token; log in first";
 
@@ -36,7 +37,7 @@ pub(super) struct PassedVisit<'a> {
 }
 
 impl PassedVisit<'_> {
-    /// The client's response.
+    /// Forwards the request, or answers it locally if it has a fallback and the service fails.
     pub(super) async fn answer(&self) -> Answer {
         let path = as_client(self.client, "").path;
         let token_name = self.client.client.token_name.as_deref();
@@ -71,7 +72,8 @@ impl PassedVisit<'_> {
         Ok(finish(self.client, self.preset, passed))
     }
 
-    /// As [`Self::pass`], but tries the substitute if the service is unreachable or silent, or if its response is useless.
+    /// Like [`Self::pass`], but falls back to `substitute` if the service is unreachable or times out, or if `is_useless` returns true for
+    /// its response.
     async fn pass_or(
         &self,
         substitute: BoxFuture<'_, Option<ProxyResponse>>,
@@ -88,8 +90,8 @@ impl PassedVisit<'_> {
         }
     }
 
-    /// Answers the hub's `auth-check` from the records. `None`: no recorded version is open to this client, and only
-    /// the hub knows whether it would refuse.
+    /// Answers the hub's `auth-check` from the artifact records. Returns `None` if this client may not read any recorded version, because
+    /// only the hub can then decide.
     async fn auth_check(&self, request: &HubRequest) -> Option<ProxyResponse> {
         let mut credentials = self.preset.credentials(&as_client(self.client, ""));
         if let Some(credentials) = &mut credentials {
@@ -108,7 +110,7 @@ impl PassedVisit<'_> {
         reader.redirect_of_alias(request).await
     }
 
-    /// Makes the answer for `raw/` from the one that this client gets for the file.
+    /// Builds the response to a hub `raw/` request from the response for the matching `resolve/` path, `file`.
     async fn raw(&self, file: &str) -> Option<ProxyResponse> {
         let mut unconditional = self.client.headers.clone();
         for name in BY_TAG.into_iter().chain(BY_DATE) {
@@ -133,8 +135,8 @@ impl PassedVisit<'_> {
         }
     }
 
-    /// Requests a file through the mirror, as this client. `None`: the node knows neither the file nor that it is
-    /// absent.
+    /// Requests a file through the mirror as this client. Returns `None` if the node can neither serve the file nor tell that it does not
+    /// exist.
     async fn file(&self, path: &str, method: Method, fields: HeaderMap) -> Option<ProxyResponse> {
         let route = self.client.route.clone();
         let uri = format!("{}{path}", route.settings.path).parse().ok()?;
@@ -181,7 +183,7 @@ impl PassedVisit<'_> {
     }
 }
 
-/// Whether a response has a file, leads to it, or says that its repository lacks it.
+/// Whether `response` is conclusive: it serves the file, redirects, or states that the repository has no such file.
 fn is_about_file(response: &ProxyResponse) -> bool {
     let status = response.head.status();
     is_found(response)

@@ -16,8 +16,8 @@ use crate::request::mirrored::{BodyName, DIGEST, MirrorStep, parsed};
 const MAX_LIST_BYTES: usize = 4 << 20;
 
 impl MirrorVisit<'_> {
-    /// Answers a request about an image from its records. `last` has the fields of the registry's last answer. `None`
-    /// if the records add nothing to it.
+    /// Answers a tag, tag list or referrers request from the image's artifact records. `last` holds the headers of the registry's last
+    /// response. Returns `None` if the records add nothing to that response.
     pub(super) async fn recorded_image(
         &self,
         records: &RecordReader<'_>,
@@ -65,8 +65,8 @@ impl MirrorVisit<'_> {
         Some(tags).filter(|tags| !tags.is_empty())
     }
 
-    /// The list of a manifest's referrers, from records and stored lists. It is never a 404 for a stored manifest,
-    /// because a client that has once got a list takes that for an error.
+    /// Builds a manifest's OCI referrers list from artifact records and cached lists. A cached manifest always gets a list, even an empty
+    /// one, because clients that have seen the referrers API work treat a 404 as an error.
     async fn stored_referrers(
         &self,
         records: &RecordReader<'_>,
@@ -92,7 +92,7 @@ impl MirrorVisit<'_> {
         Some(referrer_list(&lists.map(Option::unwrap_or_default), recorded, query))
     }
 
-    /// The registry's answer to the same request without its query.
+    /// Reads the cached registry response for the requested path without its query.
     async fn last_list(&self) -> Option<Vec<u8>> {
         let reader = self.reader();
         let path = &self.mirrored.located.place.path;

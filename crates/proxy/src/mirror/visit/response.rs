@@ -1,4 +1,4 @@
-//! Makes a client's response from those of the steps.
+//! Assembles a client's response from the results of a mirror's cache requests.
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, LINK};
 use http::{Method, Response};
@@ -15,15 +15,17 @@ use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{DIGEST, FORMER, IMPORTED, LENGTH, VERIFIED, WITNESS, name_opens};
 
-/// The fields of a client's response that come from the body, and not from the name.
+/// The response headers that are taken from the shared body's cache entry. The other headers come from the per-URL entry that points to the
+/// body.
 const OF_BODY: [&str; 3] = ["content-encoding", "content-length", "content-range"];
 
-/// Whether a name proves the right to the bytes in this response.
+/// Whether `named`, a name entry (a bodiless response that points to a shared body), grants access to `body`. Always true if `body` is not
+/// a 2xx response.
 pub(super) fn opens(named: &Response<()>, body: &Response<()>) -> bool {
     name_opens(named.headers(), body.headers()) || !body.status().is_success()
 }
 
-/// The body's status and bytes with the name's fields.
+/// Combines the headers of `named` with the status and content of `body` into one response.
 pub(super) fn joined(mut named: ProxyResponse, mut body: ProxyResponse) -> ProxyResponse {
     AnswerBasis::join(&mut named, &mut body);
     let status = body.head.status();
@@ -82,7 +84,7 @@ pub(super) fn own_answer(
     finish(request, preset, response)
 }
 
-/// The last changes to a response for a client.
+/// Prepares a response for the client: removes internal headers, makes `Link` URLs absolute, and applies the preset's final changes.
 pub(super) fn finish(
     request: &ProxyRequest,
     preset: &dyn Preset,

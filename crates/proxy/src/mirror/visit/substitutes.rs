@@ -1,4 +1,5 @@
-//! What a client gets in place of the answer to its own request. [`SUBSTITUTES`] is the one list of that, also for `explain`.
+//! Fallback responses for when the service fails or its response is unusable. [`SUBSTITUTES`] lists all fallbacks, and `explain` uses the
+//! same list.
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,13 +25,13 @@ use crate::reason::Reason;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::upstream::{OriginError, StatusClass};
 
-/// How long a silent service is awaited before substitutes are tried. It exceeds [`SILENT_ORIGIN_TIMEOUT`], so that a
-/// stored response for the URL itself goes first.
+/// How long to wait for an unresponsive service before trying fallbacks. Longer than [`SILENT_ORIGIN_TIMEOUT`], so that a stale response
+/// for the requested URL takes priority.
 pub(in crate::mirror) const KNOWN_AFTER: Duration =
     SILENT_ORIGIN_TIMEOUT.saturating_add(Duration::from_millis(500));
 
-/// The substitutes in the order in which they are tried. If none has an answer, the client gets the result of its own
-/// request, which may be a stale response.
+/// The fallbacks, in the order in which they are tried. If all fail, the client gets the original result of its request, which may be a
+/// stale response.
 const SUBSTITUTES: [Substitute; 8] = [
     Substitute::Record,
     Substitute::OtherRevision,
@@ -46,40 +47,41 @@ const SUBSTITUTES: [Substitute; 8] = [
 enum Substitute {
     /// An answer made from the recorded and stored artifacts.
     Record,
-    /// The same file under another name, or what the list of its commit says.
+    /// The same file from another revision, or a response generated from the commit's file list.
     OtherRevision,
     /// The same document for another `Accept`, or for another host.
     OtherForm,
-    /// The response for a client without a login. dockerd, for one, sends its login for Docker Hub to every mirror.
+    /// The response that an anonymous client would get. Needed because some clients, such as dockerd, send their Docker Hub credentials to
+    /// every mirror.
     Public,
-    /// A 404 that sends the client on to a stored form of an index at another path.
+    /// A 404 that makes the client try another path, where the index is cached in a different format.
     Alternative,
-    /// The redirect from another name of a recorded model.
+    /// A redirect from a recorded model's alias to its real name.
     Alias,
-    /// The 404 for a file of a model without an owner, which the client has taken for `OWNER/NAME`.
+    /// A 404 for a path such as `gpt2/config.json`, which the client has mistaken for an `OWNER/NAME` repository.
     NoRepository,
-    /// The 404 of an offline node, for documents that clients probe for. They would give up after a 504.
+    /// A 404 from an offline node for an optional document. Clients continue after a 404, but would give up after a 504.
     Absent,
 }
 
-/// Why the answer to a client's own request may need a substitute.
+/// The reason why a request may need a fallback response.
 enum Shortfall {
-    /// The service fails, is silent or is not asked, and has left no answer.
+    /// The service is failing or unresponsive, or the node is offline, and no cached response exists.
     Outage,
-    /// The service fails or is not asked, and its last answer is served, with this status and these fields.
+    /// The service is failing or the node is offline, but a cached response exists. Holds its status and headers.
     Stale(StatusCode, HeaderMap),
-    /// The service has removed or closed kept content with this status.
+    /// The service has removed or restricted content that the node keeps. Holds the service's status.
     Withdrawn(StatusCode),
-    /// The service lacks the form that the client accepts.
+    /// The service does not offer the format in the client's `Accept` header (406).
     NotAcceptable,
     /// The service refuses the client.
     Refused,
-    /// The service has sent a page with these fields, which may lack kept versions.
+    /// The service returned a package page, which may omit versions that the node keeps. Holds the page's headers.
     Answered(HeaderMap),
 }
 
 impl MirrorVisit<'_> {
-    /// Answers the client, with a substitute if the service's answer falls short.
+    /// Answers the client's request, using a fallback if the service fails or its response is unusable.
     pub(super) async fn answer(&self) -> Answer {
         let mut running = pin!(self.run());
         // A hit needs neither a timer nor the state of the other cases.
@@ -95,7 +97,8 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// Whether even a fresh answer of the service may be the wrong one.
+    /// Whether even a fresh response may need adjusting. True for a mutable resource if the node is offline, or if kept versions may have
+    /// to be added to an index page.
     fn may_differ_from_service(&self) -> bool {
         let has_records =
             || self.mirrors.cache.record_source().is_some_and(|source| source.has_records());
@@ -142,7 +145,7 @@ impl MirrorVisit<'_> {
         answer
     }
 
-    /// The reasons for which an answer may need a substitute, the most likely first.
+    /// Returns the reasons why `answer` may need a fallback, most likely first. Empty if it can be sent as it is.
     fn shortfalls(&self, answer: &Answer) -> Vec<Shortfall> {
         let Ok(response) = answer else {
             return vec![if is_refusal(answer) { Shortfall::Refused } else { Shortfall::Outage }];
@@ -179,7 +182,7 @@ impl MirrorVisit<'_> {
         is_withdrawn.then_some(Shortfall::Withdrawn(status)).into_iter().chain(plain).collect()
     }
 
-    /// The first substitute that has an answer.
+    /// Tries the fallbacks in order, and returns the first response.
     fn substitute<'b>(&'b self, shortfall: &'b Shortfall) -> BoxFuture<'b, Option<ProxyResponse>> {
         Box::pin(async move {
             match shortfall {
@@ -202,7 +205,7 @@ impl MirrorVisit<'_> {
         })
     }
 
-    /// The future that tries one substitute. `None` if that substitute does not apply to this shortfall.
+    /// Returns a future that tries the fallback `substitute`, or `None` if that fallback does not apply to the failure `shortfall`.
     fn attempt<'b>(
         &'b self,
         substitute: Substitute,
@@ -239,8 +242,8 @@ impl MirrorVisit<'_> {
         })
     }
 
-    /// Answers from the records of artifacts. `last` has the fields of the service's last answer, unless that is an
-    /// error. `None` if the records have no answer, or the same one.
+    /// Answers the request from the artifact records. `last` holds the headers of the service's last non-error response. Returns `None` if
+    /// the records give no response, or the same response.
     async fn recorded(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let located = &self.mirrored.located;
         let records = RecordReader::of(self.reader(), &located.place).await?;
@@ -271,8 +274,8 @@ impl MirrorVisit<'_> {
         everybody.answer().await.ok().filter(is_for_everybody)
     }
 
-    /// A 404 for a document that clients probe for. Outside `--offline`, such a 404 would send the client on to its
-    /// next index.
+    /// Returns a 404 for a package page or image signature that is certainly not cached. Use it for package pages only with `--offline`,
+    /// because a 404 makes the client try its next index.
     async fn absent(&self, why: &str) -> Option<ProxyResponse> {
         let located = &self.mirrored.located;
         let preset = self.client.preset()?;
@@ -298,8 +301,8 @@ impl MirrorVisit<'_> {
             .then(|| own_answer(self.client, preset, answer, Reason::OwnAnswer))
     }
 
-    /// A 404 for a signature that a recorded image does not have. The registry's 404 for the signature of a kept image
-    /// has no replicas, so in a cluster the record stands for it.
+    /// Returns a 404 for a signature tag that the image's record does not list. Only used in a cluster, where a kept image's record is
+    /// replicated but the registry's cached 404 is not.
     async fn unsigned(&self) -> Option<ProxyResponse> {
         self.mirrors.origins.members.as_ref()?;
         let records = RecordReader::of(self.reader(), &self.mirrored.located.place).await?;
@@ -314,7 +317,8 @@ impl MirrorVisit<'_> {
         self.absent("the registry fails, and the stored image has no such signature").await
     }
 
-    /// Whether the URL is kept, or the commit of a hub that it is about. The cache lets a kept response stand in only for its own key.
+    /// Whether the requested URL, or the hub commit that it belongs to, is kept (protected from eviction). The commit is checked here
+    /// because the cache's own fallback only covers the exact key.
     async fn is_kept(&self) -> bool {
         match self.hub_request() {
             _ if self.mirrors.store.is_kept_anywhere(&self.mirrored.located.target.key) => true,
@@ -323,7 +327,8 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// Whether a substitute may take the place of a withdrawal with this status, which is then logged.
+    /// Whether the fallback `response` may be served although the service has withdrawn the content with `status`. Logs the withdrawal if
+    /// content is served.
     fn outlasts_withdrawal(&self, response: &ProxyResponse, status: StatusCode) -> bool {
         if response.head.status().as_u16() >= 400 {
             return HubRequest::is_absent(response.head.status(), response.head.headers());
@@ -337,8 +342,8 @@ impl MirrorVisit<'_> {
         is_open
     }
 
-    /// Removes the name of a public file that the service has refused, so that the next outage does not bring the file
-    /// back.
+    /// Removes the public cache entry that points to a file's shared body, after the service has refused the file. Otherwise the file would
+    /// be served again during the next outage.
     async fn forget_name(&self) {
         let is_beside = self.mirrored.located.resource.form == Form::File
             && self.mirrored.credentials.is_none();
@@ -351,8 +356,7 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// Continues the request in the background. Otherwise no response of a service that is always slow would ever be
-    /// stored.
+    /// Continues the request in the background, so that responses from a consistently slow service still get cached.
     fn go_on_without_client(&self) {
         let cache = self.mirrors.cache.clone();
         let request = self.request(self.first_steps().0, None);
@@ -361,8 +365,10 @@ impl MirrorVisit<'_> {
     }
 }
 
-/// Whether a response without credentials also holds for a client that has some. A 404 may hide a private package, and the client would
-/// go on to a public one of that name. A response that must not be stored may be a login page.
+/// Whether an anonymous response may also be served to a client with credentials.
+///
+/// An ordinary 404 may not, because it can hide a private package, and the client would then install a public package of the same name. A
+/// `no-store` response may not either, because it can be a login page.
 pub(super) fn is_for_everybody(response: &ProxyResponse) -> bool {
     let status = response.head.status();
     let fields = response.head.headers();

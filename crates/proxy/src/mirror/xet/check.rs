@@ -33,20 +33,22 @@ use crate::origin::peers::Peers;
 use crate::store::ledger_files::WRITE_TIMEOUT;
 use crate::upstream::OriginError;
 
-/// The number of terms (Xet's ranges of a file) that are read before a client asks for them. More would leave the page
-/// cache before that client reads them.
+/// How many terms (Xet's byte ranges of a file) the verifier reads ahead of the clients. With more, the data would leave the page cache
+/// before a client reads it.
 const TERMS_AHEAD: u64 = 2;
-/// How long the reading waits for a client to go on. Afterwards it has to begin again.
+/// How long file verification waits for a client to request more data. After this timeout, verification must restart from the first byte.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
-/// After this time without a new checksum, a member asks whether another one still reads.
+/// If no new checksum arrives within this time, a member tries to take over verifying the file from another member.
 const READER_PATIENCE: Duration = Duration::from_secs(1);
-/// Maximum number of calls of one member in an exchange. The longest file has 33 pages.
+/// Maximum number of calls to one member while synchronizing a file's checksums. The checksums of the largest file need 33 messages.
 const MAX_CALLS: usize = 40;
-/// How long a member looks for a ledger while others do not answer, as happens just after a start, and its pause between attempts.
+/// How long a member retries looking up a download's checksums on other members, which may not respond right after a start. `SEARCH_PAUSE`
+/// is the delay between attempts.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 const SEARCH_PAUSE: Duration = Duration::from_millis(200);
 
-/// The checksums of one version of a file. Once they are right, they serve all later downloads without a second read.
+/// Verifies one version of a file for Xet downloads, and holds a checksum for each term (a byte range of the file). Once verified, the
+/// checksums serve all later downloads without rereading the file.
 #[derive(Debug)]
 pub(super) struct FileCheck {
     /// Identifies the version of the file, in the same way on all members.
@@ -56,10 +58,10 @@ pub(super) struct FileCheck {
     state: watch::Sender<CheckState>,
 }
 
-/// Why a download gets no further list of terms.
+/// Why a Xet download cannot continue: the checksums of the ranges already sent are unavailable.
 pub(super) enum MissingLedger {
     Lost,
-    /// A member that does not answer may have the ledger.
+    /// The checksums may be on a member that is not responding.
     Unreachable,
 }
 
@@ -68,19 +70,19 @@ struct CheckState {
     ledger: TermLedger,
     file: SaveState,
     loss: LedgerLoss,
-    /// The round for which a [`ReadingTask`] runs.
+    /// The verification attempt (`TermLedger::round`) for which a [`ReadingTask`] is running, if any.
     task: Option<u64>,
 }
 
-/// Gets the checksums of one round: it reads the file, unless another member does.
+/// The background task for one verification attempt. It reads the file and computes the checksums, unless another member is doing so.
 struct ReadingTask {
     check: Arc<FileCheck>,
     round: u64,
 }
 
 impl FileCheck {
-    /// Creates a check, and restores its saved ledger if there is one. `lost_ms`: when the node may last have lost a
-    /// ledger of the file.
+    /// Creates the verifier for a file, and restores its saved checksums, if any. `lost_ms` is the latest time at which this node may have
+    /// lost checksums for the file.
     pub(super) fn new(
         name: String,
         layout: TermLayout,
@@ -98,8 +100,10 @@ impl FileCheck {
         Self { name, layout, bodies, state: watch::Sender::new(state) }
     }
 
-    /// The ledger's number, for the URLs of new terms. `None`: the file has just been found wrong, or its ledger cannot
-    /// be saved. `starter` is a token that asks for the first byte.
+    /// Returns the ID of the ledger (the file's list of range checksums), to be embedded in new download URLs. `starter` is the token of a
+    /// download that starts at the first byte.
+    ///
+    /// Returns `None` if the file has just failed verification, or if the ledger cannot be saved.
     pub(super) async fn number(self: &Arc<Self>, starter: Option<TokenId>) -> Option<u64> {
         self.exchange().await;
         let new = getrandom::u64().ok()?;
@@ -116,12 +120,12 @@ impl FileCheck {
         self.has(number).then_some(number)
     }
 
-    /// Whether the downloads with this number may go on.
+    /// Whether `number` is a valid ID of the ledger (the file's list of range checksums). Downloads with any other ID must fail.
     pub(super) fn has(&self, number: u64) -> bool {
         self.state.borrow().ledger.numbers.contains(&number)
     }
 
-    /// As [`Self::has`], with the knowledge of the other members. `None`: one that does not answer may have the number.
+    /// Like [`Self::has`], but also asks the other members. Returns `None` if the result is unknown because a member does not respond.
     pub(super) async fn find(self: &Arc<Self>, number: u64) -> Option<bool> {
         let began = Instant::now();
         while !self.has(number) && !self.exchange().await && !self.has(number) {
@@ -137,8 +141,8 @@ impl FileCheck {
         self.state.borrow().ledger.round
     }
 
-    /// The round in which a token gets a list that does not begin at the first byte. A refusal waits, because the first
-    /// list may be under way.
+    /// Checks that `token` may continue a download in mid-file, and returns the number of the current verification attempt. Retries until
+    /// `SEARCH_TIMEOUT` before failing, because the token's request for the start of the file may still be in flight.
     pub(super) async fn round_for(self: &Arc<Self>, token: TokenId) -> Result<u64, MissingLedger> {
         let began = Instant::now();
         loop {
@@ -162,8 +166,10 @@ impl FileCheck {
         }
     }
 
-    /// Has the file read up to this term. `whole` is awaited if this member has to do that. `was_wrong` tells whether the body has broken
-    /// off because of its digest.
+    /// Requests verification of the file up to the byte range with the index `term`.
+    ///
+    /// `whole` opens the whole file, and is awaited only if this member does the reading. `was_wrong` decides whether a read error was a
+    /// digest mismatch.
     pub(super) async fn want(
         self: &Arc<Self>,
         number: u64,
@@ -190,8 +196,8 @@ impl FileCheck {
         self.exchange().await;
     }
 
-    /// Waits for the checksum that a term must have before its last bytes are sent. The timeouts of the origin limit
-    /// the wait. `None`: the reading has failed.
+    /// Waits for the checksum that a term (a byte range of the file) must match before its last bytes are sent. The origin timeouts bound
+    /// the wait. Returns `None` if verification has failed.
     pub(super) async fn sum(self: &Arc<Self>, number: u64, term: u64) -> Option<u64> {
         let is_decided = |CheckState { ledger, task, .. }: &CheckState| {
             term < ledger.known()
@@ -206,20 +212,20 @@ impl FileCheck {
         sum.filter(|_| self.has(number))
     }
 
-    /// Makes the reader continue to the file's end, because a term differs from its checksum. The checksum may be the
-    /// wrong one, and would then stop all downloads before the digest is checked.
+    /// Makes verification continue to the end of the file, after a byte range did not match its checksum. The checksum itself may be wrong,
+    /// and would otherwise fail every download before the file's digest is ever checked.
     pub(super) fn doubt(&self) {
         self.state.send_modify(|state| state.ledger.wanted = self.layout.count() - 1);
     }
 
-    /// Merges the page of another member, and returns the one for that member.
+    /// Merges the checksums that another member has sent, and returns this member's reply.
     pub(super) fn answer(self: &Arc<Self>, page: &LedgerPage) -> LedgerPage {
         self.state.send_modify(|state| state.ledger.merge(page));
         self.follow_ledger();
         self.state.borrow().ledger.page(Some(page))
     }
 
-    /// Merges the ledger with those of the other members. Returns whether all have answered.
+    /// Synchronizes the file's checksums with all other members. Returns whether every member responded.
     async fn exchange(self: &Arc<Self>) -> bool {
         self.state.send_modify(|state| state.loss.observe(&mut state.ledger, now_ms()));
         let lacks_member = self.bodies.origins.members.as_ref().is_some_and(Peers::lacks_member);
@@ -234,8 +240,7 @@ impl FileCheck {
         is_complete
     }
 
-    /// Exchanges pages of the ledger with one member until both agree. Returns its last page, or `None` if the exchange
-    /// fails.
+    /// Exchanges checksums with `member` until both sides agree. Returns the member's last message, or `None` if the exchange fails.
     async fn exchange_with(&self, member: u64) -> Option<LedgerPage> {
         let members = self.bodies.origins.members.as_ref()?;
         let mut last = None;
@@ -257,7 +262,7 @@ impl FileCheck {
         self.bodies.origins.members.as_ref().map(Peers::other_ids).unwrap_or_default()
     }
 
-    /// Saves the checksums of the first `terms` terms, as [`SaveState::step`] directs. Waits for at most two writes,
+    /// Ensures that the checksums of the first `terms` byte ranges are saved, as [`SaveState::step`] directs. Waits for at most two writes,
     /// which all callers share.
     async fn save(self: &Arc<Self>, number: u64, terms: u64) {
         let mut states = self.state.subscribe();
@@ -289,7 +294,8 @@ impl FileCheck {
         }
     }
 
-    /// Begins a write unless one is running. It is a task, so that a client which leaves cannot let two writes overtake each other.
+    /// Starts writing the checksums to disk, unless a write is running. The write is a separate task, so that a client disconnect cannot
+    /// reorder two writes.
     fn write(self: &Arc<Self>) {
         let Some(files) = self.bodies.store.xet_ledgers.clone() else { return };
         let members = self.other_members();
@@ -319,7 +325,7 @@ impl FileCheck {
     }
 }
 
-/// The name of a ledger's file. It is a hash, because the name of a check may come from another member.
+/// Returns the file name for a file's saved checksums. `name` is hashed because it may come from another member.
 fn saved_name(name: &str, layout: TermLayout) -> String {
     hash([0; 16], &[name.as_bytes(), &layout.file_bytes().to_le_bytes()])
 }
@@ -339,7 +345,8 @@ impl ReadingTask {
         }
     }
 
-    /// Waits until a checksum is wanted and no other member reads. `false`: there is no need to read.
+    /// Waits until a client needs a new checksum and no other member is reading the file. Returns `false` if this member does not need to
+    /// read it.
     async fn wait_for_turn(&self) -> bool {
         let mut patience = Duration::ZERO;
         while self.wait(IDLE_TIMEOUT, |ledger| ledger.known() <= ledger.wanted).await {
@@ -352,7 +359,7 @@ impl ReadingTask {
         false
     }
 
-    /// Tries to become the member that reads the file, and returns whether it has.
+    /// Tries to become the one member that reads and verifies the file. Returns `true` on success.
     async fn claim(&self) -> bool {
         let claim = ReaderClaim::Candidate(getrandom::u64().unwrap_or_default());
         self.change(|ledger| ledger.claim = claim);
@@ -392,7 +399,7 @@ impl ReadingTask {
         Ok(())
     }
 
-    /// Waits for a condition. `false`: the time has passed, or the task is over.
+    /// Waits until `holds` returns true. Returns `false` if `limit` elapses first, or if this verification attempt has ended.
     async fn wait(&self, limit: Duration, holds: impl Fn(&TermLedger) -> bool) -> bool {
         let mut states = self.check.state.subscribe();
         let waiting = states.wait_for(|state| self.is_over(&state.ledger) || holds(&state.ledger));
@@ -403,7 +410,8 @@ impl ReadingTask {
         ledger.round != self.round || ledger.known() >= self.check.layout.count()
     }
 
-    /// Changes the ledger. Does nothing in a later round, which has a task of its own.
+    /// Applies `change` to the ledger (the file's list of range checksums). Does nothing if a newer verification attempt has replaced this
+    /// task's attempt.
     fn change(&self, change: impl FnOnce(&mut TermLedger)) {
         self.check.state.send_modify(|state| {
             if state.ledger.round == self.round {
@@ -422,7 +430,7 @@ impl Drop for ReadingTask {
     }
 }
 
-/// At most `limit` of the next bytes of a body, which must have some. `unread` keeps the rest of its last piece.
+/// Reads up to `limit` bytes from `body`, and fails if the body has ended. `unread` buffers the rest of the last chunk between calls.
 pub(super) async fn take(
     body: &mut Delivery,
     unread: &mut Bytes,

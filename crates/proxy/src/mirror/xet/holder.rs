@@ -1,4 +1,4 @@
-//! [`TicketHolder`]: makes the plain requests of the mirror that stand behind a request of Xet.
+//! [`TicketHolder`]: translates Xet requests into ordinary mirror requests.
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -20,9 +20,9 @@ use crate::request::mirrored::COMPARED;
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::upstream::{OriginError, advice_in};
 
-/// Pages of a list that are searched for a hash.
+/// Maximum number of file list pages to search for a Xet hash.
 const MAX_PAGES: usize = 1000;
-/// The fields of a refusal that tell the client why.
+/// The headers of the hub's error response that are passed on to the client.
 const OF_REFUSAL: [&str; 3] = ["www-authenticate", "x-error-code", "x-error-message"];
 
 /// Why a Xet request fails.
@@ -48,14 +48,14 @@ impl From<ProxyError> for XetRefusal {
     }
 }
 
-/// Makes requests to the mirror with the login from a client's Xet ticket.
+/// Makes mirror requests with the credentials embedded in a client's Xet token.
 pub(super) struct TicketHolder<'a> {
     pub(super) mirrors: &'a Arc<MirrorService>,
     pub(super) request: &'a ProxyRequest,
     pub(super) login: TicketLogin,
 }
 
-/// Bytes of a file.
+/// A stream of a file's bytes, with its start offset.
 pub(super) struct FilePart {
     pub(super) body: Delivery,
     /// The offset of the body's first byte, which may lie before the range that was asked for.
@@ -64,14 +64,15 @@ pub(super) struct FilePart {
 }
 
 impl TicketHolder<'_> {
-    /// The file at a target below the mirror's, if the client may read it.
+    /// Fetches the metadata of the file at `target`, relative to the mirror's route. Fails if the client may not read the file.
     pub(super) async fn describe(&self, target: &str) -> Result<XetFile, XetRefusal> {
         let response = self.ask(Method::HEAD, target, HeaderMap::new()).await?;
         let path = target.split('?').next().unwrap_or(target);
         XetFile::of(path, response.head.headers()).ok_or(XetRefusal::UNKNOWN_FILE)
     }
 
-    /// The large file of a revision that has this hash, or the first one of its first page.
+    /// Finds the large file with the Xet hash `hash` in `revision`. If `hash` is `None`, returns the first large file on the first page of
+    /// the file list.
     pub(super) async fn find(
         &self,
         revision: &XetRevision,
@@ -96,7 +97,8 @@ impl TicketHolder<'_> {
         Err(XetRefusal::UNKNOWN_FILE)
     }
 
-    /// Begins to read the version with this tag. Without a range, the body ends with an error unless it has its digest.
+    /// Starts reading the file version whose `ETag` is `tag`. If `range` is `None`, the body is verified and ends with an error on a digest
+    /// mismatch.
     pub(super) async fn read(
         &self,
         target: &str,

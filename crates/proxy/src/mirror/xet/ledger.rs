@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::tokens::CoveredTokens;
 
-/// Checksums in one page, so that its JSON fits into a call between members.
+/// Maximum number of checksums per [`LedgerPage`], so that its JSON fits into one call between members.
 const PAGE_SUMS: usize = 2048;
-/// Maximum number of IDs (*numbers*) of one ledger. A ledger has several numbers only if members have begun it at the
-/// same time.
+/// Maximum number of IDs for one ledger (the file's list of range checksums). A ledger has several IDs only if several members created it
+/// concurrently.
 const MAX_NUMBERS: usize = 64;
 
 #[derive(Debug, Default)]
@@ -23,21 +23,22 @@ pub(super) struct TermLedger {
     pub(super) round: u64,
     pub(super) numbers: BTreeSet<u64>,
     pub(super) tokens: CoveredTokens,
-    /// The numbers and tokens of the saved ledger that this one was restored from.
+    /// The ledger IDs restored from disk. They stay inactive until the other members confirm them, as do `dormant_tokens`.
     dormant: BTreeSet<u64>,
     dormant_tokens: CoveredTokens,
     /// The IDs of the other members when the restored ledger was saved.
     former_members: Vec<u64>,
-    /// The checksums of the terms. Each is mixed with the entry before it, so one equal entry shows that all earlier
-    /// ones are equal.
+    /// One checksum per term (a byte range of the file). Each is mixed with the previous entry, so if two chains agree on one entry, they
+    /// agree on all earlier entries.
     chain: Vec<u64>,
-    /// The highest term that a client has asked for.
+    /// The index of the highest term (a byte range of the file) that a client has requested.
     pub(super) wanted: u64,
-    /// This member's claim to read the file. It is given up for a higher one of another member.
+    /// This member's bid to be the one that reads and verifies the file. It is withdrawn when another member has a higher bid.
     pub(super) claim: ReaderClaim,
 }
 
-/// Decides which member reads the whole file. Two readers would only waste work.
+/// A member's bid in the election of the one member that reads and verifies a file. The highest bid wins. Two readers would be harmless,
+/// but wasteful.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum ReaderClaim {
     #[default]
@@ -47,17 +48,17 @@ pub(super) enum ReaderClaim {
     Reading,
 }
 
-/// A ledger with a part of its chain, for another member.
+/// A message for synchronizing a [`TermLedger`] between members. It carries the ledger's state and one batch of its checksums.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct LedgerPage {
     round: u64,
     numbers: BTreeSet<u64>,
-    /// The numbers that the sender restored from its saved ledger. Earlier versions send none.
+    /// The ledger IDs that the sender restored from disk. Earlier releases omit this field.
     #[serde(default)]
     dormant: BTreeSet<u64>,
     #[serde(default)]
     tokens: CoveredTokens,
-    /// The length of the whole chain.
+    /// The total number of checksums that the sender has.
     known: usize,
     from: usize,
     chain: Vec<u64>,
@@ -65,20 +66,20 @@ pub(super) struct LedgerPage {
     claim: ReaderClaim,
 }
 
-/// The part of a ledger that outlasts a restart.
+/// The on-disk form of a [`TermLedger`], which lets downloads continue after a restart.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct SavedLedger {
     pub(super) round: u64,
     pub(super) numbers: BTreeSet<u64>,
     #[serde(default)]
     pub(super) tokens: CoveredTokens,
-    /// The other members that answered.
+    /// The IDs of the other members that were reachable when this state was saved.
     pub(super) members: Vec<u64>,
     chain: Vec<u64>,
 }
 
 impl SavedLedger {
-    /// Whether the saved ledger has the number, and the checksums of the first `terms` terms.
+    /// Whether the saved state includes the ledger ID `number` and at least `terms` checksums.
     pub(super) fn covers(&self, number: u64, terms: u64) -> bool {
         self.numbers.contains(&number) && terms <= self.chain.len() as u64
     }
@@ -106,8 +107,8 @@ impl TermLedger {
         }
     }
 
-    /// Takes the dormant numbers into use that all other `members` have restored too. `answers` have settled the exchanges with them.
-    /// Returns whether there is a new one.
+    /// Reactivates the ledger IDs restored from disk that all other `members` have restored too. `answers` holds each member's final
+    /// synchronization message. Returns whether any ID was reactivated.
     pub(super) fn wake(&mut self, members: &[u64], answers: &[LedgerPage]) -> bool {
         if !self.former_members.iter().all(|member| members.contains(member)) {
             return false;
@@ -119,14 +120,14 @@ impl TermLedger {
         self.numbers.len() > before
     }
 
-    /// Covers the saved tokens once a saved number is in use again.
+    /// Accepts the download tokens restored from disk, once a ledger ID that was saved with them is active again.
     pub(super) fn wake_tokens(&mut self) {
         if !self.numbers.is_disjoint(&self.dormant) {
             self.tokens.merge(&std::mem::take(&mut self.dormant_tokens));
         }
     }
 
-    /// The number of terms that have a checksum.
+    /// The number of terms (byte ranges of the file) whose checksum is known.
     pub(super) fn known(&self) -> u64 {
         self.chain.len() as u64
     }
@@ -136,7 +137,8 @@ impl TermLedger {
         Some(link ^ mixed(earlier))
     }
 
-    /// Adds the checksum of the next term, or compares that of an earlier one.
+    /// Records the checksum of the next term (a byte range of the file). If `term` already has a different checksum, invalidates all
+    /// current downloads.
     pub(super) fn note(&mut self, term: u64, sum: u64) {
         match self.sum(term) {
             Some(earlier) if earlier != sum => self.void(),
@@ -145,13 +147,13 @@ impl TermLedger {
         }
     }
 
-    /// Ends the downloads so far, because their clients may have bytes that are not those of the file.
+    /// Discards all checksums and IDs, which fails all current downloads. Used when clients may have received wrong bytes.
     pub(super) fn void(&mut self) {
         *self = Self { round: self.round.saturating_add(1), ..Self::default() };
     }
 
-    /// The next page for a member whose last page was `last`. Without `last`, the member is assumed to lack at most the
-    /// newest checksum.
+    /// Builds the next synchronization message for a member whose last message was `last`. If `last` is `None`, assumes that the member
+    /// lacks at most the newest checksum.
     pub(super) fn page(&self, last: Option<&LedgerPage>) -> LedgerPage {
         let Self { round, wanted, claim, .. } = self;
         let known = self.chain.len();
@@ -201,7 +203,8 @@ impl TermLedger {
         }
     }
 
-    /// Whether both members know all that the other one knew, once the answer to a page is merged.
+    /// Whether synchronization with another member is complete, so that each side has all of the other's checksums. Call it after merging
+    /// `answer`, the reply to `sent`.
     pub(super) fn is_settled(&self, sent: &LedgerPage, answer: &LedgerPage) -> bool {
         answer.known >= sent.known
             && [sent, answer].iter().all(|page| page.round == self.round && page.is_last())

@@ -1,10 +1,12 @@
-//! [`LedgerLoss`]: when this node may last have lost checksums of a file. Its ledger covers all later tokens. No I/O.
+//! [`LedgerLoss`]: tracks when this node may last have lost a file's checksums. Tokens issued after that time can safely continue their
+//! downloads. No I/O.
 //!
 //! Times are in milliseconds since the Unix epoch.
 use super::ledger::TermLedger;
 use super::tokens::CoveredTokens;
 
-/// A token that is issued this soon after wrong bytes may be the renewed one of a client that has them.
+/// Tokens issued within this time after a failed verification may not continue a download in mid-file. A client that received wrong bytes
+/// may just have refreshed its token.
 const RENEWAL_MS: u64 = 120_000;
 /// The number of slots in [`SeenFiles`], of one byte each.
 const FILE_SLOTS: usize = 1 << 18;
@@ -15,7 +17,7 @@ pub(super) struct LedgerLoss {
     round: u64,
 }
 
-/// The files that have had a ledger since the node started. It forgets none, but may mistake a new file for one of them.
+/// An approximate set of the files that have had Xet checksums since the node started. It has false positives, but no false negatives.
 #[derive(Debug)]
 pub(super) struct SeenFiles {
     started_ms: u64,
@@ -27,7 +29,8 @@ impl LedgerLoss {
         Self { lost_ms, round: ledger.round }
     }
 
-    /// Updates the tokens that the ledger covers, and counts a new round as a loss. Call it after the ledger changes.
+    /// Updates which tokens may continue their downloads. A restarted verification counts as a loss of checksums. Call this after every
+    /// change to `ledger`.
     pub(super) fn observe(&mut self, ledger: &mut TermLedger, now_ms: u64) {
         if self.round != ledger.round {
             *self = Self::new(now_ms + RENEWAL_MS, ledger);
@@ -42,7 +45,8 @@ impl SeenFiles {
         Self { started_ms, slots: vec![false; FILE_SLOTS] }
     }
 
-    /// Notes a new ledger for the file with this hash. Returns the latest time at which an earlier one may have been lost.
+    /// Records that a new checksum list was created for the file with this hash. Returns the latest time at which an earlier list may have
+    /// been lost: now if the file was seen before, and otherwise the node's start.
     pub(super) fn note(&mut self, hash: u64, now_ms: u64) -> u64 {
         let slot = usize::try_from(hash % FILE_SLOTS as u64).unwrap_or_default();
         if std::mem::replace(&mut self.slots[slot], true) { now_ms } else { self.started_ms }

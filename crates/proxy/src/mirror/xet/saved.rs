@@ -1,7 +1,8 @@
-//! [`SaveState`]: decides when a ledger is written to its file, and whether a term has to wait for that. No I/O.
+//! [`SaveState`]: decides when a ledger (the file's list of range checksums) is written to disk, and whether a response must wait for the
+//! write. No I/O.
 //!
-//! The invariant: a file that has a number also has the checksum of each term that this node has ended under that number. The terms of
-//! other members are in their files, so only all files together let a download go on.
+//! Invariant: if the saved state has a ledger ID, it also has the checksum of every term (byte range) that this node has fully sent under
+//! that ID. Other members save the terms that they sent, so continuing a download requires the saved state of all members.
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -9,7 +10,7 @@ use tokio::time::Instant;
 use super::ledger::{SavedLedger, TermLedger};
 use crate::store::ledger_files::WriteOutcome;
 
-/// A ledger in use is written again after this time, because old files are removed.
+/// How often a checksum file that is in use is rewritten, so that the cleanup of old files does not remove it.
 const REWRITE_AFTER: Duration = Duration::from_mins(10);
 /// The pause after a failed write.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -20,7 +21,7 @@ pub(super) struct SaveState {
     saved: SavedLedger,
     /// When the file was last written. `None` if this run has not written it.
     written: Option<Instant>,
-    /// When the last write has failed. `None` while one runs.
+    /// When the last write failed. `None` if it succeeded, or while a retry is running.
     failed: Option<Instant>,
     pub(super) writer: WriterState,
 }
@@ -32,11 +33,11 @@ pub(super) enum WriterState {
     Writing,
     /// The file can be neither replaced nor removed.
     Stuck,
-    /// Terms do not wait for writes, because no file has a ledger number that is in use.
+    /// Responses do not wait for writes, because no saved state could be used to resume a current download.
     Off,
 }
 
-/// What has to happen before a client gets the end of a term.
+/// The action needed to save a checksum before the last bytes of its range are sent to the client.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SaveStep {
     Done,
@@ -49,8 +50,8 @@ impl SaveState {
         Self { saved, written: None, failed: None, writer }
     }
 
-    /// The next step towards saving at least `terms` checksums under a ledger's number. If the file can be neither
-    /// written nor removed, the ledger is voided.
+    /// Returns the next action needed to save at least `terms` checksums under the ledger ID `number`. If the checksum file can be neither
+    /// written nor removed, resets `ledger`, which fails its downloads.
     pub(super) fn step(&mut self, ledger: &mut TermLedger, number: u64, terms: u64) -> SaveStep {
         if !ledger.numbers.contains(&number) || self.saved.covers(number, terms) {
             return SaveStep::Done;
@@ -67,7 +68,8 @@ impl SaveState {
         }
     }
 
-    /// Whether the file should be written although no term waits for it. `members` are the other ones that answer.
+    /// Whether the checksum file should be written even though no response is waiting for it. `members` holds the IDs of the other
+    /// reachable members.
     pub(super) fn is_due(&self, ledger: &TermLedger, members: &[u64], now: Instant) -> bool {
         if let Some(failed) = self.failed {
             return now.duration_since(failed) >= RETRY_AFTER;
@@ -95,7 +97,7 @@ impl SaveState {
         Some(content)
     }
 
-    /// Ends the wait for a write that is still running.
+    /// Marks a running write as stuck, so that responses stop waiting for it.
     pub(super) fn stop_waiting(&mut self) {
         if self.writer == WriterState::Writing {
             self.writer = WriterState::Stuck;

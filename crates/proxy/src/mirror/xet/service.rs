@@ -1,4 +1,4 @@
-//! [`XetService`]: answers the requests for tokens, lists of terms and terms.
+//! [`XetService`]: handles Xet's requests for tokens, for reconstructions (lists of a file's byte ranges), and for those ranges (*terms*).
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -32,14 +32,14 @@ use crate::route::Route;
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::OriginError;
 
-/// Files whose checksums are remembered, at 8 bytes for each term.
+/// Maximum number of files whose Xet checksums are held in memory. Each byte range of a file costs 8 bytes.
 const MAX_CHECKS: usize = 4096;
 
 const UNKNOWN_TOKEN: XetRefusal = XetRefusal::Own(
     StatusCode::UNAUTHORIZED,
     "the token has expired, or is of another node or cluster; ask for a new one",
 );
-/// The refusal of an expired or unknown URL. After this status, clients ask for new URLs.
+/// The error for an expired or unknown download URL. Its 403 status makes clients request new URLs.
 const UNKNOWN_URL: XetRefusal = XetRefusal::Own(
     StatusCode::FORBIDDEN,
     "the URL has expired, or is of another node or cluster; ask for the list of terms again",
@@ -63,8 +63,7 @@ type Answer = Result<ProxyResponse, XetRefusal>;
 #[derive(Debug)]
 pub(crate) struct XetService {
     mirrors: Arc<MirrorService>,
-    /// The checks of files, by the route, the tag and the length. The lock lets the first requests of a download find
-    /// the same check.
+    /// The verifier of each file, keyed by route, `ETag` and length. The lock ensures that concurrent first requests share one verifier.
     checks: Mutex<BoundedTable<Arc<FileCheck>, MAX_CHECKS>>,
     seen: Mutex<SeenFiles>,
 }
@@ -84,7 +83,8 @@ impl XetService {
         Self { mirrors, checks: Mutex::default(), seen: Mutex::new(SeenFiles::new(now_ms())) }
     }
 
-    /// The target and the node's token that a request with a ticket stands for. The ticket may have expired, which the answer says.
+    /// Decrypts the Xet token in `request`, and returns the URI and `Authorization` header to use for the node's access check. Expiry is
+    /// checked later, when the request is answered.
     pub(crate) fn redeem(&self, route: &Route, request: &Parts) -> Option<(Uri, HeaderMap)> {
         let asked = xet_request(route, &request.method, &request.uri)?;
         let XetTicket { target, login, .. } = self.ticket(route, &asked, &request.headers)?;
@@ -135,8 +135,8 @@ impl XetService {
         self.token(request, &XetTicket::new(file.target, TicketScope::File, holder.login))
     }
 
-    /// Issues a token for a revision, unless the hub refuses the login. Access is checked again for each file, but
-    /// clients explain a refusal only if it is the token's.
+    /// Issues a Xet token for a revision, unless the hub refuses the client's credentials. Access is checked again for each file, but
+    /// clients show a useful error only if the token request fails.
     async fn revision_token(&self, request: &ProxyRequest, revision: &XetRevision) -> Answer {
         let holder = self.holder(request, login_of(request));
         // A gated repository lists its files for all clients, so only a file shows the right to read.
@@ -279,7 +279,8 @@ impl XetService {
         check
     }
 
-    /// Tells whether the file with this tag has broken off because of its digest. Readers of a shared transfer are not told why.
+    /// Returns a predicate for whether a read error was a digest mismatch in the file whose `ETag` is `tag`. It also checks the recorded
+    /// mismatches, because readers that share a download do not receive the cause.
     fn blame(&self, tag: &str) -> impl FnOnce(&ProxyError) -> bool + Send + use<> {
         let bodies = self.mirrors.bodies.clone();
         let digest = format!("sha256:{}", tag.trim_matches('"'));
@@ -293,7 +294,7 @@ impl XetService {
         TicketHolder { mirrors: &self.mirrors, request, login }
     }
 
-    /// The ticket that a request shows.
+    /// Decrypts the Xet token from the request's `Authorization` header or URL. Returns `None` if it is missing or invalid.
     fn ticket(
         &self,
         route: &Route,
@@ -313,8 +314,8 @@ impl XetService {
         self.keys(route).next().and_then(|key| key.seal(ticket)).ok_or(TOO_LONG)
     }
 
-    /// The keys for a route's tickets. The first comes from the cluster's oldest secret. The others open tickets from
-    /// before the members agreed on that secret.
+    /// Returns the encryption keys for a route's Xet tokens. The first key, derived from the cluster's oldest shared secret, encrypts new
+    /// tokens. The others decrypt tokens issued before the members agreed on that secret.
     fn keys(&self, route: &Route) -> impl Iterator<Item = TicketKey> {
         let secrets = self.mirrors.store.all_secrets();
         let route = route_name(route);
@@ -322,7 +323,7 @@ impl XetService {
     }
 }
 
-/// Names a version of a file among the members. It is a hash, because the origin chooses the length of a tag.
+/// Returns a cluster-wide ID for the file version whose `ETag` is `tag`. The ID is a hash, because an origin's `ETag` can have any length.
 fn file_name(route: &Route, tag: &str) -> String {
     hash([0; 16], &[route_name(route).as_bytes(), tag.as_bytes()])
 }
@@ -344,7 +345,7 @@ fn login_of(request: &ProxyRequest) -> TicketLogin {
     TicketLogin { at_hub: text(at_hub), at_node: text(at_node) }
 }
 
-/// The client's range of `len` bytes.
+/// Evaluates the request's `Range` header against a body of `len` bytes.
 fn wanted(request: &ProxyRequest, len: u64) -> Decision {
     request.headers.get(RANGE).map_or(Decision::Whole, |range| decide(range.as_bytes(), len))
 }

@@ -27,8 +27,8 @@ struct TermReader {
     term: u64,
 }
 
-/// Frames a term's bytes in Xet's chunks. The body ends with an error in place of its last bytes, unless the check has
-/// read the same ones.
+/// Streams one term (a byte range of the file) in Xet's chunk format. If the bytes do not match the checksum from `check`, the stream fails
+/// instead of sending its last bytes.
 pub(super) fn framed(
     part: FilePart,
     layout: TermLayout,

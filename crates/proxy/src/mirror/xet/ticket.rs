@@ -1,6 +1,7 @@
-//! [`XetTicket`]: the content of a token or of a term's URL.
+//! [`XetTicket`]: the payload of a Xet access token or download URL.
 //!
-//! Clients send no login with these, and the node needs one to fetch a gated file. So a ticket carries it, and is encrypted.
+//! Clients send no hub credentials with Xet requests, but the node needs them to fetch a gated file. So the ticket carries the credentials,
+//! and is encrypted.
 use data_encoding::BASE64URL_NOPAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use crate::clock::now_ms;
 
 /// How long a ticket is valid, which is as long as the hub's own tokens. Clients renew both tokens and URLs.
 const LIFETIME_SECONDS: u64 = 3600;
-/// Longest sealed ticket. Each URL in a list of terms repeats it.
+/// Maximum length of an encrypted ticket. It is limited because every download URL in a reconstruction response contains a copy.
 const MAX_BYTES: usize = 8 * 1024;
 
 /// The content of a Xet token or URL: what its client may read, and with which login.
@@ -29,11 +30,11 @@ pub(super) struct XetTicket {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum TicketScope {
-    /// The list of terms of the file at the target.
+    /// Allows listing the terms (byte ranges) of the file at the ticket's `target`.
     File,
-    /// The list of terms of each file in the revision whose tokens the target hands out.
+    /// Allows listing the terms (byte ranges) of any file in a revision. The ticket's `target` is that revision's token endpoint.
     Revision,
-    /// The terms of one version of the file at the target, as long as its ledger has this number.
+    /// Allows downloading byte ranges of the file version with this `ETag` and length, while `check` is a valid ID of its checksum ledger.
     Terms { tag: String, len: u64, check: u64 },
 }
 
@@ -44,7 +45,7 @@ pub(super) struct TicketLogin {
     pub(super) at_node: Option<String>,
 }
 
-/// Seals and opens the tickets of one route.
+/// The key that encrypts and decrypts the Xet tickets of one route.
 pub(super) struct TicketKey(LessSafeKey);
 
 impl XetTicket {
@@ -81,7 +82,7 @@ impl TicketKey {
         Some(BASE64URL_NOPAD.encode(&bytes)).filter(|text| text.len() <= MAX_BYTES)
     }
 
-    /// Decrypts a ticket. `None`: this key has not sealed the text.
+    /// Decrypts a ticket. Returns `None` if `text` is malformed or was not encrypted with this key.
     pub(super) fn open(&self, text: &str) -> Option<XetTicket> {
         let text = Some(text).filter(|text| text.len() <= MAX_BYTES)?;
         let mut bytes = BASE64URL_NOPAD.decode(text.as_bytes()).ok()?;

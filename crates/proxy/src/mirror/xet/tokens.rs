@@ -1,13 +1,13 @@
-//! [`CoveredTokens`]: the tokens whose downloads a ledger has seen from their start. No I/O.
+//! [`CoveredTokens`]: the tokens whose downloads have been checksummed from the first byte. No I/O.
 //!
-//! Clients ask for the terms of a large file in several lists, and send only their token with each. So only these tokens get a list that
-//! does not begin at the first byte.
+//! Clients request a large file's byte ranges in several batches, and only the token links these requests. So only a covered token may
+//! request a batch that starts in mid-file.
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of tokens that are listed one by one. They have to fit into a call between members. The oldest is
-/// dropped, which ends its download.
+/// Maximum number of individually tracked tokens, so that the set fits into one call between members. Beyond this, the oldest token is
+/// dropped and its download fails.
 const MAX_EARLIER: usize = 512;
 const RANDOM_BITS: u32 = 22;
 
@@ -17,9 +17,9 @@ pub(super) struct TokenId(u64);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CoveredTokens {
-    /// All tokens issued after this time, in Unix milliseconds, are covered.
+    /// The set contains all tokens issued after this time, in Unix milliseconds.
     after_ms: Option<u64>,
-    /// The other tokens that have asked for the first byte.
+    /// Older tokens that are in the set because they started a download at the first byte.
     earlier: BTreeSet<TokenId>,
 }
 
