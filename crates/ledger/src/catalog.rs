@@ -12,14 +12,14 @@ use crate::state::{
     TagHistory,
 };
 
-/// Most pairs of a key and an item or lease that uses it.
+/// Maximum number of entries in the key index. A cache key has one entry for each item or lease that uses it.
 const MAX_KEY_USES: usize = 4_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Catalog {
     pub(crate) state: Snapshot,
     indexes: Indexes,
-    /// What the present change has done so far.
+    /// The effects accumulated so far by the change being applied.
     pub(crate) effects: Effects,
 }
 
@@ -35,11 +35,11 @@ pub(crate) struct Indexes {
     pub(crate) tags_by_version: PairIndex<ItemId, TagId>,
 }
 
-/// What an edit may change of an item.
+/// The parts of an item that an edit may modify.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EditScope {
     All,
-    /// Only its holds, so that the number of its files costs nothing while it stays held.
+    /// Only the item's holds. Its files then need no reindexing as long as the item stays held.
     Holds,
 }
 
@@ -57,7 +57,8 @@ impl Catalog {
         self.state.content.items.get(id)
     }
 
-    /// The name of an item with the capitals of its holds or records, which its ID lacks if the service ignores case.
+    /// Returns the item's name in its original case, taken from its holds or records. The ID is in lower case if the upstream service
+    /// ignores case.
     pub(crate) fn spelled_name(&self, id: &ItemId) -> Text {
         let name = Text::from(id.to_string());
         let preset = id.repository().and_then(|repository| repository.mirror.preset());
@@ -85,8 +86,8 @@ impl Catalog {
         self.indexes.own_versions.get(repository).next().is_some()
     }
 
-    /// Where a tag has pointed, the newest first. An own name hides the versions of the service. Its tags never go back, because no service
-    /// would correct that.
+    /// Returns the versions that `tag` has pointed to, newest first. For a model imported from a folder, returns only the newest such
+    /// import: upstream versions are hidden, and no upstream could correct a fallback to an older version.
     pub(crate) fn tag_entries<'a>(
         &'a self,
         tag: &TagId,
@@ -111,7 +112,7 @@ impl Catalog {
         })
     }
 
-    /// Changes an item, which is empty if it is new. It ends unless it [lasts](Item::lasts) afterwards.
+    /// Applies `edit` to an item, creating an empty item if needed. Removes the item afterwards unless [`Item::lasts`] is true.
     pub(crate) fn edit_item(
         &mut self,
         id: &ItemId,
@@ -144,7 +145,7 @@ impl Catalog {
         }
     }
 
-    /// As [`Self::edit_item`], and reports the item if it has fewer holds or files afterwards.
+    /// Like [`Self::edit_item`], and reports the item if it has fewer holds or files afterwards.
     pub(crate) fn reduce_item(
         &mut self,
         id: &ItemId,
@@ -177,7 +178,7 @@ impl Catalog {
         }
     }
 
-    /// Takes the versions that the ledger lacks out of a tag.
+    /// Removes the versions that are no longer in the ledger from a tag's history.
     pub(crate) fn prune_tag(&mut self, id: &TagId) {
         let entries =
             self.state.content.tags.get(id).into_iter().flat_map(TagHistory::newest_first);
@@ -190,7 +191,7 @@ impl Catalog {
         }
     }
 
-    /// Gives a file the generation that its key has, or else a new one.
+    /// Sets [`File::generation`] to the existing generation of the file's key, or to a new value if there is none.
     pub(crate) fn set_generation(&self, file: &mut File, change: ChangeId) {
         file.generation = self
             .indexes
@@ -236,7 +237,7 @@ impl Catalog {
         self.state.leases.insert(id, lease);
     }
 
-    /// Takes files out of a lease, which then refuses them.
+    /// Removes the purged files from a lease, and remembers their keys so that the command cannot commit them.
     pub(crate) fn purge_lease(&mut self, id: LeaseId, is_purged: impl Fn(&File) -> bool) {
         let Some(mut lease) = self.state.leases.remove(&id) else { return };
         let purged: Vec<_> = lease.files.extract_if(.., |_, file| is_purged(file)).collect();
@@ -250,8 +251,8 @@ impl Catalog {
         self.state.leases.insert(id, lease);
     }
 
-    /// Indexes the blobs again that the remaining files of a lease still use. Files with one blob have one entry in the index, which goes
-    /// with the first of them.
+    /// Reindexes the `blobs` that a lease's remaining files still use. Files that share a blob share one index entry, so removing any of
+    /// those files removes the entry.
     fn restore_shared_blobs(&mut self, id: LeaseId, lease: &Lease, blobs: &BTreeSet<Text>) {
         if blobs.is_empty() {
             return;
@@ -271,7 +272,8 @@ impl Catalog {
         self.effects.discards.extend(lease.withheld);
     }
 
-    /// Whether responses may go now. If only leases use them, they go when the last one ends.
+    /// Returns whether the responses in `discard` can be deleted now. If only leases use them, defers the deletion until the last lease
+    /// ends.
     fn may_discard(&mut self, discard: &Discard) -> bool {
         let (Discard::Key(key) | Discard::Stem(key)) = discard else { return true };
         let leases: Option<Vec<_>> = self.indexes.keys.users(key).map(KeyUser::lease).collect();
@@ -285,7 +287,7 @@ impl Catalog {
         leases.is_empty()
     }
 
-    /// Ends a change. It withholds the discards whose responses are in use now.
+    /// Finishes a change and returns its effects, omitting deletions of responses that are still in use.
     pub(crate) fn finish_change(&mut self, number: u64) -> Effects {
         let mut effects = std::mem::take(&mut self.effects);
         effects.number = number;

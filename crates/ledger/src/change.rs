@@ -18,11 +18,11 @@ pub struct Change {
     pub action: Action,
 }
 
-/// The origin of a change.
+/// Who requested a change, and when.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stamp {
-    /// The site's time, in milliseconds since the Unix epoch. New holds count from it.
+    /// The wall-clock time of the change, in milliseconds since the Unix epoch. The duration of a new hold is measured from this time.
     pub time_ms: u64,
     /// The name of the operator's token.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -33,20 +33,21 @@ pub struct Stamp {
     /// The member of a cluster that has proposed the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<u64>,
-    /// Further facts for the history. `None`: the history passes over the change. So the changes from before there was one give no entries,
-    /// however many of them a member replays.
+    /// Extra details for the history. If `None`, the change gets no history entry. Changes that predate the history therefore add no
+    /// entries, however many a member replays.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<Box<Note>>,
 }
 
-/// The facts that the [`History`](crate::History) cannot tell from a command itself.
+/// Details for the [`History`](crate::History) that cannot be derived from the command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Note {
-    /// What the operator has named. With it, there is an entry even if no item changes.
+    /// The target that the operator specified. If set, a history entry is written even if no item changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<HistoryTarget>,
-    /// The stored versions that go, because the ledger lacks those that were merely pulled.
+    /// The cached versions that the command removes. They are listed here because the ledger does not track versions that clients merely
+    /// pulled.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<HistoryItem>,
 }
@@ -61,45 +62,47 @@ pub enum Action {
     RenewLease(LeaseId, LeasePhase, Vec<File>),
     /// Gives up a lease.
     EndLease(LeaseId),
-    /// Carries out a command, and ends its lease. With a lease, each file that it adds must have been leased and not purged since.
+    /// Executes a command and ends its lease, if any. With a lease, every file that the command adds must be leased and must not have been
+    /// purged since.
     Commit(Option<LeaseId>, Command),
-    /// Continues under a new ID. A copy does this before its first change of its own: a single node after each start, because its file may
-    /// be a copy or a backup, and the founder of a cluster.
+    /// Switches to a new ledger ID, so that a copy can diverge safely. A cluster's founder does this before its first change. So does a
+    /// standalone node after each start, because its file may be a copy or a restored backup.
     Branch(LedgerId),
 }
 
-/// An operation on the ledger, which has all of its effect or none.
+/// An atomic operation on the ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
-    /// `import`, `warm` and `POST /api/keeps`. The tags of later additions win.
+    /// Adds or extends items, for `import`, `warm` and `POST /api/keeps`. If several additions set the same tag, the last wins.
     Add {
         /// What the command adds to each item.
         additions: Vec<Addition>,
-        /// The position of the ledger before the command read a record.
+        /// The ledger's position before the command read existing records. Only records known at this position are replaced.
         as_of: Position,
-        /// Where the routes of their mirrors are.
+        /// The current route addresses of the mirrors that the added items belong to.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         addresses: Vec<(MirrorId, Address)>,
     },
-    /// `--keep 0`. The files stay until they are evicted.
+    /// Releases holds, for `--keep 0`. The files stay cached until they are evicted.
     Release(Vec<HoldSelector>),
-    /// `rm`.
+    /// Removes artifacts, for the `rm` command.
     Remove(Removal),
-    /// Takes files out of all items and leases. The caches purge what it names, even if it is held.
+    /// Removes matching files from all items and leases. The caches delete the matching responses even if they are held.
     Purge {
         /// The keys, prefixes and tags to purge.
         purges: Vec<Purge>,
-        /// The keys that have one of the purged tags, because the ledger may not know that yet.
+        /// The cache keys known to carry a purged tag. They are passed in because the ledger's record of tags may be out of date.
         tagged_keys: Vec<Text>,
     },
-    /// Notes the tags by which the responses under some keys can be purged now.
+    /// Updates the purge tags recorded for the given cache keys.
     Retag(BTreeMap<Text, BTreeSet<Text>>),
-    /// Ends the access of a login.
+    /// Removes the responses cached for credentials that have lost access.
     Revoke(Vec<Revocation>),
-    /// Ends what an [`ExpiryWatch`](crate::ExpiryWatch) has found, unless it was renewed since.
+    /// Ends the holds and leases that an [`ExpiryWatch`](crate::ExpiryWatch) found expired, unless they have been renewed since.
     Expire(Vec<Expiry>),
-    /// Drops versions whose files were evicted. It spares those that are held or were added again, and those that an own name needs.
+    /// Drops versions whose files were evicted. Skips versions that are held, were added again, or preserve the name or a tag of a model
+    /// imported from a folder.
     Forget {
         /// The versions to drop.
         items: Vec<ItemId>,
@@ -108,7 +111,7 @@ pub enum Command {
     },
     /// Records where the routes of a mirror are now.
     SetAddresses(MirrorId, Vec<Address>),
-    /// Takes in the ledger of a joining node. What one side has added stays, unless the other side has had it and removed it.
+    /// Merges the ledger of a joining node. An entry added by either side survives, unless the other side had seen it and removed it.
     Merge(Box<Content>),
 }
 
@@ -117,23 +120,25 @@ pub enum Command {
 pub struct Addition {
     /// The item, which may be new.
     pub item: ItemId,
-    /// The files to add. Without any, the addition counts only if the item exists or takes over another one.
+    /// The files to add. If empty, the addition takes effect only if the item already exists or replaces another item through `takes_over`.
     pub files: Vec<File>,
-    /// The records of a version. Each replaces the one that its index had at `as_of`, so it must [include](straightway_mirrors::record::ArtifactRecord::extend) that.
+    /// The version's metadata records, one per package index. Each replaces the record stored for that index at `as_of`, so it must
+    /// [include](straightway_mirrors::record::ArtifactRecord::extend) the old record's content.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<Record>,
     /// The branches and tags that name a version from now on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<NewTag>,
-    /// The hold to set, which replaces that of the same owner. `None`: the holds stay as they are.
+    /// The hold to set, replacing any hold with the same owner. `None` leaves the holds unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<NewHold>,
-    /// An item that hands its files and holds over, and ends. It was made before the mirror of its version was known.
+    /// An older item whose files and holds move to this item, and which is then removed. It was created before the version's mirror was
+    /// known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_over: Option<ItemId>,
 }
 
-/// A hold that begins with its change.
+/// A request to protect an item from eviction, starting at the time of the change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewHold {
     /// On whose behalf the hold is set.
@@ -152,14 +157,14 @@ pub struct NewHold {
 pub struct NewTag {
     /// The name of the branch or tag.
     pub name: Text,
-    /// The digest that the tag names, if that is a signature of the version.
+    /// The signature manifest's digest, if the tag points to a signature of the version rather than to the version itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<Text>,
-    /// The stems at which clients ask for the tag.
+    /// The cache key prefixes of the requests that resolve this tag.
     pub keys: BTreeSet<Text>,
 }
 
-/// Holds that are to end.
+/// Selects the holds to release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HoldSelector {
@@ -173,22 +178,22 @@ pub enum HoldSelector {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Removal {
-    /// Repositories that go with all the versions that they have at that moment.
+    /// Repositories to remove, with all versions that they have when the change is applied.
     pub repositories: Vec<RepositoryId>,
-    /// Items that go with their holds. So do the tags that lead to a model or an image, which would otherwise go back to an earlier
-    /// version, unless that is only a sample of a version.
+    /// Items to remove, with their holds. Tags pointing to a removed model or image are removed too, so that they do not fall back to an
+    /// older version. Tags stay if the item was only partially warmed and not held.
     pub items: Vec<ItemId>,
-    /// Tags that go although their version stays, unless a command has moved them since `as_of`.
+    /// Tags to remove without removing their version. A tag that has moved since `as_of` is left alone.
     pub tags: Vec<(RepositoryId, Text)>,
-    /// The position of the ledger before the command looked where the tags lead.
+    /// The ledger's position before the command resolved the tags.
     pub as_of: Position,
     /// Holds that end although their item stays.
     pub holds: Vec<HoldSelector>,
-    /// Responses that go besides, such as those of stored artifacts without a record.
+    /// Additional cached responses to delete, such as the files of artifacts that the ledger does not track.
     pub discards: Vec<Discard>,
-    /// The stems that other stored artifacts use, of which the ledger may not know.
+    /// Cache key prefixes that must not be deleted, because other cached artifacts, possibly unknown to the ledger, use them.
     pub spared_stems: BTreeSet<Text>,
-    /// Whether a rule has chosen the items. The removal is then refused if one has a [`PruneObstacle`](crate::PruneObstacle).
+    /// True if `prune` selected the items. The removal is then rejected if any item has a [`PruneObstacle`](crate::PruneObstacle).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_pruning: bool,
 }
@@ -197,9 +202,9 @@ pub struct Removal {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Expiry {
-    /// A hold, with the end that was found.
+    /// An expired hold, as it was when the expiry was detected.
     Hold(ItemId, Hold),
-    /// A lease, with the number of its last renewal.
+    /// An expired lease, with the number of the change that last renewed it.
     Lease(LeaseId, u64),
 }
 
@@ -212,7 +217,7 @@ impl Stamp {
 }
 
 impl Action {
-    /// Whether the action removes responses that a client could get before, so that a cache which misses it must not serve them.
+    /// Whether the action can remove cached responses. A cache that has missed such an action must not keep serving those responses.
     pub fn removes_responses(&self) -> bool {
         matches!(
             self,
@@ -225,7 +230,7 @@ impl Action {
 }
 
 impl Addition {
-    /// An addition that adds nothing yet.
+    /// Creates an empty addition for an item.
     pub fn to(item: ItemId) -> Self {
         Self {
             item,

@@ -4,19 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::names::{ItemId, Text};
 use crate::state::{Discard, HistoryEntry, HistoryItem};
 
-/// What the caches must do for a change, before they follow the next one. Otherwise a later lease could lose a file to an earlier removal.
+/// The work that a ledger change requires of the caches. They must finish it before handling the next change, or a delayed removal could
+/// delete a file of a newer lease.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Effects {
     /// The number of the change. It is also the ID of a lease that the change has begun.
     pub number: u64,
-    /// The keys that are newly safe from eviction, or that claim another number of bytes.
+    /// The cache keys that became protected from eviction or whose reserved size changed, each with its reserved bytes.
     pub protected: BTreeMap<Text, u64>,
     /// The keys that may be evicted again.
     pub unprotected: BTreeSet<Text>,
-    /// The responses that must go.
+    /// The cached responses to delete.
     pub discards: BTreeSet<Discard>,
-    /// Whether further responses go only when the leases that use them have ended.
+    /// True if some deletions were deferred until the leases that use those responses end.
     pub has_withheld: bool,
     /// The items that the change has changed, made or ended.
     pub edited: BTreeSet<ItemId>,

@@ -3,14 +3,14 @@ use thiserror::Error;
 
 use crate::names::{MirrorId, RepositoryId, Text};
 
-/// Why a change is refused. The ledger is then as it was.
+/// The reason why a change was rejected. A rejected change leaves the ledger unmodified.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LedgerError {
     /// The lease has expired, or was committed or ended before.
     #[error("the command has lost its lease, so its files may be gone; repeat it")]
     LeaseEnded,
-    /// A purge has taken the file with this path during the command.
+    /// The file at this path was purged while the command was running.
     #[error("{0} was purged while the command ran; repeat it if the file is still wanted")]
     Purged(Text),
     /// The command's lease does not cover the file with this path.
@@ -21,7 +21,7 @@ pub enum LedgerError {
         "nothing is pruned, because another command has used {0} meanwhile; repeat the command"
     )]
     Overtaken(Text),
-    /// A copy cannot be merged, because this name is an own model on one side and has kept versions of its service on the other.
+    /// The ledgers cannot be merged: one has a model of this name imported from a folder, and the other keeps upstream versions of it.
     #[error(
         "{0} is an own model on one side, and has kept versions of its service on the other; remove it on one side, and join again"
     )]
@@ -32,15 +32,15 @@ pub enum LedgerError {
         .cluster.kind, .cluster.root
     )]
     MirrorConflict {
-        /// The mirror of the ledger that was to take the copy.
+        /// The conflicting mirror in the cluster's ledger.
         cluster: MirrorId,
-        /// The root of the copy's mirror.
+        /// The cache key prefix of the conflicting mirror in the joining node's ledger.
         joiner: Text,
     },
-    /// A copy has a number of changes that no ledger can reach.
+    /// The ledger to be merged is corrupt, because its change number is impossibly high.
     #[error("the ledger of the joining node is damaged; run `straightway fsck` on its cache")]
     DamagedCopy,
-    /// A branch needs an ID that the ledger has never met.
+    /// [`Action::Branch`](crate::Action::Branch) was given an ID that the ledger has already seen.
     #[error("the ledger has had this ID before; draw another one")]
     KnownId,
     /// The ledger is at one of its limits.

@@ -8,15 +8,15 @@ use crate::state::{Hold, HoldEnd};
 
 /// A lease ends after this time without a renewal.
 pub const LEASE_TIME: Duration = Duration::from_mins(5);
-/// A hold ends once its end has been past for this share of its length, but at most for [`MAX_GRACE`].
+/// Sets the grace period before an expired hold is released: `min(hold duration / GRACE_SHARE, MAX_GRACE)`.
 const GRACE_SHARE: u64 = 100;
 const MAX_GRACE: Duration = Duration::from_hours(24);
 
-/// Measures in running time how long each hold has been overdue, and each lease silent. It belongs to the one member that ends
-/// them, and begins anew with each start.
+/// Detects expired holds and leases. It uses a monotonic clock to track how long each hold has been overdue and each lease has gone without
+/// renewal. Only the member responsible for expiry has one, and a restart resets it.
 #[derive(Debug, Default)]
 pub struct ExpiryWatch {
-    /// The running time at which each hold or lease was first seen.
+    /// The monotonic time at which each overdue hold or lease renewal was first seen.
     first_seen: BTreeMap<Expiry, Duration>,
 }
 

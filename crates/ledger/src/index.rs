@@ -7,12 +7,12 @@ use crate::names::{ItemId, LeaseId, Text};
 use crate::parallel;
 use crate::state::{File, Purge, stems_of};
 
-/// A new index is sorted in this many runs, side by side.
+/// Number of chunks that are sorted in parallel when an index is built.
 const RUNS: usize = 8;
-/// A shorter run is not worth a thread.
+/// Minimum number of pairs in a chunk that is sorted in parallel. A smaller chunk is not worth a thread.
 const MIN_RUN_LEN: usize = 8192;
 
-/// Pairs that are found by their first half. `None` is never stored, and marks where a search begins.
+/// A sorted multimap, stored as a set of `(key, Some(value))` pairs. `(key, None)` serves only as the lower bound of range queries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PairIndex<K, V>(BTreeSet<(K, Option<V>)>);
 
@@ -69,7 +69,7 @@ impl<V: Ord> PairIndex<Text, V> {
         self.from(prefix).take_while(|(key, _)| key.starts_with(&**prefix))
     }
 
-    /// The values whose keys are stems that a purge of keys may cover.
+    /// Returns the values whose cache key prefix may match `purge`. Returns nothing for a purge by tag.
     pub(crate) fn near<'a>(&'a self, purge: &'a Purge) -> impl Iterator<Item = &'a V> {
         let (key, prefix) = match purge {
             Purge::Key(key) => (Some(key), None),
@@ -105,26 +105,26 @@ impl KeyUser {
     }
 }
 
-/// One use of a key. The largest claim on a key sorts first, so that finding it does not depend on the number of users.
+/// One item's or lease's use of a cache key. Uses sort by reserved bytes, largest first, so the maximum is found without a scan.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyUse {
-    /// The bytes to protect. `None`: the user is not held.
+    /// The bytes reserved for the key. `None` if this item or lease does not protect the key from eviction.
     claim: Reverse<Option<u64>>,
     pub(crate) user: KeyUser,
-    /// The [`File::generation`] of the key. A blob has none, because its key names its bytes.
+    /// The key's [`File::generation`]. `None` for a blob, because blob keys are content-addressed.
     generation: Option<u32>,
 }
 
-/// The users of each key in the caches.
+/// An index from each cache key to the items and leases that use it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct KeyUses {
     pub(crate) index: PairIndex<Text, KeyUse>,
-    /// The claims that the caches know, for the keys that the present change has touched.
+    /// For each key touched by the current change, the bytes that were reserved before the change.
     earlier_claims: BTreeMap<Text, Option<u64>>,
 }
 
 impl KeyUses {
-    /// Each use of a key that a file stands for.
+    /// Returns the index entries for a file, one for each of its cache keys.
     pub(crate) fn of_file<'a>(
         file: &'a File,
         user: &'a KeyUser,
@@ -156,7 +156,7 @@ impl KeyUses {
         self.index.get(key).find_map(|key_use| key_use.generation)
     }
 
-    /// The users of all stems that cover the key of a response.
+    /// Returns the items and leases that use `key`, or any prefix of `key` that ends before a `#`.
     pub(crate) fn users<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a KeyUser> {
         stems_of(key).flat_map(|stem| self.index.get(&stem.into())).map(|key_use| &key_use.user)
     }
@@ -179,7 +179,7 @@ impl KeyUses {
         first_uses.filter_map(|(key, first)| Some((key, first.claim.0?)))
     }
 
-    /// The claims that differ from those at the last call.
+    /// Returns the keys whose reserved bytes have changed since the last call, with the new value. `None` means no longer protected.
     pub(crate) fn take_changed_claims(&mut self) -> Vec<(Text, Option<u64>)> {
         let touched = std::mem::take(&mut self.earlier_claims).into_iter();
         let changed = touched.filter_map(|(key, earlier)| {

@@ -14,7 +14,7 @@ use crate::state::{
     Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry, route_keys,
 };
 
-/// Most commands that run at a time.
+/// Maximum number of leases, and therefore of concurrently running commands.
 const MAX_LEASES: usize = 1024;
 /// The versions, tags, holds and leases of a site. Copies that apply the same changes in the same order are equal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,16 +30,16 @@ impl Ledger {
         Self::restore(Snapshot { id, content: Content::default(), leases: BTreeMap::new() })
     }
 
-    /// The ledger of which a snapshot was taken.
+    /// Restores a ledger from a snapshot.
     pub fn restore(snapshot: Snapshot) -> Self {
         let number = snapshot.content.position.highest_number();
         Self { catalog: Catalog::new(snapshot), number }
     }
 
-    /// Whether [`Self::apply`] would take an action now.
+    /// Checks whether [`Self::apply`] would accept `action`, without applying it.
     ///
     /// # Errors
-    /// The refusal.
+    /// Returns the error that [`Self::apply`] would return.
     pub fn check(&self, action: &Action) -> Result<(), LedgerError> {
         let key_count = |files: &[File]| files.iter().flat_map(File::keys).count();
         match action {
@@ -60,7 +60,7 @@ impl Ledger {
         }
     }
 
-    /// Applies the next change. It takes time for the items that the change names, and not for the others, unless it is a merge.
+    /// Applies the next change. Except for a merge, the cost depends on the affected items rather than on the size of the ledger.
     ///
     /// # Errors
     /// The change is refused, and has no effect and no number.
@@ -102,7 +102,7 @@ impl Ledger {
         Ok(self.catalog.finish_change(change.number))
     }
 
-    /// Continues under a new ID. The commands of the earlier ID run elsewhere or have ended, so their leases go.
+    /// Switches to the ledger ID `id` and ends all leases, because their commands have ended or are running against another copy.
     fn branch(&mut self, id: LedgerId) {
         self.catalog.state.id = id;
         for lease in self.catalog.state.leases.keys().copied().collect::<Vec<_>>() {
@@ -113,7 +113,7 @@ impl Ledger {
 
 /// Queries.
 impl Ledger {
-    /// The ID under which the ledger takes changes.
+    /// The ledger's current ID, under which new changes are recorded.
     pub fn id(&self) -> LedgerId {
         self.catalog.state.id
     }
@@ -123,22 +123,22 @@ impl Ledger {
         self.number
     }
 
-    /// The changes that the ledger has.
+    /// The version vector that says which changes this ledger has applied.
     pub fn position(&self) -> &Position {
         &self.content().position
     }
 
-    /// All that has to be stored.
+    /// The ledger's complete persistent state.
     pub fn snapshot(&self) -> &Snapshot {
         &self.catalog.state
     }
 
-    /// All that another ledger [merges](Command::Merge).
+    /// The part of the state that another ledger can [merge](Command::Merge).
     pub fn content(&self) -> &Content {
         &self.catalog.state.content
     }
 
-    /// A version, or some held paths.
+    /// Looks up an item, which is an artifact version or a group of kept paths.
     pub fn item(&self, id: &ItemId) -> Option<&Item> {
         self.catalog.item(id)
     }
@@ -148,7 +148,8 @@ impl Ledger {
         self.content().items.iter()
     }
 
-    /// The items after one, or all of them, in order. A long walk can release the ledger in between.
+    /// Iterates in order over the items following `after`, or over all items if it is `None`. This lets a long scan unlock the ledger and
+    /// resume later.
     pub fn items_after(
         &self,
         after: Option<&ItemId>,
@@ -158,7 +159,7 @@ impl Ledger {
             .range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
     }
 
-    /// The items that are no versions, in order.
+    /// Iterates in order over the items that are groups of kept paths rather than artifact versions.
     pub fn paths(&self) -> impl Iterator<Item = (&ItemId, &Item)> {
         self.content().items.range(ItemId::Paths(Text::default())..)
     }
@@ -178,7 +179,7 @@ impl Ledger {
         })
     }
 
-    /// The versions of the repositories at a mirror whose names begin as that of `first` does, in order.
+    /// Iterates in order over the versions of all repositories on `first.mirror` whose name starts with `first.name`.
     pub fn versions_from(&self, first: RepositoryId) -> impl Iterator<Item = (&ItemId, &Item)> {
         self.content().items.range(first.version("")..).take_while(move |(id, _)| {
             id.repository().is_some_and(|repository| {
@@ -192,12 +193,12 @@ impl Ledger {
         &self.catalog.state.leases
     }
 
-    /// The number of the ledger's items, and of the pairs of a key and its user.
+    /// The number of items plus the number of entries in the cache key index.
     pub fn size(&self) -> usize {
         self.content().items.len() + self.catalog.indexes().keys.index.len()
     }
 
-    /// As [`Self::size`], with the history. The length of a snapshot grows with that.
+    /// [`Self::size`] plus the size of the history. The length of a snapshot grows with this value.
     pub fn stored_size(&self) -> usize {
         self.size() + self.history().size()
     }
@@ -207,7 +208,7 @@ impl Ledger {
         &self.content().history
     }
 
-    /// The versions of a repository. Those of the service are among them, even if an own name hides them.
+    /// Returns all versions of `repository`, including upstream versions hidden by a model imported from a folder under the same name.
     pub fn versions<'a>(
         &'a self,
         repository: &'a RepositoryId,
@@ -222,7 +223,8 @@ impl Ledger {
             .filter(|tag| self.tag(repository, tag).next().is_some())
     }
 
-    /// The versions that a branch or tag has named, the newest first. For an own name it is only the newest own one.
+    /// Returns the versions that a branch or tag has pointed to, newest first. For a model imported from a folder, returns only the newest
+    /// such import.
     pub fn tag<'a>(
         &'a self,
         repository: &RepositoryId,
@@ -231,12 +233,14 @@ impl Ledger {
         self.catalog.tag_entries(&(repository.clone(), tag.into()))
     }
 
-    /// Whether the service must never be asked for a repository. Only `rm` of its last own version ends that.
+    /// Whether `repository` has a version imported from a folder, in which case it is never requested upstream. This holds until `rm`
+    /// removes the last such version.
     pub fn is_own_name(&self, repository: &RepositoryId) -> bool {
         self.catalog.is_own_name(repository)
     }
 
-    /// The versions with this alias, in the order of their recording. An own name hides the aliases of the service's versions.
+    /// Returns the versions that have `alias` as another repository name, in recording order. Skips repositories whose name belongs to a
+    /// model imported from a folder.
     pub fn versions_with_alias<'a>(
         &'a self,
         alias: &RepositoryId,
@@ -245,29 +249,30 @@ impl Ledger {
         versions.filter(|id| id.repository().is_some_and(|name| !self.is_own_name(name)))
     }
 
-    /// Whether any name is an own one.
+    /// Whether any repository has a version that was imported from a folder.
     pub fn has_own_names(&self) -> bool {
         self.catalog.indexes().own_versions.len() > 0
     }
 
-    /// Whether an item or a lease has a file that covers the key of a response.
+    /// Whether the response with the cache key `key` belongs to a file of any item or lease.
     pub fn uses(&self, key: &str) -> bool {
         self.catalog.indexes().keys.users(key).next().is_some()
     }
 
-    /// A test for the keys that nothing would use without these items.
+    /// Returns a predicate that is true for a cache key that would be unused once `items` were removed.
     pub fn unused_without(&self, items: &[ItemId]) -> impl Fn(&str) -> bool + use<'_> {
         let going: BTreeSet<_> = items.iter().map(KeyUser::item).collect();
         move |key: &str| self.catalog.indexes().keys.users(key).all(|user| going.contains(user))
     }
 
-    /// Why a `prune` that has begun at `as_of` must leave a version.
+    /// Returns the reason why a `prune` that started at `as_of` must not remove the version `id`, if any.
     pub fn prune_obstacle(&self, id: &ItemId, as_of: &Position) -> Option<PruneObstacle> {
         commands::obstacle(&self.catalog, id, as_of)
     }
 
-    /// For each version of a repository, its arrival or the last move of a tag to it, as by a rollback. The second value orders the
-    /// versions that one change has given the same tag, and puts a tagged version after the untagged ones that have come with it.
+    /// Returns a recency sort key for each version of `repository`. The first part is when the version was added, or when a tag last moved
+    /// to it, as in a rollback. The second part breaks ties within one change: untagged versions come first, then tagged versions in
+    /// tagging order.
     pub fn recency(&self, repository: &RepositoryId) -> BTreeMap<ItemId, (Moment, usize)> {
         let mut latest = BTreeMap::new();
         for (id, item) in self.versions(repository) {
@@ -315,19 +320,20 @@ impl Ledger {
         self.catalog.indexes().keys.claims()
     }
 
-    /// Whether the ledger has a version of a mirror, or a file whose key begins as those of the mirror do.
+    /// Whether the ledger has a version from `mirror`, or any file under the mirror's cache key prefix.
     pub fn has_content_at(&self, mirror: &MirrorId) -> bool {
         let first = RepositoryId { mirror: mirror.clone(), name: Text::default() };
         self.versions_from(first).next().is_some()
             || self.is_touched_by(&Purge::Prefix(mirror.root.clone()))
     }
 
-    /// Where the routes of a mirror were last, in order.
+    /// The last recorded paths and origins of the mirror's routes, sorted.
     pub fn addresses(&self, mirror: &MirrorId) -> impl Iterator<Item = &Address> {
         self.content().addresses(mirror)
     }
 
-    /// For each route of one kind, how its keys are made, so that it finds what it has stored under another path or origin.
+    /// Chooses the cache key prefixes for each of the `routes` of a mirror kind, so that a route still finds its content after its path or
+    /// origin has changed.
     pub fn route_keys(&self, kind: &str, routes: &[RouteEnds]) -> Vec<RouteKeys> {
         let mirrors = self
             .content()
@@ -339,7 +345,7 @@ impl Ledger {
         route_keys(&mirrors, routes)
     }
 
-    /// Whether the ledger has a lease, or a hold with an end.
+    /// Whether anything can expire: a lease, or a hold with an expiry time.
     pub fn has_deadlines(&self) -> bool {
         !self.leases().is_empty() || self.catalog.indexes().items_by_hold_end.len() > 0
     }

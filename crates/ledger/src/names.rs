@@ -8,14 +8,14 @@ use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use straightway_mirrors::Preset;
 
-/// A text whose clones share their bytes, because each index repeats keys and names.
+/// A reference-counted string. Clones are cheap, which matters because every index repeats keys and names.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Text(Arc<str>);
 
-/// Names one sequence of changes. Its creator draws it at random.
+/// A randomly chosen ID for one linear sequence of ledger changes.
 ///
-/// Of two copies with one ID, one has all changes of the other. So a copy [branches](crate::Action::Branch) before it takes changes that
-/// another copy may lack.
+/// If two copies share an ID, one copy must contain all of the other's changes. A copy therefore [branches](crate::Action::Branch) to a new
+/// ID before it diverges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LedgerId(pub u64);
 
@@ -28,7 +28,7 @@ pub struct LeaseId(pub u64);
 pub struct MirrorId {
     /// The name of the mirror's preset.
     pub kind: Text,
-    /// The beginning of the keys of its files.
+    /// The prefix of the mirror's cache keys.
     pub root: Text,
 }
 
@@ -47,11 +47,11 @@ pub struct RepositoryId {
 pub enum ItemId {
     /// A commit, digest or version of a repository.
     Version(RepositoryId, Text),
-    /// Paths that belong to no version, by the name of their keep.
+    /// A group of kept paths that belong to no artifact version, identified by the name under which they were kept.
     Paths(Text),
 }
 
-/// On whose behalf an item is held. A command shortens only the holds of its owner.
+/// The owner of a hold, which protects an item from eviction. A command can shorten only holds that have the same owner.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Owner {
@@ -83,7 +83,7 @@ impl MirrorId {
 }
 
 impl RepositoryId {
-    /// The ID for a name in any spelling that its service takes.
+    /// Creates a repository ID, converting `name` to lower case if the upstream service ignores case.
     pub fn new(mirror: MirrorId, name: &str) -> Self {
         let ignores_case = mirror.preset().is_some_and(Preset::ignores_case);
         Self {
@@ -92,7 +92,7 @@ impl RepositoryId {
         }
     }
 
-    /// One of the repository's versions.
+    /// Returns the item ID of the given version of this repository.
     pub fn version(&self, version: impl Into<Text>) -> ItemId {
         ItemId::Version(self.clone(), version.into())
     }

@@ -2,10 +2,11 @@
 use std::num::NonZero;
 use std::{panic, thread};
 
-/// Most threads. More would only wait for memory.
+/// Maximum number of worker threads. More threads would be limited by memory access.
 const MAX_THREADS: usize = 8;
 
-/// The results of `work` for all tasks, in their order. The calling thread does it alone if there is one task, or if no other can start.
+/// Runs `work` on all `tasks` in parallel, and returns the results in order. Uses only the calling thread if there is a single task or no
+/// thread can be spawned.
 pub(crate) fn map<T: Send, R: Send>(tasks: Vec<T>, work: impl Fn(T) -> R + Sync) -> Vec<R> {
     if tasks.len() <= 1 {
         return tasks.into_iter().map(work).collect();

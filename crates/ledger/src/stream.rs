@@ -14,13 +14,13 @@ use crate::names::{ItemId, TagId};
 use crate::parallel;
 use crate::state::{Item, Snapshot, TagHistory};
 
-/// Most items of a batch, and most tags.
+/// Maximum number of items, and separately of tags, on one line of the serialized stream.
 const BATCH_LEN: usize = 1024;
 
 type Batch = (Vec<(ItemId, Item)>, Vec<(TagId, TagHistory)>);
 
 impl Snapshot {
-    /// The beginning of a stream for [`Ledger::replay`]. Each change adds a line with its JSON.
+    /// Serializes the snapshot as the start of a stream for [`Ledger::replay`]. Later changes are appended as one JSON line each.
     pub fn into_stream(mut self) -> Vec<u8> {
         let mut items = std::mem::take(&mut self.content.items).into_iter();
         let mut tags = std::mem::take(&mut self.content.tags).into_iter();
@@ -36,7 +36,7 @@ impl Snapshot {
 }
 
 impl Ledger {
-    /// The ledger at the end of a stream, with the effects of its last change. `None`: the stream is damaged.
+    /// Rebuilds a ledger from `stream`, and returns it with the effects of the last change. Returns `None` if the stream is corrupt.
     ///
     /// A long stream is read on several threads.
     pub fn replay(stream: &str) -> Option<(Self, Effects)> {

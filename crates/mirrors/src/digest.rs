@@ -23,7 +23,7 @@ pub enum Algorithm {
     Blake2b256,
 }
 
-/// Each algorithm with its name and the bytes of its digests.
+/// Each algorithm with its name and its digest length in bytes.
 const ALGORITHMS: [(Algorithm, &str, usize); 6] = [
     (Algorithm::Sha256, "sha256", 32),
     (Algorithm::Sha512, "sha512", 64),
@@ -41,12 +41,12 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// Parses hexadecimal digits. `None`: these are not the digits of such a digest.
+    /// Parses a hex digest. Returns `None` if `digits` is not valid hex of the right length for `algorithm`.
     pub fn from_hex(algorithm: Algorithm, digits: &str) -> Option<Self> {
         Self::new(algorithm, HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?)
     }
 
-    /// A digest that no bytes have, for a [`Hasher`] whose result is not known beforehand.
+    /// Returns an all-zero placeholder digest, for creating a [`Hasher`] when the expected digest is unknown.
     pub fn zero(algorithm: Algorithm) -> Self {
         let len =
             ALGORITHMS.iter().find(|(known, ..)| *known == algorithm).map_or(0, |(.., len)| *len);
@@ -68,7 +68,8 @@ impl Digest {
         self.algorithm
     }
 
-    /// The same digest, as one that a file must have.
+    /// Makes the digest mandatory by converting an advisory [`Algorithm::UploadedSha1`] to [`Algorithm::Sha1`]. Other digests are
+    /// unchanged.
     #[must_use]
     pub fn binding(self) -> Self {
         let is_uploaded = self.algorithm == Algorithm::UploadedSha1;
@@ -158,7 +159,7 @@ impl Hasher {
         self.actual() == self.promised
     }
 
-    /// Whether bytes without the promised digest are wrong.
+    /// Whether a digest mismatch is an error. False for a SHA-1 uploaded by the publisher, which may itself be wrong.
     pub fn is_binding(&self) -> bool {
         self.promised.algorithm != Algorithm::UploadedSha1
     }

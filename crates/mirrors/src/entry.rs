@@ -6,18 +6,19 @@ use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
-/// Longest entry that is read.
+/// Maximum size in bytes of a [`ServiceEntry`] when deserializing.
 const MAX_READ_BYTES: usize = 256 << 10;
-/// Longest entry that is made. Earlier releases apply the limit above to the whole record of a package.
+/// Maximum size in bytes of a new [`ServiceEntry`]. It is below [`MAX_READ_BYTES`] because earlier releases apply that limit to a package's
+/// whole record.
 pub(crate) const MAX_ENTRY_BYTES: usize = 240 << 10;
-/// Most bytes of the fields of a package's page, which the record of each version repeats.
+/// Maximum size in bytes of the package-level metadata, which is copied into every version's record.
 pub(crate) const MAX_PAGE_FIELDS_BYTES: usize = 2 << 10;
-/// Most bytes of the entry of a file or a folder.
+/// Maximum size in bytes of the entry of a file or a folder.
 pub(crate) const MAX_FILE_ENTRY_BYTES: usize = 16 << 10;
 
-/// Fields that describe the reader, and not the artifact.
+/// JSON fields that are specific to the authenticated user. They are removed before an artifact's metadata is recorded.
 const OF_LOGIN: [&str; 5] = ["_auth", "_authToken", "accessToken", "isLikedByUser", "token"];
-/// A query opens its URL if the name of a parameter ends with one of these.
+/// Suffixes of query parameter names that indicate a secret. A query with such a parameter is stripped from recorded URLs.
 const SECRET_WORDS: [&str; 11] = [
     "auth",
     "authorization",
@@ -34,12 +35,14 @@ const SECRET_WORDS: [&str; 11] = [
 
 pub(crate) type JsonFields = Map<String, Value>;
 
-/// An object of a service's JSON, with all its fields. It stays text, because values take ten to a hundred times the memory.
+/// A JSON object from an upstream service, with all its fields. It is stored as text, because parsed values take 10 to 100 times the
+/// memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceEntry(Arc<str>);
 
 impl ServiceEntry {
-    /// The entry for a record. It lacks the secrets of the login, and its longest fields if it would exceed `max_bytes`.
+    /// Builds an entry to store in an artifact record. Removes the user's secrets, and drops the largest fields if the entry would exceed
+    /// `max_bytes`.
     pub(crate) fn carried(mut fields: JsonFields, max_bytes: usize) -> Self {
         fields.retain(|name, _| !OF_LOGIN.contains(&name.as_str()));
         // The URL of a dependency is the publisher's, and an installation needs all of it.
@@ -79,7 +82,7 @@ pub(crate) fn fields_of(entry: Option<&ServiceEntry>) -> JsonFields {
     entry.map(ServiceEntry::fields).unwrap_or_default()
 }
 
-/// Takes logins and signatures out of all URLs. The parser has limited the depth.
+/// Recursively strips credentials and signatures from all URLs in `value`. The JSON parser's depth limit bounds the recursion.
 fn remove_secrets(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(remove_secrets),
@@ -131,7 +134,7 @@ impl<'de> Deserialize<'de> for ServiceEntry {
     }
 }
 
-/// Writes down the values that a parser finds, without building them.
+/// Serializes parsed JSON straight back to text, without building a value tree.
 struct JsonText(String);
 
 impl JsonText {

@@ -2,25 +2,27 @@
 
 /// The header with the commit of a file.
 pub(crate) const COMMIT: &str = "x-repo-commit";
-/// Begins the query by which the node binds a download to the commit that its `HEAD` has named.
+/// The query prefix that pins a download to the commit reported by the preceding `HEAD` response.
 pub(crate) const BOUND: &str = "?commit=";
-/// The kinds of repositories besides models, as they begin the path of a file.
+/// The path prefixes of all repository kinds except models, which have no prefix.
 const KINDS: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
 
-/// Whether this is the name of an owner or a repository. It has no escapes, behind which an endpoint could hide.
+/// Whether `text` is a valid owner or repository name. Percent-encoding is rejected, because it could disguise an API endpoint.
 pub(crate) fn is_name(text: &str) -> bool {
     !text.is_empty()
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-/// The segments behind `api/KIND/`, and whether a repository of that kind may lack an owner, as old models and datasets do.
+/// Parses `api/KIND/...` into `(owner is optional, remaining segments)`. The owner is optional for models and datasets, because old ones
+/// have none.
 pub(crate) fn in_api(path: &str) -> Option<(bool, Vec<&str>)> {
     let rest = path.strip_prefix("api/")?;
     let kind = ["models/"].into_iter().chain(KINDS).find(|kind| rest.starts_with(kind))?;
     Some((matches!(kind, "models/" | "datasets/"), rest[kind.len()..].split('/').collect()))
 }
 
-/// The kind of repository as it begins a name, the path from the repository's name on, and whether it is one of the API.
+/// Splits `path` into `(kind prefix, rest starting at the repository name, is an API path)`. The kind prefix is, for example, `datasets/`,
+/// and is empty for models.
 pub(crate) fn below_kind(path: &str) -> Option<(&'static str, &str, bool)> {
     let of_kind =
         |path| KINDS.into_iter().find_map(|kind| Some((kind, str::strip_prefix(path, kind)?)));
@@ -55,7 +57,8 @@ pub(crate) fn is_repository(path: &str) -> bool {
     }
 }
 
-/// The target of a file that stays with a commit. It keeps the branch, because the node may have stored the file under no other path.
+/// Pins a file's `path` to `commit` by appending `?commit=COMMIT`. The branch name stays in the path, because the file may be cached only
+/// under that path.
 pub(crate) fn bound(path: &str, commit: Option<&str>) -> String {
     commit.map_or_else(|| path.to_owned(), |commit| format!("{path}{BOUND}{commit}"))
 }

@@ -1,7 +1,7 @@
 //! The kinds of artifacts and their shapes, which presets and records both follow.
 use serde::{Deserialize, Serialize};
 
-/// The kinds of mirrors whose artifacts have records.
+/// The mirror kinds for which the node records artifact versions and their files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RecordKind {
@@ -15,12 +15,12 @@ pub enum RecordKind {
     Npm,
 }
 
-/// How the versions of a kind are put together. Code that several kinds share asks for this instead of the kind.
+/// The structure of an artifact version. Code shared between mirror kinds branches on the shape instead of the kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ArtifactShape {
     /// A commit of a hub, with a list of its files and folders.
     Model,
-    /// Manifests that name blobs by their digests. They travel unchanged, and the record is made from them.
+    /// OCI manifests that refer to blobs by digest. Bundles carry the manifests unchanged, and the artifact record is derived from them.
     Image,
     /// Files that a [`PackagePage`](crate::record::PackagePage) links to.
     Package,

@@ -10,17 +10,17 @@ use crate::preset::is_hex;
 pub const LFS_JSON: &str = "application/vnd.git-lfs+json";
 const OBJECTS: &str = "/info/lfs/objects/";
 
-/// A `POST` of git that may only read.
+/// A Git `POST` request that is potentially read-only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GitPost<'a> {
     /// A clone or a fetch.
     UploadPack,
-    /// A batch for the repository with this path, which lacks `.git`. Only its body says whether it reads.
+    /// A Git LFS batch request for this repository path, without `.git`. Only the body tells a download from an upload.
     Batch(&'a str),
 }
 
 impl<'a> GitPost<'a> {
-    /// Reads a path below the mirror's.
+    /// Classifies a `POST` by its path relative to the mirror.
     pub fn of(path: &'a str) -> Option<Self> {
         if let Some(repository) = path.strip_suffix("/git-upload-pack") {
             return is_repository(repository).then_some(Self::UploadPack);
@@ -31,15 +31,15 @@ impl<'a> GitPost<'a> {
     }
 }
 
-/// A large file of a repository.
+/// A file stored in Git LFS.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LfsObject {
-    /// The digits of its SHA-256.
+    /// The object's SHA-256 in hex.
     pub oid: String,
     size: u64,
 }
 
-/// A request for the links to some objects.
+/// A Git LFS batch request, which asks for the download URLs of objects.
 #[derive(Debug, Deserialize)]
 pub struct LfsBatch {
     operation: String,
@@ -91,7 +91,7 @@ impl LfsObject {
 }
 
 impl LfsBatch {
-    /// Reads the body of a request. `None`: it is no download of objects with a SHA-256.
+    /// Parses a batch request body. Returns `None` unless it is a download in which every object ID is a SHA-256.
     pub fn of_download(body: &[u8]) -> Option<Self> {
         serde_json::from_slice(body).ok().filter(|batch: &Self| {
             batch.operation == "download"
@@ -99,26 +99,28 @@ impl LfsBatch {
         })
     }
 
-    /// The download of one object.
+    /// Creates a batch request that downloads one object.
     pub fn of_object(object: LfsObject) -> Self {
         Self { operation: "download".to_owned(), objects: vec![object] }
     }
 
-    /// The path below the mirror's to which the batches of a repository are sent.
+    /// The path of the repository's LFS batch endpoint, relative to the mirror.
     pub fn path(repository: &str) -> String {
         format!("{repository}.git{OBJECTS}batch")
     }
 
-    /// The body for the service. It offers no Xet, and nothing in it could be read as an upload.
+    /// Serializes the request for the upstream service. The body offers only the `basic` transfer, not Xet, and contains nothing that could
+    /// be read as an upload.
     pub fn to_json(&self) -> String {
         json!({ "operation": self.operation, "transfers": ["basic"], "objects": self.objects })
             .to_string()
     }
 
-    /// The answer for the client. Each object that the service has not refused gets a link below `url`, that of the repository at
-    /// the node, to be asked with `authorization`. `links` is `None` in an outage.
+    /// Builds the batch response for the client. Each object that upstream has not rejected gets a download link under `url`, the
+    /// repository's URL on the node, with `authorization` as its header. `links` is the upstream response, or `None` during an outage.
     ///
-    /// The node sends no fields with a link, so one that needs some stays if `may_see_links`.
+    /// The node cannot send extra headers when it follows a link. An upstream link that needs headers is therefore passed to the client
+    /// unchanged if `may_see_links` is true.
     pub fn answer(
         &self,
         links: Option<&LfsLinks>,
@@ -180,7 +182,7 @@ impl LfsLinks {
     /// The link to an object.
     ///
     /// # Errors
-    /// The status that stands for the service's reason to give none.
+    /// If upstream provided no link, returns the HTTP status that corresponds to its reason.
     pub fn link(&self, oid: &str) -> Result<&str, StatusCode> {
         let granted = self.objects.iter().find(|object| object.oid == oid);
         let granted = granted.ok_or(StatusCode::NOT_FOUND)?;

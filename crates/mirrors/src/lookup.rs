@@ -3,19 +3,19 @@ use crate::digest::Digest;
 use crate::document::DocumentFilter;
 use crate::resource::Resource;
 
-/// Longest document or line that is parsed as a whole, in bytes. Nothing is found in a longer one.
+/// Maximum length of a document or line that is parsed as a whole, in bytes. Nothing is found in a longer one.
 const MAX_RECORD_BYTES: usize = 4 << 20;
-/// Bytes on each side of a text that [`around`] keeps, and the places that it tries.
+/// The number of bytes that [`around`] retains on each side of a match.
 const CONTEXT_BYTES: usize = 8 * 1024;
 const MAX_ATTEMPTS: usize = 8;
 /// Decoded bytes that [`in_beginning`] searches.
 const MAX_BEGINNING_BYTES: usize = 16 << 20;
 
-/// A document that may describe a file.
+/// An index document to fetch and search for a file's URL or digest.
 pub struct Lookup {
-    /// The document's path below the mirror's.
+    /// The document's path relative to the mirror.
     pub path: String,
-    /// The form in which the document is read.
+    /// How the document is fetched and cached.
     pub resource: Resource,
     /// Finds the file in the document.
     pub search: Box<dyn Search>,
@@ -28,7 +28,7 @@ pub struct Entry {
     pub link: Option<String>,
     /// The file's digest.
     pub digest: Option<Digest>,
-    /// Whether the link wants the origin's login, also on another host.
+    /// Whether the origin's credentials must be sent with the link, even if it points to another host.
     pub needs_login: bool,
 }
 
@@ -37,7 +37,7 @@ pub trait Search: Send {
     /// Takes the next bytes.
     fn feed(&mut self, bytes: &[u8]);
 
-    /// Adds to what earlier lookups have found. `false`: the document does not describe the file.
+    /// Ends the search and merges its result into `entry`. Returns `false` if the document does not describe the file.
     fn finish(self: Box<Self>, entry: &mut Entry) -> bool;
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn in_lines(
     Box::new(InLines { parse, line: Record::default(), found: None })
 }
 
-/// Parses the bytes before and after the first places at which a text stands, until they describe the file.
+/// Creates a search that calls `parse` on the bytes around each of the first few occurrences of `text`, until `parse` returns an entry.
 pub(crate) fn around(
     text: String,
     parse: impl Fn(&[u8], usize) -> Option<Entry> + Send + 'static,
@@ -63,8 +63,8 @@ pub(crate) fn around(
     Box::new(Around { text, parse, window: Vec::new(), searched: 0, attempts: 0, found: None })
 }
 
-/// Searches the beginning of a file that may be compressed. The limit keeps the lists of whole distributions from being decoded for
-/// each of their packages.
+/// Limits `search` to the start of a possibly gzipped file. This avoids decompressing a distribution's whole package list for every
+/// package.
 pub(crate) fn in_beginning(is_gzip: bool, search: Box<dyn Search>) -> Box<dyn Search> {
     let filter = Some(DocumentFilter::new(is_gzip, None));
     Box::new(InBeginning { filter, search, left: MAX_BEGINNING_BYTES })
@@ -75,7 +75,7 @@ impl Entry {
         Self { link, digest, needs_login: false }
     }
 
-    /// Takes what another lookup has found, and returns whether there is any.
+    /// Merges the result of another lookup into this entry. Returns whether `found` was `Some`.
     pub(crate) fn add(&mut self, found: Option<Self>) -> bool {
         let Some(Self { link, digest, needs_login }) = found else { return false };
         self.needs_login |= needs_login;
@@ -145,7 +145,7 @@ impl<P: FnMut(&[u8]) -> Option<Entry> + Send> Search for InLines<P> {
 
 struct Around<P> {
     text: String,
-    /// The parser, which gets the window, and the offset of the text in it.
+    /// The parser. It receives the bytes around a match, and the match's offset within them.
     parse: P,
     window: Vec<u8>,
     /// The offset in the window at which the search goes on.
@@ -155,7 +155,7 @@ struct Around<P> {
 }
 
 impl<P: Fn(&[u8], usize) -> Option<Entry>> Around<P> {
-    /// Tries the places below `end`, and drops the bytes that no later one needs.
+    /// Parses the matches that start before the offset `end`, and drops the buffered bytes that later matches cannot need.
     fn search(&mut self, end: usize) {
         let places = memchr::memmem::find_iter(&self.window[self.searched..], &self.text);
         for at in places.map(|at| self.searched + at).take_while(|at| *at < end) {

@@ -27,7 +27,7 @@ pub struct ImagePart {
     pub size: Option<u64>,
     /// The platform of a manifest.
     pub platform: Option<ImagePlatform>,
-    /// Set if the manifest holds its bytes, so that some clients never ask for them.
+    /// Present if the content is embedded in the manifest, in which case some clients never request it.
     pub data: Option<serde::de::IgnoredAny>,
     annotations: Option<HashMap<String, String>>,
     urls: Option<Vec<String>>,
@@ -46,7 +46,7 @@ pub struct ImagePlatform {
 }
 
 impl ImageManifest {
-    /// Whether this manifest is an index or has blobs. Other JSON is read without an error too.
+    /// Whether the JSON has `manifests`, `config` or `layers`. This check is needed because unrelated JSON also deserializes successfully.
     pub fn is_known(&self) -> bool {
         self.manifests.is_some() || self.config.is_some() || self.layers.is_some()
     }

@@ -7,10 +7,10 @@ use thiserror::Error;
 use crate::preset::Preset;
 use crate::presets::{OLLAMA, named};
 
-/// Longest name in bytes.
+/// Maximum length of a name in bytes.
 const MAX_NAME_BYTES: usize = 1024;
 
-/// A model, an image or a package, with or without a version, or all of those whose names begin alike.
+/// The name of a model, image or package, with an optional version. It can also be a prefix that selects several artifacts.
 ///
 /// ```
 /// use straightway_mirrors::ArtifactName;
@@ -29,11 +29,11 @@ pub struct ArtifactName {
     pub repository: String,
     /// The version, as in [`Subject::version`](crate::Subject::version).
     pub version: Option<String>,
-    /// Whether `repository` is only the beginning of names.
+    /// True if `repository` is a name prefix rather than a full name.
     pub is_beginning: bool,
 }
 
-/// Why a text is no name.
+/// An error from parsing an artifact name.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NameError {
     /// The text does not begin with a kind of mirror and a colon.
@@ -44,9 +44,9 @@ pub enum NameError {
     /// What follows the colon does not fit the kind.
     #[error("{typed:?} is no name; write {form}")]
     Malformed {
-        /// The beginning of the text.
+        /// The invalid input, truncated for the error message.
         typed: String,
-        /// How such names are written.
+        /// The expected name syntax, for the error message.
         form: String,
     },
 }
@@ -57,7 +57,7 @@ impl ArtifactName {
         Self { kind, repository: String::new(), version: None, is_beginning: true }
     }
 
-    /// Reads the beginning of names, which may be `KIND:` alone. With a version, the name before it must be whole.
+    /// Parses a name prefix, which may be just `KIND:`. If the text includes a version, the repository name must be complete.
     ///
     /// # Errors
     /// The text has no kind, or its version or its characters do not fit the kind.
@@ -117,7 +117,7 @@ impl fmt::Display for ArtifactName {
     }
 }
 
-/// The kind, and what follows its colon.
+/// Splits `KIND:REST` into the preset and `REST`.
 fn split(text: &str) -> Option<(&'static dyn Preset, String)> {
     let (kind, rest) = text.split_once(':')?;
     if !kind.eq_ignore_ascii_case("ollama") {

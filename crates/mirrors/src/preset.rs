@@ -11,24 +11,24 @@ use crate::resource::Resource;
 use crate::subject::Subject;
 use crate::ties::{IndexMember, PathTies};
 
-/// The facts about a preset.
+/// The static properties of a mirror preset.
 #[derive(Debug)]
 pub struct About {
     /// The preset's name in `--mirror`.
     pub name: &'static str,
-    /// The path of its route unless the operator names one. It begins and ends with a slash.
+    /// The mirror's default route path, with a leading and a trailing slash.
     pub path: &'static str,
-    /// Whether clients cannot use another path.
+    /// True if clients work only with the default path.
     pub has_fixed_path: bool,
     /// Where the service is.
     pub service: Service,
     /// Whether files of several GiB are usual.
     pub has_large_files: bool,
-    /// Headers of the origin that clients need, also if they come with a redirect.
+    /// Origin response headers to preserve for clients, even if they arrive on a redirect.
     pub kept_headers: &'static [&'static str],
 }
 
-/// Where a service is.
+/// How a preset's upstream URL is determined.
 #[derive(Debug)]
 pub enum Service {
     /// There is one public service.
@@ -46,7 +46,7 @@ pub enum Service {
 }
 
 impl About {
-    /// The facts about a package registry, with the usual values.
+    /// Creates the properties of a package registry preset, with defaults for the remaining fields.
     pub(crate) const fn registry(
         name: &'static str,
         path: &'static str,
@@ -66,13 +66,13 @@ impl About {
 /// The origin of a mirror, as the operator wrote it.
 #[derive(Debug, Clone, Copy)]
 pub struct Origin<'a> {
-    /// The origin's host, with the port unless that is the scheme's.
+    /// The origin's host, including the port unless it is the scheme's default.
     pub host: &'a str,
     /// The origin's path, which may be empty.
     pub path: &'a str,
 }
 
-/// What a request asks for.
+/// The upstream location that a mirror request refers to: host, path and query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     /// The host that the client names in place of the origin, in lower case.
@@ -83,12 +83,12 @@ pub struct Place {
     pub query: Option<String>,
 }
 
-/// A client's request, as far as the node may answer it itself.
+/// The parts of a client's request that a preset needs to generate or adjust a response.
 #[derive(Debug, Clone, Copy)]
 pub struct Client<'a> {
     /// The method.
     pub method: &'a Method,
-    /// The path below the mirror's.
+    /// The path relative to the mirror.
     pub path: &'a str,
     /// The path and the query, as the client sent them.
     pub target: &'a str,
@@ -101,7 +101,7 @@ pub struct Client<'a> {
 }
 
 impl ArtifactShape {
-    /// The shape of a mirror's artifacts. `None`: they have no records.
+    /// Returns the artifact structure for a preset, or `None` if the node does not record versions for that preset.
     // Generic and inlined, so that it is a constant in the methods of a preset, which hits call.
     #[inline]
     pub fn of(preset: &(impl Preset + ?Sized)) -> Option<Self> {
@@ -109,23 +109,23 @@ impl ArtifactShape {
     }
 }
 
-/// One kind of service. All paths are percent-encoded.
+/// The rules for mirroring one kind of upstream service, such as PyPI. All paths are percent-encoded.
 pub trait Preset: fmt::Debug + Sync {
-    /// The facts about the preset.
+    /// Returns the preset's static properties.
     fn about(&self) -> &'static About;
 
-    /// The line that makes a client use the mirror at `url`, which does not end with a slash.
+    /// Returns the command or configuration line that points a client at the mirror. `url` has no trailing slash.
     fn client_setting(&self, url: &str) -> String;
 
-    /// The line that makes that client send the node's token, for which it has a placeholder.
+    /// Returns the command or configuration line that makes a client authenticate to the node, with a placeholder for the token.
     fn client_login(&self, url: &str) -> String {
         self.client_setting(&url.replacen("://", "://team:$TOKEN@", 1))
     }
 
-    /// What a path stands for, given the client's `Accept`. `None`: requests for it are passed on, and nothing is stored.
+    /// Decides how to cache `path`, given the client's `Accept` header. Returns `None` if requests are forwarded without caching.
     fn classify(&self, path: &str, accept: &str) -> Option<Resource>;
 
-    /// The other [`Resource::accept`] of a document that has two forms.
+    /// For a document with two representations, maps one [`Resource::accept`] value to the other.
     fn other_form(&self, _form: &str) -> Option<&'static str> {
         None
     }
@@ -135,28 +135,28 @@ pub trait Preset: fmt::Debug + Sync {
         true
     }
 
-    /// The paths that a client may turn to after a 404 for this one, such as other forms of an index. They may include the path itself.
-    /// Those of another project count only if the node is offline.
+    /// Returns the paths that a client may fall back to after a 404 for this path, such as other formats of an index. The result may
+    /// include the path itself. Paths of other projects are included only if the node is offline.
     fn alternatives(&self, _path: &str, _is_offline: bool) -> Vec<String> {
         Vec::new()
     }
 
-    /// The answer that names this user, if the path asks whose token a client has.
+    /// If the path is the service's "whoami" endpoint, returns a response that identifies the given user.
     fn whoami(&self, _path: &str, _user: &str) -> Option<Response<String>> {
         None
     }
 
-    /// The answer of a working service, if the path only asks whether it works.
+    /// If the path is the service's health check endpoint, returns a success response.
     fn ping(&self, _path: &str) -> Option<Response<String>> {
         None
     }
 
-    /// Whether a `POST` to this path only reads what a `GET` of another one could.
+    /// Whether a `POST` to this path is read-only, and reveals only data that is also available through `GET`.
     fn is_query(&self, _path: &str) -> bool {
         false
     }
 
-    /// The beginning of a path that names its model or image, with the slash behind it.
+    /// Returns the path prefix that identifies the model or image, including the trailing slash.
     fn repository<'a>(&self, _path: &'a str) -> Option<&'a str> {
         None
     }
@@ -166,12 +166,14 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// Further repositories that the service may take a request to be about. A rule that denies one of them refuses it.
+    /// Returns other repositories that the upstream service might resolve an ambiguous request to. The request is rejected if an access
+    /// rule denies any of them.
     fn other_repositories(&self, _place: &Place) -> Vec<String> {
         Vec::new()
     }
 
-    /// Whether a path without a [subject](Self::subject) is known to lead to no file of a repository, as logins, searches and indexes are.
+    /// Whether a path without a [subject](Self::subject) is a general endpoint that serves no repository files, such as login, search or an
+    /// index.
     fn is_of_service(&self, _path: &str) -> bool {
         false
     }
@@ -188,69 +190,70 @@ pub trait Preset: fmt::Debug + Sync {
         response
     }
 
-    /// The rest of a name that begins with a host which stands for the origin.
+    /// Strips the leading host from an artifact name, if that host refers to the mirror's origin.
     fn name_at_origin<'a>(&self, _typed: &'a str, _origin: Origin<'_>) -> Option<&'a str> {
         None
     }
 
-    /// The repository and the version in what follows `KIND:` in a name.
+    /// Splits the part of an artifact name after `KIND:` into the repository and an optional version.
     fn split_name<'a>(&self, typed: &'a str) -> (&'a str, Option<&'a str>) {
         // The name of a scope begins with the same sign.
         let split = typed.rsplit_once('@').filter(|(repository, _)| !repository.is_empty());
         split.map_or((typed, None), |(repository, version)| (repository, Some(version)))
     }
 
-    /// The usual form of a repository's name. `None`: the service has no such names.
+    /// Normalizes a repository name. Returns `None` if the name is invalid for this service.
     fn repository_named(&self, typed: &str) -> Option<String> {
         typed.split('/').all(|word| !matches!(word, "" | "." | "..")).then(|| typed.to_owned())
     }
 
-    /// The name by which users know a repository too, if it is shorter.
+    /// Returns the repository's abbreviated name, if any, such as `alpine` for `library/alpine`.
     fn short_name<'a>(&self, _repository: &'a str) -> Option<&'a str> {
         None
     }
 
-    /// The repository of which this is the [short name](Self::short_name), if there is only one such.
+    /// Expands a [short name](Self::short_name) to the full repository name, if that is unambiguous.
     fn long_name(&self, _short_name: &str) -> Option<String> {
         None
     }
 
-    /// Whether a name may have this version.
+    /// Whether the string is a valid version in an artifact name.
     fn is_version(&self, typed: &str) -> bool {
         !typed.contains('=') && typed.split('/').all(|word| !matches!(word, "" | "." | ".."))
     }
 
-    /// The version that clients get if they name none, if that is a branch or a tag.
+    /// The branch or tag that clients get by default, such as `main` or `latest`.
     fn default_version(&self) -> Option<&'static str> {
         None
     }
 
-    /// What stands before this version in a name.
+    /// The separator that precedes this version in an artifact name, such as `@`.
     fn version_mark(&self, _version: &str) -> char {
         '@'
     }
 
-    /// How names are written, for a message.
+    /// Describes the syntax of artifact names, for error messages.
     fn name_form(&self) -> String {
         format!("{0}:NAME or {0}:NAME@VERSION", self.about().name)
     }
 
-    /// The origin's path that takes the place of the mirror's. It ends with a slash.
+    /// Returns the upstream path prefix that replaces the mirror's path in requests. It ends with a slash.
     fn base(&self, origin_path: &str) -> String {
         folder(origin_path)
     }
 
-    /// As [`Self::base`], on another host.
+    /// Like [`Self::base`], on another host.
     fn base_of_others(&self) -> &'static str {
         "/"
     }
 
-    /// Reads a path below the mirror's. `-/HOST/PATH` names another host.
+    /// Maps a path relative to the mirror to an upstream location. `-/HOST/PATH` selects a host other than the origin.
     fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
         Place::of(path, query)
     }
 
-    /// Reads a path once more, if the mirror does not serve the host that [`Self::locate`] has found in it.
+    /// Reinterprets a path as a location on the origin. This is the fallback when [`Self::locate`] finds a host that the mirror does not
+    /// serve.
     fn locate_at_origin(
         &self,
         _path: &str,
@@ -260,12 +263,14 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// The usual name of a path, if the service has several for it. `path` has no needless escapes, and may be the beginning of one.
+    /// Returns the canonical path, if the service has several paths for the same resource. The input has no unnecessary percent-encoding,
+    /// and may be a path prefix.
     fn identity(&self, _path: &str) -> Option<String> {
         None
     }
 
-    /// How the service's own clients spell a path that has no needless escapes, if they spell it otherwise.
+    /// Converts a minimally percent-encoded path to the spelling that the service's official clients send. Returns `None` if there is no
+    /// difference.
     fn usual_spelling(&self, _path: &str) -> Option<String> {
         None
     }
@@ -275,23 +280,24 @@ pub trait Preset: fmt::Debug + Sync {
         false
     }
 
-    /// Whether a 404 for this spelling of a path holds for all others. A bucket reads a plus sign as a space.
+    /// Whether a 404 for the path `typed` also applies to its other percent-encodings. By default, false if the file name contains `+`,
+    /// which buckets decode as a space.
     fn is_unambiguous(&self, typed: &str) -> bool {
         !file_name(typed).contains('+')
     }
 
-    /// The path below the mirror's for a path on another host; the reverse of [`Self::locate`].
+    /// Returns the mirror-relative path that reaches `path` on another `host`. This is the inverse of [`Self::locate`].
     fn path_on(&self, host: &str, path: &str) -> String {
         format!("-/{host}/{path}")
     }
 
-    /// As [`Self::path_on`] for a path with its query, in a form that a mirror cannot take for a name at its origin.
+    /// Like [`Self::path_on`], but for a path with a query. The result cannot be mistaken for a name on the mirror's origin.
     fn target_on(&self, host: &str, target: &str) -> String {
         self.path_on(host, target)
     }
 
-    /// The documents that describe a file, in the order in which they are read until one has the link. `wanted` is the whole path of
-    /// the file at the node, as rewritten links have it.
+    /// Returns the index documents to search for a file, in order, until one provides the file's URL. `wanted` is the file's full path on
+    /// the node, as it appears in rewritten links.
     fn lookups(&self, _path: &str, _wanted: &str) -> Vec<Lookup> {
         Vec::new()
     }
@@ -314,18 +320,19 @@ pub trait Preset: fmt::Debug + Sync {
         ArtifactShape::of(self) == Some(ArtifactShape::Package)
     }
 
-    /// The path of the files that `path` describes, if the service keeps descriptions elsewhere. They are as private as the files.
+    /// Maps a metadata path to the path of the files that it describes, if the service separates the two. The metadata is as private as the
+    /// files.
     fn described_path(&self, _path: &str) -> Option<String> {
         None
     }
 
-    /// How a path depends on others.
+    /// Returns how a path is related to index documents or to the files that they list.
     fn ties(&self, _path: &str) -> Option<PathTies> {
         None
     }
 
-    /// Finds a file in an index of its family; the other arguments are those of [`Self::lookups`]. `None`: the index cannot be searched,
-    /// so each new version of it may name other bytes.
+    /// Creates a search for a file in a related index. The other arguments are as in [`Self::lookups`]. Returns `None` if the index cannot
+    /// be searched, in which case any index update may mean that the file has changed.
     fn search_in(&self, _index: &str, _path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
         None
     }
@@ -335,22 +342,23 @@ pub trait Preset: fmt::Debug + Sync {
         Vec::new()
     }
 
-    /// The body of `path`, for [`NodeDuty::ComputeChecksum`](crate::NodeDuty::ComputeChecksum).
+    /// Computes the body of a checksum file from its index, for [`NodeDuty::ComputeChecksum`](crate::NodeDuty::ComputeChecksum).
     fn checksum(&self, _path: &str, _index: &[u8]) -> Option<String> {
         None
     }
 
-    /// The changed document, for [`NodeDuty::StateLogin`](crate::NodeDuty::StateLogin).
+    /// Rewrites a document to tell clients whether they must authenticate, for [`NodeDuty::StateLogin`](crate::NodeDuty::StateLogin).
     fn with_login(&self, _document: &[u8], _is_required: bool) -> Option<String> {
         None
     }
 
-    /// How the paths begin whose pointers a successful `POST`, `PUT` or `DELETE` of this path may have moved. None for a query.
+    /// Returns the path prefixes under which a successful `POST`, `PUT` or `DELETE` to this path may have changed branches, tags or
+    /// indexes. Empty for a read-only request.
     fn changed_by(&self, _path: &str) -> Vec<String> {
         vec![String::new()]
     }
 
-    /// The digest in the headers of a response or redirect of the origin itself.
+    /// Extracts the expected body digest from the headers of a response or redirect sent by the origin itself.
     fn promised_digest(&self, _headers: &HeaderMap) -> Option<Digest> {
         None
     }
@@ -360,22 +368,22 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// The path that a file of a branch has in the version which these headers of the origin name.
+    /// Converts a file's path on a branch to its path in the exact version that the origin's response headers report.
     fn versioned_path(&self, _path: &str, _headers: &HeaderMap) -> Option<String> {
         None
     }
 
-    /// As [`Self::versioned_path`], for the version that the client has learned from a `HEAD` and names in its query.
+    /// Like [`Self::versioned_path`], for the version that the client has learned from a `HEAD` and names in its query.
     fn bound_path(&self, _client: &Client<'_>) -> Option<String> {
         None
     }
 
-    /// The answer to a request that the origin is not asked for.
+    /// Returns a locally generated response, if this request should not be sent to the origin.
     fn answer(&self, _client: &Client<'_>) -> Option<Response<String>> {
         None
     }
 
-    /// The answer to a request that names a host which the mirror does not serve. `None`: the node's usual error.
+    /// The response to a request that names a host which the mirror does not serve. `None`: the node's usual error.
     fn unknown_host(&self, _host: &str) -> Option<Response<String>> {
         None
     }
@@ -385,7 +393,7 @@ pub trait Preset: fmt::Debug + Sync {
         client.authorization.cloned()
     }
 
-    /// Changes the head of a response for a client. Returns a body that takes the place of that of an error.
+    /// Adjusts a response's status and headers before they are sent to the client. May return a replacement body for an error response.
     fn finish(&self, _client: &Client<'_>, _head: &mut Response<()>) -> Option<String> {
         None
     }
@@ -425,7 +433,8 @@ pub(crate) fn uncached(content_type: &'static str, body: String) -> Response<Str
     response
 }
 
-/// The host that a segment of a path names. A dot or a port tells it from a folder, such as npm's `/-/npm/`.
+/// Parses a path segment as a host name. Except for `localhost`, a host must contain a dot or a port, which distinguishes it from a folder
+/// such as npm's `/-/npm/`.
 pub(crate) fn host_in(segment: &str) -> Option<String> {
     // pip sends the colon as `%3A`.
     let host = percent_decode_str(segment).decode_utf8().ok()?.to_ascii_lowercase();
@@ -442,12 +451,12 @@ pub(crate) fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// What stands before [`file_name`], with its slash.
+/// Returns `path` up to and including its last slash.
 pub(crate) fn parent(path: &str) -> &str {
     &path[..path.len() - file_name(path).len()]
 }
 
-/// A percent-encoded text as it is meant.
+/// Percent-decodes a string.
 pub(crate) fn decoded(text: &str) -> std::borrow::Cow<'_, str> {
     percent_decode_str(text).decode_utf8_lossy()
 }

@@ -5,7 +5,7 @@ use crate::document::Rewrite;
 /// How long a response is used. It overrules `Cache-Control` of the origin and of the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
-    /// The response is never asked for again.
+    /// The response never changes, so it is never revalidated.
     Immutable,
     /// The response is revalidated after the origin's `max-age`, or else the route's `ttl`.
     Revalidate,
@@ -16,8 +16,8 @@ pub enum Class {
 pub enum Form {
     /// Unchanged, under its URL.
     File,
-    /// Unchanged, and under its SHA-256 if the service names one, so that all its URLs share it. Only for a service that computes
-    /// digests itself: otherwise a publisher could claim the digest of private content.
+    /// Stored unchanged under its SHA-256, if the service provides one, so that all URLs with this content share one copy. Use this only if
+    /// the service computes digests itself, or a publisher could claim the digest of private content.
     Blob,
     /// The body may travel compressed, and is stored decoded and rewritten. Ranges are ignored.
     Document(Option<Rewrite>),
@@ -32,18 +32,19 @@ pub struct Resource {
     pub form: Form,
     /// The `Accept` for the origin: one of a few values, so that all clients share a response.
     pub accept: &'static str,
-    /// The digest that its path promises.
+    /// The expected digest of the body, if the path contains one.
     pub digest: Option<Digest>,
-    /// Whether only the [lookups](crate::Preset::lookups) tell its URL.
+    /// True if the upstream URL can only be found through [lookups](crate::Preset::lookups) in an index.
     pub is_located_by_index: bool,
-    /// Whether any other page of the server could have such a path. The route's credentials must not open those to all clients.
+    /// True if the path pattern is so general that it could match unrelated pages on the server. The route's credentials must not expose
+    /// such pages to all clients.
     pub is_guessed: bool,
-    /// What a token must allow, if the service wants the node to log in.
+    /// The scope of the token to request if the upstream service requires authentication.
     pub scope: Option<String>,
 }
 
 impl Resource {
-    /// The `Accept` of a resource that has one form.
+    /// The `Accept` value for a resource that has only one representation.
     pub const ANY: &str = "*/*";
 
     pub(crate) fn new(class: Class, form: Form) -> Self {

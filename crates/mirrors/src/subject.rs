@@ -1,6 +1,7 @@
 //! [`Subject`]: the model, image or package that a request is about.
 
-/// What a request is about, however it is spelled. Rules of access, counts of pulls and names in commands use only this.
+/// The repository, version and file that a request refers to, in normalized form. Access rules, pull counts and names in commands are all
+/// based on it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Subject {
     /// The model, image or package, as it follows `KIND:` in a name. It is decoded, and in lower case if the service ignores case.
@@ -12,7 +13,7 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// A document about all versions of a repository.
+    /// Creates a subject for a whole repository, with no version or file.
     pub(crate) fn of(repository: impl Into<String>) -> Self {
         Self { repository: repository.into(), version: None, file: None }
     }

@@ -1,20 +1,20 @@
 //! [`PathTies`]: which responses of a service must come from one version.
 
-/// How a path depends on others. A *family* is any text that an index and its files have in common, such as the name of their project.
+/// Links an index document to the files that it lists. Both declare the same *family*, an arbitrary group name such as the project name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PathTies {
-    /// The families whose files the path describes.
+    /// If the path is an index: the names of the file groups ("families") that it lists.
     pub describes: Vec<String>,
-    /// The families whose indexes may describe the path.
+    /// The names of the file groups ("families") that the path belongs to. An index of such a group may list the path.
     pub belongs_to: Vec<String>,
-    /// What else the node does with the path.
+    /// Extra processing that the node performs for the path.
     pub duty: Option<NodeDuty>,
 }
 
-/// What the node does with a path, besides keeping it at the version of its index.
+/// Extra processing for a path, beyond keeping the cached response consistent with its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeDuty {
-    /// A new version of the path brings the new versions of its stored [members](crate::Preset::members).
+    /// When this index changes, also refresh the cached [files that it lists](crate::Preset::members).
     RenewMembers,
     /// The response is [computed](crate::Preset::checksum) from the index that the client has just got.
     ComputeChecksum,
@@ -25,9 +25,9 @@ pub enum NodeDuty {
 /// A file that changes together with the index that lists it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IndexMember {
-    /// The file's path below the mirror's.
+    /// The file's path relative to the mirror.
     pub path: String,
-    /// The path that names this version of the file.
+    /// The content-addressed path of this version of the file.
     pub by_hash: String,
 }
 

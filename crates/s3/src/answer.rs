@@ -13,7 +13,7 @@ use crate::xml::{NAMESPACE, XmlDocument};
 const REGION: HeaderValue = HeaderValue::from_static("us-east-1");
 const EPOCH: &str = "1970-01-01T00:00:00.000Z";
 
-/// A question that clients ask before they read, and that has the same answer for every bucket.
+/// An S3 request about a bucket's existence or settings, which clients send before reading. The response is the same for every bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BucketProbe {
     /// HeadBucket.
@@ -27,7 +27,7 @@ pub enum BucketProbe {
 }
 
 impl BucketProbe {
-    /// The answer for a bucket that exists.
+    /// The response for a bucket that exists.
     pub fn answer(self) -> Response<String> {
         let mut response = match self {
             Self::Exists => Response::default(),
@@ -46,13 +46,13 @@ impl BucketProbe {
     }
 }
 
-/// The `ETag` of a file with this digest, which may be in quotes. It ends like that of an upload in one part, because clients such as
-/// s3cmd take a tag without a hyphen for an MD5, and check the file against it.
+/// Formats `digest`, which may be quoted, as an S3 `ETag`: `abc` becomes `"abc-1"`. The suffix imitates a multipart upload. Without it,
+/// clients such as s3cmd would treat the tag as an MD5 and verify the file against it.
 pub fn object_tag(digest: &str) -> String {
     format!("\"{}-1\"", digest.trim_matches('"'))
 }
 
-/// The answer to ListBuckets.
+/// The response to ListBuckets.
 pub fn bucket_list<'a>(names: impl IntoIterator<Item = &'a str>) -> Response<String> {
     let mut xml = XmlDocument::new("ListAllMyBucketsResult", NAMESPACE);
     xml.group("Owner", |xml| {
@@ -70,7 +70,7 @@ pub fn bucket_list<'a>(names: impl IntoIterator<Item = &'a str>) -> Response<Str
     xml.into_response()
 }
 
-/// The answer to ListObjects, in the version of the request.
+/// Builds the ListObjects or ListObjectsV2 response, whichever `request` asked for.
 pub fn object_list(bucket: &str, request: &ListRequest, page: &Page) -> Response<String> {
     let mut xml = XmlDocument::new("ListBucketResult", NAMESPACE);
     xml.field("Name", bucket);
@@ -103,7 +103,7 @@ pub fn object_list(bucket: &str, request: &ListRequest, page: &Page) -> Response
     xml.into_response()
 }
 
-/// Writes where this page and the next one begin.
+/// Writes the pagination elements (markers or continuation tokens) for this page and the next.
 fn write_position(xml: &mut XmlDocument, request: &ListRequest, page: &Page) {
     let last = page.entries.keys().next_back().filter(|_| page.is_truncated);
     if !request.is_v2 {

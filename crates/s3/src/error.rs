@@ -6,7 +6,7 @@ use http::{HeaderValue, Response, StatusCode};
 
 use crate::xml::XmlDocument;
 
-/// The answer to a request that fails.
+/// The response to a request that fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct S3Error {
     /// The code, by which clients decide whether to try again.
@@ -21,7 +21,7 @@ pub struct S3Error {
 pub enum ErrorCode {
     /// The client may not do this, or its signed URL has expired.
     AccessDenied,
-    /// No token has this name.
+    /// The access key ID is not the name of any of the node's tokens.
     InvalidAccessKeyId,
     /// The secret is wrong, or the request has changed since it was signed.
     SignatureDoesNotMatch,
@@ -43,7 +43,7 @@ pub enum ErrorCode {
     NoSuchBucket,
     /// There is no such file.
     NoSuchKey,
-    /// The bucket locks no objects.
+    /// The bucket has no Object Lock configuration.
     ObjectLockConfigurationNotFoundError,
     /// S3 has no such method.
     MethodNotAllowed,

@@ -9,7 +9,7 @@ use crate::query::{IN_PATH, IN_SEGMENT, decoded};
 /// The kinds of repositories besides models.
 const KINDS: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
 
-/// The part of a key that names one revision of a model. Folders are ordered as their keys are.
+/// The key prefix for one model revision: `[datasets/]ORG/MODEL[@REVISION]/`. Folders sort in S3 key order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ModelFolder {
     text: String,
@@ -24,18 +24,18 @@ pub struct ObjectKey {
     file: String,
 }
 
-/// The models whose keys can begin with a prefix.
+/// Which models an S3 listing prefix can match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PrefixScope {
     /// The prefix lies inside this model's folder, whether the model is stored or not.
     Inside(ModelFolder),
-    /// The prefix lies above the folders, so the stored models count. If the prefix lacks only the slash of a folder, that folder counts
-    /// too, provided that it exists.
+    /// The prefix ends before a complete model folder, so it is matched against the stored models. If it is a folder name without the
+    /// trailing slash, that folder is included too, if it exists.
     Above(Option<ModelFolder>),
 }
 
 impl ModelFolder {
-    /// The folder of a repository, with `@REVISION` if there is one. `None`: no key can name it.
+    /// Creates the folder `REPOSITORY[@REVISION]/`. Returns `None` if the names cannot be expressed as an S3 key.
     pub fn new(repository: &str, revision: Option<&str>) -> Option<Self> {
         let text = match revision {
             Some(name) => format!("{repository}@{}/", utf8_percent_encode(name, IN_SEGMENT)),
@@ -65,13 +65,14 @@ impl ModelFolder {
         utf8_percent_encode(&self.revision, IN_SEGMENT).collect()
     }
 
-    /// The encoded path of a file in this folder, below its mirror's. An empty name gives that of the folder.
+    /// Returns the percent-encoded hub path `REPOSITORY/resolve/REVISION/FILE`, relative to the mirror. An empty `file` gives the folder's
+    /// path.
     pub fn hub_path(&self, file: &str) -> String {
         let file = utf8_percent_encode(file, IN_PATH);
         format!("{}/resolve/{}/{file}", self.repository, self.encoded_revision())
     }
 
-    /// The folder with which a text begins, and the rest.
+    /// Splits `text` into its leading model folder and the remainder.
     fn split(text: &str) -> Option<(Self, &str)> {
         let below_kind = KINDS.iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);
         let (owner, rest) = below_kind.split_once('/')?;
@@ -91,7 +92,7 @@ impl ModelFolder {
 }
 
 impl ObjectKey {
-    /// Reads a decoded key. `None`: no file can have it.
+    /// Parses a percent-decoded S3 key. Returns `None` if it is not a valid key for a model file.
     pub fn parse(key: &str) -> Option<Self> {
         let (folder, file) = ModelFolder::split(key)?;
         is_path(file).then(|| Self { folder, file: file.to_owned() })
@@ -107,7 +108,7 @@ impl ObjectKey {
         &self.file
     }
 
-    /// The encoded path of the file below its mirror's, at the folder's revision or at a commit.
+    /// Returns the file's percent-encoded hub path at `revision`, relative to the mirror.
     pub fn hub_path(&self, revision: &str) -> String {
         let revision = utf8_percent_encode(revision, IN_SEGMENT);
         let file = utf8_percent_encode(&self.file, IN_PATH);

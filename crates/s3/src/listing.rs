@@ -6,7 +6,7 @@ use crate::error::S3Error;
 use crate::key::{ModelFolder, PrefixScope};
 use crate::query::{IN_PATH, Query};
 
-/// Most entries of a page, as in S3.
+/// Maximum number of entries per page, as in S3.
 const MAX_KEYS: usize = 1000;
 
 /// A request for one page of keys.
@@ -24,17 +24,17 @@ pub struct ListRequest {
 }
 
 impl ListRequest {
-    /// The decoded text with which all listed keys begin.
+    /// The percent-decoded `prefix` parameter.
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// The prefix as a part of a URL's path.
+    /// The prefix, percent-encoded for use in a URL path.
     pub fn encoded_prefix(&self) -> String {
         utf8_percent_encode(&self.prefix, IN_PATH).collect()
     }
 
-    /// The model in which the previous page has ended. `start-after` does not count, because no page has named it.
+    /// Returns the model folder in which the previous page ended. `start-after` is ignored, because it does not come from a previous page.
     pub fn continued_folder(&self) -> Option<ModelFolder> {
         let last = if self.is_v2 { self.continued_after.as_ref()? } else { &self.start_after };
         match PrefixScope::of(last) {
@@ -69,7 +69,8 @@ impl ListRequest {
         })
     }
 
-    /// The common prefix that stands for all keys which begin with this text, if there is one.
+    /// Returns the S3 common prefix that `text` is grouped under: `text` up to and including the first delimiter after the request's
+    /// prefix.
     pub(crate) fn common_prefix<'a>(&self, text: &'a str) -> Option<&'a str> {
         let (_, rest) = text.strip_prefix(&self.prefix)?.split_once(self.delimiter.as_ref()?)?;
         text.strip_suffix(rest)

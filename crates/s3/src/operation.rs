@@ -10,7 +10,7 @@ use crate::listing::ListRequest;
 use crate::query::{Query, decoded};
 
 const MAX_KEY_BYTES: usize = 1024;
-/// The parameters that are no sub-resource even if they are empty.
+/// Query parameters that are ordinary arguments. Even without a value, they are not treated as S3 sub-resources such as `?acl`.
 const ARGUMENTS: [&str; 11] = [
     "continuation-token",
     "delimiter",
@@ -39,7 +39,7 @@ const OVERRIDES: [&str; 6] = [
 pub enum Operation {
     /// ListBuckets.
     ListBuckets,
-    /// A question about a bucket itself.
+    /// A request about a bucket's existence or settings.
     Probe(String, BucketProbe),
     /// ListObjects or ListObjectsV2.
     List(String, ListRequest),
@@ -50,7 +50,8 @@ pub enum Operation {
 /// A request for a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectRequest {
-    /// The file's key. `None`: no file can have the key. Clients try folders as keys, and expect `NoSuchKey` if the bucket exists.
+    /// The parsed key, or `None` if it cannot name a file. An invalid key is not a parse error, because clients try folders as keys and
+    /// expect `NoSuchKey` if the bucket exists.
     pub key: Option<ObjectKey>,
     /// Whether the request asks for part 1, which is the whole file. It is answered like `Range: bytes=0-`, but with 200 for an empty file.
     pub is_for_part: bool,

@@ -9,7 +9,7 @@ use crate::listing::ListRequest;
 pub struct Pager<'a> {
     request: &'a ListRequest,
     folders: BTreeSet<ModelFolder>,
-    /// The first entries so far. At most one more than fit, which shows that the page is not the last.
+    /// The lowest-sorting entries found so far, at most `max_keys + 1`. The extra entry shows that the listing is truncated.
     entries: BTreeMap<String, ListEntry>,
 }
 
@@ -22,16 +22,16 @@ pub struct Page {
     pub is_truncated: bool,
 }
 
-/// The meaning of a name in a page.
+/// An entry in a listing page: a file or a common prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListEntry {
     /// The key of a file.
     File(FileInfo),
-    /// The beginning of some keys, up to the delimiter.
+    /// A prefix shared by a group of keys, up to the delimiter.
     CommonPrefix,
 }
 
-/// The description of a file. It must equal that in the file's headers, because clients make conditions from it.
+/// A file's metadata in a listing. It must match the file's response headers, because clients use it in conditional requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileInfo {
     /// The length of the file.
@@ -43,7 +43,8 @@ pub struct FileInfo {
 }
 
 impl<'a> Pager<'a> {
-    /// Begins a page. The folders must exist and be open to the reader, because a common prefix shows one without its file list.
+    /// Starts a page. All `folders` must exist and be readable by the client, because a folder can be listed as a common prefix without its
+    /// files being read.
     pub fn new(request: &'a ListRequest, folders: impl IntoIterator<Item = ModelFolder>) -> Self {
         Self { request, folders: folders.into_iter().collect(), entries: BTreeMap::new() }
     }
@@ -100,7 +101,7 @@ impl<'a> Pager<'a> {
         Page { entries: self.entries, is_truncated }
     }
 
-    /// The page has only entries that sort after this text.
+    /// The key after which this page starts, from the continuation token, `marker` or `start-after`.
     fn position(&self) -> &str {
         self.request.continued_after.as_ref().unwrap_or(&self.request.start_after)
     }

@@ -43,7 +43,7 @@ impl Query {
         self.pairs().find(|(name, _)| *name == wanted).map(|(_, value)| value)
     }
 
-    /// As [`Self::value`], for the parameters that some clients send empty instead of leaving them out.
+    /// Like [`Self::value`], but treats an empty value as absent, because some clients send unused parameters that way.
     pub(crate) fn non_empty(&self, name: &str) -> Option<&str> {
         self.value(name).filter(|value| !value.is_empty())
     }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
 
-/// The attribute of every root but that of an error, which botocore recognises only without it.
+/// The `xmlns` attribute for root elements. Error documents omit it, because botocore would not recognize them otherwise.
 pub(crate) const NAMESPACE: &str = r#" xmlns="http://s3.amazonaws.com/doc/2006-03-01/""#;
 
 /// An XML document whose root element is still open.

@@ -30,7 +30,7 @@ pub enum LockFormat {
 }
 
 impl LockFormat {
-    /// The format of a text. `None`: the text is empty, or a list of paths and names.
+    /// Detects the format of `text`. Returns `None` if the text is empty or is a plain list of paths and artifact names.
     pub fn of(text: &str) -> Option<Self> {
         let first = content_lines(text).next()?;
         let has = |key: &str, sign| {
@@ -68,7 +68,7 @@ impl LockFormat {
         })
     }
 
-    /// Reads the `text` of the file at `path`. `load` returns the text of a file that it includes. An error begins with a file's path.
+    /// Parses `text`, the content of the lock file at `path`. `load` reads any included file. Error messages start with the file's path.
     pub fn read(
         self,
         path: &Path,
@@ -94,7 +94,7 @@ impl LockFormat {
     }
 }
 
-/// Whether a line begins with a key and a sign. `version==1` is a requirement.
+/// Whether `line` assigns a value to `key` with the separator `sign`, as in `version = 1`. False for the requirement `version==1`.
 fn sets(line: &str, key: &str, sign: char) -> bool {
     let rest = line.trim_start_matches(['"', '\'']).strip_prefix(key);
     let value =
@@ -110,7 +110,8 @@ fn is_of_npm(json: &str) -> bool {
         && !matches!(first_table, Some("workspaces" | "options" | "nodes"))
 }
 
-/// Whether a text is a list of paths and names. Paths and URLs occur in lists and in requirements, so the first other line decides.
+/// Whether `text` is a plain list of paths and artifact names rather than a requirements file. Both may contain paths and URLs, so the
+/// first line of any other kind decides.
 fn is_list(text: &str) -> bool {
     for (at, line) in content_lines(text).enumerate() {
         let kind = line.split_once(':').filter(|(kind, _)| {

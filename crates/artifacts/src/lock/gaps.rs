@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::machine::Machine;
 use super::package::LockedPackage;
 
-/// Most packages that a clause of a warning names.
+/// Maximum number of package names in each list of a warning.
 const MAX_NAMED: usize = 20;
 
 /// A package, and the machines that get no wheel of it.
@@ -12,12 +12,14 @@ pub(crate) struct WheelGap {
     package: String,
     machines: String,
     has_source: bool,
-    /// The platforms that avoid the gap, if all those machines have musl only by default.
+    /// The `--platform` values that avoid the warning by selecting glibc. Set only if the wheel is missing just for musl, and the user did
+    /// not ask for musl explicitly.
     glibc_platforms: Option<Vec<String>>,
 }
 
 impl LockedPackage {
-    /// The gap of a Python package that has only these files, if one of its machines then has no wheel.
+    /// Finds the target machines that have no compatible wheel among `files`. Returns `None` if all have a wheel, or if this is not a
+    /// Python package.
     pub(crate) fn gap(&self, files: &[&str]) -> Option<WheelGap> {
         if !self.is_python() {
             return None;
@@ -42,7 +44,8 @@ impl LockedPackage {
 }
 
 impl WheelGap {
-    /// One warning for each gap, but one for all that only concern musl unless `--platform` names it, because most locks have several.
+    /// Formats one warning per package with missing wheels. Wheels missing only for musl are common, so they share a single warning unless
+    /// `--platform` asks for musl.
     pub(crate) fn warnings(gaps: &[Self]) -> Vec<String> {
         let mut warnings = Vec::new();
         let mut on_musl = BTreeMap::<_, BTreeSet<_>>::new();

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Each architecture as images name it, as npm does, and its names in the tags of wheels. The first of those is what Linux reports.
+/// Architecture names as `(OCI name, npm name, wheel tag names)`. The first wheel tag name is the name that Linux reports.
 const ARCHITECTURES: [(&str, &str, &[&str]); 8] = [
     ("amd64", "x64", &["x86_64", "amd64", "universal2", "universal", "intel"]),
     ("arm64", "arm64", &["aarch64", "arm64", "universal2"]),
@@ -16,7 +16,7 @@ const ARCHITECTURES: [(&str, &str, &[&str]); 8] = [
     ("loong64", "loong64", &["loongarch64"]),
 ];
 
-/// A kind of machine. The default stands for all.
+/// A target environment for installing packages. The default value matches every environment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Machine {
     /// `linux`, `darwin`, `windows` or `freebsd`. Empty: any system and architecture.
@@ -62,7 +62,7 @@ impl PythonVersion {
 }
 
 impl Machine {
-    /// A machine from the names that images use for platforms. An empty `os` stands for all platforms.
+    /// Creates a target machine from OCI platform names such as `linux` and `amd64`. An empty `os` matches all platforms.
     pub(crate) fn new(
         os: &str,
         architecture: &str,
@@ -105,7 +105,8 @@ impl Machine {
             .then(|| format!("{}/{}/glibc", self.os, self.architecture))
     }
 
-    /// The value of a variable of Python's markers, unless it is a version or differs between such machines.
+    /// Returns the value of a Python environment marker variable such as `sys_platform`. Returns `None` for version variables and for
+    /// values that this machine description does not determine.
     pub(super) fn variable(&self, name: &str) -> Option<&'static str> {
         Some(match (name, &*self.os) {
             ("implementation_name", _) if self.python.is_some() => "cpython",
@@ -145,7 +146,8 @@ impl Machine {
         platforms.split('.').any(|tag| self.has_tag(tag)) && self.python.is_none_or(runs)
     }
 
-    /// Whether npm installs a package with these lists of words, in which `!` excludes a value.
+    /// Whether npm would install a package with these `os`, `cpu` and `libc` fields on this machine. Each is a space-separated list in
+    /// which `!` excludes a value.
     pub(super) fn runs_npm(&self, os: &str, cpu: &str, libc: &str) -> bool {
         let allows = |list: &str, value: &str| {
             let words = || list.split_whitespace();

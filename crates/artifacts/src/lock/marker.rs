@@ -6,10 +6,10 @@ use pep440_rs::{Version, VersionSpecifier};
 use super::machine::Machine;
 
 const MAX_DEPTH: usize = 32;
-/// The patch releases of a version of Python that a comparison is tried with.
+/// The highest patch version tried when evaluating `python_full_version`, because a target specifies only Python's minor version.
 const MAX_PATCH: u64 = 40;
 
-/// The machines for which a marker may hold.
+/// Returns the machines on which a Python environment marker may evaluate to true.
 pub(super) fn machines_of(
     marker: Option<&str>,
     machines: &[Machine],

@@ -4,7 +4,7 @@ use data_encoding::{BASE64, HEXLOWER};
 use super::machine::Machine;
 use super::package::{Lock, LockedPackage, MAX_ENTRY_BYTES, bare_url};
 
-/// Most hashes of one package.
+/// Maximum number of hashes per package.
 const MAX_HASHES: usize = 16;
 
 /// One package in a lock of npm, pnpm or Yarn. A field that the lock does not have is empty. Lists are words with spaces between them.
@@ -21,7 +21,7 @@ pub(super) struct NpmEntry {
 }
 
 impl NpmEntry {
-    /// Takes a field under npm's name for it, or one more item of a list.
+    /// Sets `field`, named as in `package-lock.json`. For the list fields `os`, `cpu` and `libc`, appends `value` instead.
     pub(super) fn set(&mut self, field: &str, value: &str) {
         match field {
             "name" => value.clone_into(&mut self.name),
@@ -43,7 +43,8 @@ impl NpmEntry {
         machine.runs_npm(&self.os, &self.cpu, &self.libc)
     }
 
-    /// Adds the package to a lock for the machines that it runs on. If it `is_required`, its client downloads it for the others too.
+    /// Adds this package to `lock` for the `machines` that it supports. With `is_required`, adds it for all machines, because the package
+    /// manager downloads it regardless.
     pub(super) fn add_to(
         &self,
         lock: &mut Lock,
@@ -83,14 +84,14 @@ impl NpmEntry {
     }
 }
 
-/// Splits a text at the first of the `signs` after a name, which may have a scope.
+/// Splits `text` into a package name and the rest, at the first separator in `signs`. A leading `@scope/` is part of the name.
 pub(super) fn split_name<'a>(text: &'a str, signs: &[char]) -> (&'a str, &'a str) {
     let scope = text.find('/').filter(|_| text.starts_with('@')).unwrap_or_default();
     let sign = text.match_indices(signs).find(|(at, _)| *at > scope);
     sign.map_or((text, ""), |(at, sign)| (&text[..at], &text[at + sign.len()..]))
 }
 
-/// The URL of the registry that a tarball lies in. `None`: no registry names its tarballs like this.
+/// Extracts the registry's base URL from the tarball URL `resolved`. Returns `None` if the URL has no known registry layout.
 fn registry_of(resolved: &str, name: &str) -> Option<String> {
     let url = bare_url(resolved)?.replace("%2f", "/").replace("%2F", "/").replace("%40", "@");
     let marks = [format!("/{name}/-/"), format!("/download/{name}/"), format!("/{name}/download/")];

@@ -5,13 +5,14 @@ use super::machine::Machine;
 use super::npm_entry::NpmEntry;
 use super::package::{Lock, check_count};
 
-/// Longest path of a child that is checked, which bounds the search for it.
+/// Maximum path length of an optional dependency that is checked. This bounds the search through parent folders.
 const MAX_PATH_BYTES: usize = 512;
 
-/// The folders of a lock, by their paths with a slash at the end. That of the project is empty.
+/// The package folders in an npm lock file, used to check optional dependencies. Keys are paths with a trailing slash, or `""` for the
+/// project root.
 #[derive(Default)]
 pub(super) struct OptionalDependencies {
-    /// Whether a full entry runs on each machine. `None`: it names no platform.
+    /// For each package folder, whether the package supports each target machine. `None` if the package has no platform restriction.
     platforms: HashMap<String, Option<Vec<bool>>>,
     children: Vec<(String, String)>,
 }

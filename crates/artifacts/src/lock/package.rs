@@ -11,12 +11,12 @@ use straightway_mirrors::{ArtifactName, Digest, Place, named};
 
 use super::machine::Machine;
 
-/// Most packages of a lock, which is the most files that a bundle can have.
+/// Maximum number of packages in a lock file. Equal to the maximum number of files in a bundle.
 const MAX_PACKAGES: usize = 200_000;
-/// Longest entry of a package.
+/// Maximum size in bytes of one package's entry in a lock file.
 pub(super) const MAX_ENTRY_BYTES: usize = 8 << 20;
 
-/// The content of a lock file, for some machines.
+/// A parsed lock file, reduced to the packages that the target machines need.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Lock {
     /// The packages that come from an index or a registry.
@@ -42,10 +42,11 @@ pub struct LockedPackage {
     /// pip's `--only-binary`.
     #[serde(default)]
     pub(super) is_wheel_only: bool,
-    /// The URLs of its indexes without logins, the preferred one first. An empty one stands for the client's default.
+    /// The URLs of the package's indexes in order of preference, without credentials. An empty string means the client's default index.
     #[serde(skip)]
     pub(crate) indexes: Vec<String>,
-    /// The digest of the versions that its lock file pins, which owns their keeps.
+    /// A digest of all versions pinned by the package's lock file. It identifies the lock file as the owner of the holds that `--keep`
+    /// sets.
     #[serde(default)]
     pub(crate) lock: String,
 }
@@ -54,7 +55,8 @@ pub struct LockedPackage {
 pub type OfferedFile<'a> = (&'a str, Option<&'a Digest>);
 
 impl Lock {
-    /// Gives each package the digest of all names and versions, so the same lock in another order or format is the same owner.
+    /// Computes a digest of all pinned names and versions and stores it in each package. The digest identifies the lock file regardless of
+    /// entry order and format.
     pub(super) fn with_digest(mut self) -> Self {
         let names: BTreeSet<_> =
             self.packages.iter().map(|package| package.name.to_string()).collect();
@@ -85,7 +87,7 @@ impl Lock {
         ))
     }
 
-    /// The usable ones of the hashes of a package, which are written `ALGORITHM:HEX`.
+    /// Returns the hashes in `stated` (each `ALGORITHM:HEX`) that use a supported algorithm. Fails if such a hash is malformed.
     pub(super) fn hashes(
         &mut self,
         name: &ArtifactName,
@@ -110,7 +112,7 @@ impl Lock {
         Ok(usable)
     }
 
-    /// Adds a package whose `files` are complete, with only those that its machines need.
+    /// Adds a package for which the lock file lists every file, dropping the files that no target machine needs.
     pub(super) fn add_with_files(&mut self, mut package: LockedPackage) -> Result<(), String> {
         let all = std::mem::take(&mut package.files);
         let mut needed = BTreeMap::new();
@@ -192,7 +194,8 @@ impl LockedPackage {
         found.into_iter().rev().map(|(_, text)| text).collect()
     }
 
-    /// Which of the files of a version its machines need. An error completes a sentence that begins with the package.
+    /// Returns, for each `offered` file, whether a target machine needs it. The error message is meant to follow the package name, as in
+    /// `lacks FILE`.
     pub fn choose(&self, offered: &[OfferedFile<'_>]) -> Result<Vec<bool>, String> {
         let locked: Vec<_> = self.files.keys().map(String::as_str).collect();
         let mut absent = locked.iter().filter(|name| !offered.iter().any(|file| file.0 == **name));
@@ -231,7 +234,8 @@ impl LockedPackage {
         Ok(offered.iter().map(is_taken).collect())
     }
 
-    /// Whether one of the `chosen` files is a source archive that only a second C library needs. Its absence is only a gap.
+    /// Whether `file` is a source archive needed only for a second C library, because each machine already has a wheel in `chosen`. If such
+    /// a file is missing, that is only a warning.
     pub(crate) fn is_optional(&self, file: &str, chosen: &[&str]) -> bool {
         let has_wheel = |machine: &Machine| {
             !machine.is_any_platform() && chosen.iter().any(|name| machine.runs_wheel(name))
@@ -243,18 +247,19 @@ impl LockedPackage {
         self.is_python() && matches!(file.rsplit('.').next(), Some("whl" | "egg"))
     }
 
-    /// Whether it is known before a download that a requirement's hashes do not leave out this file.
+    /// Whether the file is known to be allowed without downloading it: the requirement has no hashes, or they include the file's advertised
+    /// digest.
     fn is_listed(&self, (_, digest): OfferedFile<'_>) -> bool {
         self.hashes.is_empty()
             || digest.is_some_and(|digest| self.hashes.contains(&digest.to_string()))
     }
 
-    /// Whether the lock determines the content of all its files.
+    /// Whether the lock file has a hash for every file of this package.
     pub(crate) fn has_hashes(&self) -> bool {
         self.files.values().map(Vec::len).min().unwrap_or(self.hashes.len()) > 0
     }
 
-    /// The digests of which a file must have one. Empty: the lock states none.
+    /// Returns the digests that the lock file allows for `file`. Empty if it specifies no hash.
     pub(crate) fn digests_of(&self, file: &str) -> Vec<Digest> {
         self.hashes_of(file).iter().filter_map(|hash| hash.parse().ok()).collect()
     }
@@ -272,8 +277,8 @@ impl LockedPackage {
         hashes.contains(&digest) || !hashes.iter().any(is_comparable)
     }
 
-    /// The files that a machine needs. All wheels that fit, because the installer's choice depends on more than is known. If a C library
-    /// has none, the source archives too.
+    /// Selects the files that `machine` needs. All compatible wheels are included, because the installer's choice cannot be predicted.
+    /// Source archives are added if one of the machine's C libraries has no wheel.
     pub(super) fn files_for<'a>(
         &self,
         machine: &Machine,
@@ -291,7 +296,7 @@ impl LockedPackage {
     }
 }
 
-/// A URL of HTTP without its login and query, which may be secret.
+/// Strips the credentials and query, which may be secret, from an HTTP(S) URL. Returns `None` for other schemes.
 pub(super) fn bare_url(text: &str) -> Option<String> {
     let (scheme, rest) =
         text.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https"))?;
@@ -309,7 +314,7 @@ pub(super) fn version_of(file: &str) -> Option<String> {
     named("pypi")?.subject(&Place { host: None, path: file.to_owned(), query: None })?.version
 }
 
-/// The name of a Python project as an index spells it. Any other text stays as it is.
+/// Normalizes a Python project name (PEP 503). An invalid name is returned unchanged.
 pub(super) fn normal_name(name: &str) -> String {
     named("pypi").and_then(|kind| kind.repository_named(name)).unwrap_or_else(|| name.to_owned())
 }

@@ -31,7 +31,7 @@ const OPTIONS: [&str; 20] = [
 const OTHER_OPTIONS: [&str; 8] =
     ["-c", "-C", "-e", "-f", "-i", "-r", "--global-option", "--install-option"];
 
-/// The option that pip takes a word for.
+/// Expands a possibly abbreviated option to its full name, as pip does.
 pub(super) fn full_name(typed: &str) -> Result<&str, String> {
     if OPTIONS.contains(&typed) || OTHER_OPTIONS.contains(&typed) {
         return Ok(typed);

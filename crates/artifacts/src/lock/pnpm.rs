@@ -85,8 +85,8 @@ impl Package {
         }
     }
 
-    /// Completes the entry from its key. The `key` is `/NAME/VERSION_PEERS` in version 5, `/NAME@VERSION(PEERS)` in 6, and then
-    /// `NAME@VERSION`. `None`: it is a folder.
+    /// Completes the entry with the name and version in `key`. Returns `None` for a local directory. The key is `/NAME/VERSION_PEERS` in
+    /// lock file version 5, `/NAME@VERSION(PEERS)` in version 6, and `NAME@VERSION` later.
     fn into_entry(self, key: &str) -> Result<Option<NpmEntry>, String> {
         let Self { mut entry, source, has_resolution, .. } = self;
         let (name, rest) = split_name(key.trim_start_matches('/'), &['@', '/']);

@@ -8,7 +8,7 @@ use super::pip_options::{FormatControl, full_name};
 use super::text::{MAX_FILE_BYTES, with_line_feeds};
 use super::unread::fault_in;
 
-/// Most files that `-r` may bring together, and most indexes that they may add.
+/// Maximum number of requirements files, counting those included with `-r`.
 const MAX_FILES: usize = 100;
 const MAX_INDEXES: usize = 32;
 
@@ -155,7 +155,8 @@ impl RequirementsReader<'_> {
         Ok(())
     }
 
-    /// Handles a requirement without an index. A path inside the project travels with the project.
+    /// Handles a requirement given as a URL or path, which is skipped with a warning. A path inside the project needs no warning, because
+    /// it ships with the project.
     fn direct(&mut self, what: &str, source: &str) -> Result<(), String> {
         if source.starts_with(['/', '\\'])
             || source.starts_with("..")
@@ -186,7 +187,7 @@ impl RequirementsReader<'_> {
     }
 }
 
-/// The lines without comments and with their continuations, each with the number of its first part.
+/// Strips comments and joins lines continued with a backslash. Yields each logical line with its starting line number.
 fn logical_lines(text: &str) -> impl Iterator<Item = (usize, String)> {
     let parts = text
         .lines()
@@ -204,7 +205,7 @@ fn logical_lines(text: &str) -> impl Iterator<Item = (usize, String)> {
     })
 }
 
-/// Splits before the first word that begins with a sign.
+/// Splits `text` before the first word that starts with the character `sign`.
 fn split_at_word(text: &str, sign: char) -> (&str, &str) {
     let mut splits = text.match_indices(sign).map(|(at, _)| text.split_at(at));
     splits
@@ -212,7 +213,7 @@ fn split_at_word(text: &str, sign: char) -> (&str, &str) {
         .unwrap_or((text, ""))
 }
 
-/// The options in a text that begins with one, with their values.
+/// Parses `rest`, which must start with an option, into `(option, value)` pairs.
 fn options(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
     std::iter::from_fn(move || {
         let end = if rest.strip_prefix('-')?.starts_with('-') {

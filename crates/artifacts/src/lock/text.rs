@@ -1,7 +1,7 @@
 //! The text of a lock file, however it was saved.
 use std::borrow::Cow;
 
-/// Longest file that is read, together with the files that it includes.
+/// Maximum total size in bytes of a lock file and the files it includes.
 pub const MAX_FILE_BYTES: usize = 64 << 20;
 
 pub(super) fn with_line_feeds(text: &str) -> Cow<'_, str> {

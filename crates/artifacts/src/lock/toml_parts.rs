@@ -7,12 +7,12 @@ use toml_parser::lexer::TokenKind;
 
 use super::package::MAX_ENTRY_BYTES;
 
-/// Most tokens of a part, which bounds its tree. The entry of a wheel has up to 40 tokens.
+/// Maximum number of TOML tokens in one package's section, which bounds the size of the parse tree. A wheel entry has up to 40 tokens.
 const MAX_PART_TOKENS: usize = 500_000;
-/// Most tokens of all parts, which bounds what a reader retains. White space does not count.
+/// Maximum number of TOML tokens in the whole file, excluding whitespace. This bounds the parser's memory use.
 const MAX_TOKENS: usize = 6_000_000;
 
-/// Calls `take` with the text before the first package, and then with the text from each package to the next.
+/// Parses a TOML lock file section by section. Calls `take` for the preamble, and then once for each package.
 pub(super) fn each_part<T: DeserializeOwned>(
     text: &str,
     mut take: impl FnMut(T) -> Result<(), String>,

@@ -4,14 +4,14 @@ use std::fmt;
 use granit_parser::{Event, Parser};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// Most anchors in a file, because the parser of YAML remembers the name of each.
+/// Maximum number of anchors in a file, because the parser of YAML remembers the name of each.
 const MAX_ANCHORS: usize = 100_000;
 
-/// A callback for the end of each value, with the keys that lead to it and its text. The items of a list have the keys of the list. A list,
-/// a table, an alias, and JSON's `false` and `null` have an empty text.
+/// A callback invoked after each parsed value, with the value's key path and text. List items share the list's key path. The text is empty
+/// for lists, tables, aliases, and JSON's `false` and `null`.
 pub(super) type ValueVisitor<'a> = &'a mut dyn FnMut(&[String], &str) -> Result<(), String>;
 
-/// What the next event of YAML begins.
+/// The role that the next YAML event has in the enclosing collection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Expected {
     Key,
@@ -74,7 +74,7 @@ pub(super) fn walk_json(text: &str, visit: ValueVisitor<'_>) -> Result<(), Strin
 struct JsonWalker<'a> {
     keys: Vec<String>,
     visit: ValueVisitor<'a>,
-    /// The error of `visit`, to which the parser would append a position.
+    /// The error returned by `visit`. It is saved here because the JSON parser would append a position to the message.
     refusal: Option<String>,
 }
 

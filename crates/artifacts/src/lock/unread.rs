@@ -7,10 +7,10 @@ const GIVE_LOCK: &str = "give requirements with exact versions, uv.lock, pylock.
 const MAKE_NPM_LOCK: &str = "make a lock with `npm install --package-lock-only`";
 const USE_CLIENT: &str = "install once through the node, which then has the files";
 
-/// The marks that a file has all of, what it then is, and the advice. The first row that fits counts.
+/// A detection table with rows of `(markers, format name, advice for the user)`. The first row whose markers all occur in the file wins.
 type Formats = &'static [(&'static [&'static str], &'static str, &'static str)];
 
-/// The unsupported formats in JSON. A mark is a string anywhere in the file.
+/// Detects unsupported JSON lock formats. Each marker is a JSON string that may occur anywhere in the file.
 const JSON_FORMATS: Formats = &[
     (&["lockfileVersion", "nodes", "edges"], "vlt-lock.json", MAKE_NPM_LOCK),
     (&["lockfileVersion", "workspaces"], "Bun's bun.lock", "convert it with `bun install --yarn`"),
@@ -32,7 +32,7 @@ const JSON_FORMATS: Formats = &[
     (&[], "JSON without npm's lockfileVersion", GIVE_LOCK),
 ];
 
-/// The other unsupported formats. A mark is the beginning of a line, which no list of names and no requirements file has.
+/// Detects unsupported non-JSON lock formats. Each marker is a line prefix that never occurs in a name list or a requirements file.
 const LINE_FORMATS: Formats = &[
     (&["[metadata]", "lock_version"], "PDM's pdm.lock", "convert it with `pdm export`"),
     (&["[[package]]", "source = \"registry+"], "Cargo.lock", USE_CLIENT),
@@ -61,7 +61,7 @@ const LINE_FORMATS: Formats = &[
     (&["# This is a Gradle generated file"], "gradle.lockfile", GIVE_LOCK),
 ];
 
-/// The name of a format that is not read, and the advice. The text is in none of the formats that have marks of a lock.
+/// Identifies an unsupported format, and returns its name and advice for the user. The supported lock formats must be ruled out first.
 pub(super) fn other_format(text: &str) -> Option<(&'static str, &'static str)> {
     let first = content_lines(text).next()?;
     let is_json = is_json(text);
@@ -112,12 +112,13 @@ pub(super) fn refusal(text: &str) -> String {
     format!("it looks like {name}, and this format is not read; {advice}")
 }
 
-/// The message for a file that a reader has refused.
+/// Formats the error message for a lock file that failed to parse.
 pub(super) fn fault_in(path: &Path, text: &str, why: String) -> String {
     format!("{}: {}", path.display(), stray_text(text).unwrap_or(why))
 }
 
-/// The first trace of a terminal, a chat or a merge in a text that has been refused. It explains more than the parser's error does.
+/// Looks for terminal colour codes, Markdown fences or merge conflict markers in a file that failed to parse. Returns a message about the
+/// first match, which is more helpful than the parser's error.
 fn stray_text(text: &str) -> Option<String> {
     let is_json = is_json(text);
     (1_usize..).zip(text.lines().map(str::trim_start)).find_map(|(number, line)| {

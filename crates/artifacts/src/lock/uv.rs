@@ -44,7 +44,7 @@ struct Package {
     wheels: Vec<Archive>,
 }
 
-/// A package that another one needs. It has a version and a source only if several packages have its name.
+/// A dependency of a package. The version and source are present only if the name alone is ambiguous.
 #[derive(Deserialize)]
 struct Dependency {
     name: String,
@@ -101,7 +101,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
 }
 
 impl UvLock {
-    /// The positions of the packages that a machine needs with all extras and groups.
+    /// Returns the indices of the packages that `machine` needs when all extras and dependency groups are enabled.
     fn reached_by(&self, machine: &Machine) -> Result<HashSet<usize>, String> {
         let Manifest { requirements, dependency_groups } = &self.manifest;
         let mut pending: Vec<_> =

@@ -36,7 +36,7 @@ pub(super) fn read_classic(text: &str, machines: &[Machine]) -> Result<Lock, Str
     Ok(lock)
 }
 
-/// Completes an entry from its first line. `None`: it is a folder.
+/// Completes a Yarn 1 entry from `patterns`, the entry's header line. Returns `None` for a local directory.
 fn classic_entry(patterns: &str, mut entry: NpmEntry) -> Option<NpmEntry> {
     let patterns = patterns.split(',').map(|pattern| split_name(unquoted(pattern), &['@']));
     // Only a pattern with `npm:` is sure to have the package's real name.
@@ -103,7 +103,8 @@ fn set_conditions(entry: &mut NpmEntry, conditions: &str) {
     }
 }
 
-/// Completes an entry from its resolution. `None`: it is a folder, or a patch, whose original has another entry.
+/// Completes a Yarn 2+ entry from its `resolution` field. Returns `None` for a local directory, and for a patch, because the patched
+/// package has a separate entry.
 fn berry_entry(resolution: &str, mut entry: NpmEntry) -> Option<NpmEntry> {
     let (name, reference) = split_name(resolution, &['@']);
     entry.set("name", name);

@@ -8,11 +8,11 @@ use super::requests::{ClientRequest, NodeRequests};
 use super::retry::RetryState;
 use super::selection::FileSelection;
 
-/// Most objects below one path, and most pages of their list. A page may be empty.
+/// Maximum number of objects listed under one path. Pages have a separate limit, because a page may be empty.
 const MAX_OBJECTS: usize = 100_000;
 const MAX_PAGES: usize = 2_000;
 
-/// The selected objects below a path that ends with a slash. `None`: the path leads to no bucket.
+/// Lists the bucket objects under `folder` that match `selection`. Returns `None` if the path is not routed to a bucket.
 pub(super) async fn list(
     requests: NodeRequests<'_>,
     retries: &RetryState,

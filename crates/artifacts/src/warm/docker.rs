@@ -14,7 +14,7 @@ use super::listing::{FetchedDocument, TargetLister, WantedResponse};
 use super::platform::{Platform, choose};
 use super::requests::{next_link, text};
 
-/// Most manifests of one image.
+/// Maximum number of manifests per image.
 const MAX_MANIFESTS: usize = 1024;
 
 /// Lists the blobs of an image for the chosen platforms, with their signatures and referrers. Returns the digest of its first manifest, and
@@ -100,7 +100,7 @@ pub(super) async fn list(
     Ok(version)
 }
 
-/// The digests of the referrers of a manifest, and those of the manifests that its signature tags name.
+/// Finds the manifests attached to the manifest `digest`. Returns their digests as `(OCI referrers, manifests found by signature tags)`.
 async fn attachments(
     lister: &mut TargetLister<'_>,
     repository: &str,

@@ -5,13 +5,13 @@ use std::time::Duration;
 use http::StatusCode;
 use thiserror::Error;
 
-/// A failure of `warm`. Its paths have no query, because that may be signed.
+/// An error of the `warm` command. Paths in errors omit the query, which may contain a signature.
 #[derive(Debug, Error)]
 pub enum WarmError {
     /// The node cannot be reached.
     #[error(transparent)]
     NoNode(Box<dyn Error + Send + Sync>),
-    /// A signal or the node's stop has ended the run.
+    /// The run was interrupted by a signal or by node shutdown.
     #[error("the warming was stopped before its end; repeat it to fetch the rest")]
     Stopped,
     /// A response has broken off.
@@ -32,18 +32,18 @@ pub enum WarmError {
         status: StatusCode,
         /// The explanation, with advice.
         detail: String,
-        /// The least wait before another attempt, if the error is transient.
+        /// The minimum delay before a retry. `None` if the error is not transient.
         retry_after: Option<Duration>,
     },
-    /// An answer is not what its clients need.
+    /// A response arrived, but clients could not use its content.
     #[error("{path} {why}")]
     Unusable {
         /// The path of the request, or a name.
         path: String,
-        /// Completes a sentence that begins with the path.
+        /// The problem, worded to follow the path in the error message, such as `names no commit`.
         why: String,
     },
-    /// An index has other versions of a project, but not that of a lock.
+    /// The package index has the project, but not the version that the lock file pins.
     #[error("{0}")]
     NotInIndex(String),
     /// The files of all targets together are too large.
@@ -65,12 +65,12 @@ impl WarmError {
         Self::Unusable { path: shown(path), why: why.into() }
     }
 
-    /// Whether the service says that it has no such thing, or none for this client.
+    /// Whether the upstream service reports the resource as missing or inaccessible (401, 403 or 404).
     pub(super) fn is_absent(&self) -> bool {
         matches!(self, Self::Refused { status, .. } if matches!(status.as_u16(), 401 | 403 | 404))
     }
 
-    /// Whether the service would refuse further requests for the same target too, or wants fewer of them.
+    /// Whether the response was a 4xx, so that further requests for the same target would be rejected or throttled too.
     pub(super) fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused { status, .. } if status.is_client_error())
     }

@@ -10,9 +10,9 @@ use super::requests::{ClientRequest, next_link};
 use super::selection::FileSelection;
 use crate::needs::is_configuration;
 
-/// Most pages of a list of files. The hub puts 1,000 entries on each.
+/// Maximum number of pages per list of files. The hub puts 1,000 entries on each.
 const MAX_PAGES: usize = 1000;
-/// Most files of a repository.
+/// Maximum number of files per repository.
 const MAX_FILES: usize = 1_000_000;
 
 #[derive(Deserialize)]
@@ -66,7 +66,8 @@ pub(super) async fn list(
     Ok(commit)
 }
 
-/// The commit of a revision. Also asks for its description under the other paths that clients use.
+/// Resolves `revision` to a commit hash. Also fetches the repository metadata under the other URLs that clients use, so that these are
+/// cached too.
 async fn commit(
     lister: &mut TargetLister<'_>,
     api: &str,

@@ -17,7 +17,7 @@ pub enum KeepTime {
     Forever,
 }
 
-/// The keeps that a call has made, released or found.
+/// A future that resolves to the keeps that a [`Keeper`] call created, released or listed.
 pub type KeepAnswer<'a> = BoxFuture<'a, Result<KeepList, WarmError>>;
 
 /// Makes, releases and lists the keeps of one node.
@@ -25,13 +25,13 @@ pub trait Keeper: Send + Sync {
     /// Makes all keeps of a request, or none.
     fn make(&self, request: KeepRequest) -> KeepAnswer<'_>;
 
-    /// Releases the keeps of a name, or only those that the lock file with a digest has made.
+    /// Releases the keeps of `name`. If `lock` is a lock file's digest, releases only the keeps created for that lock file.
     fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a>;
 
-    /// Begins or renews a lease.
+    /// Starts or renews a lease, which protects files from eviction while `warm` is running.
     fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseAnswer, WarmError>>;
 
-    /// Gives up a lease, as far as the node answers.
+    /// Releases a lease on a best-effort basis. Errors are ignored.
     fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()>;
 
     /// Lists all keeps.

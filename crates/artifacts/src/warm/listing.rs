@@ -10,7 +10,7 @@ use super::retry::RetryState;
 use super::selection::FileSelection;
 use crate::lock::WheelGap;
 
-/// Longest list or manifest.
+/// Maximum size in bytes of a file listing or manifest.
 const MAX_DOCUMENT_BYTES: usize = 64 << 20;
 
 /// The options of `warm` that apply to all targets.
@@ -22,15 +22,16 @@ pub struct WarmOptions {
     pub selection: FileSelection,
     /// Whether the repositories that models need are warmed too, with all their files.
     pub with_needed: bool,
-    /// The path of the hub's mirror, in place of the one that the node names. It ends with a slash.
+    /// Overrides the Hugging Face mirror path that the node reports. Ends with a slash.
     pub huggingface_path: Option<String>,
-    /// The paths of the indexes for Python projects, in place of the main one, or for a lock beside it. Each ends with a slash.
+    /// Paths of Python indexes on the node, each with a trailing slash. They replace the default index, or supplement it for packages from
+    /// a lock file.
     pub indexes: Vec<String>,
     /// The `Authorization` for models.
     pub hub_login: Option<HeaderValue>,
     /// The `Authorization` for images.
     pub registry_login: Option<HeaderValue>,
-    /// Requests at a time.
+    /// Maximum number of concurrent requests.
     pub jobs: usize,
 }
 
@@ -40,28 +41,28 @@ pub(super) struct WantedResponse {
     pub(super) request: ClientRequest,
     /// The request that makes the same file available under a second path.
     pub(super) alias: Option<ClientRequest>,
-    /// `false`: it is a document that describes files, which no count includes.
+    /// True for an artifact's file. False for metadata such as a listing or manifest, which is excluded from file counts.
     pub(super) is_file: bool,
     pub(super) len: Option<u64>,
-    /// The file's name in its model, if it may name other repositories.
+    /// The file's name within the model, if it is a configuration file that may refer to other repositories.
     pub(super) configuration: Option<String>,
     /// `sha256:HEX`, if the node stores the file once for all paths with this digest.
     pub(super) digest: Option<String>,
-    /// The digests of which a lock demands one.
+    /// The digests that the lock file allows for this file. Empty if any content is accepted.
     pub(super) allowed: Vec<Digest>,
-    /// The receipts of the request and the alias. Empty until both are received.
+    /// The results of fetching the request and its `alias`. Empty until both responses have been received.
     pub(super) receipts: Vec<ResponseReceipt>,
 }
 
 /// A list or a manifest.
 pub(super) struct FetchedDocument {
-    /// Its path after redirects, which its links are relative to.
+    /// The document's path after redirects. Relative links are resolved against this path.
     pub(super) path: String,
     pub(super) headers: HeaderMap,
     pub(super) bytes: Vec<u8>,
 }
 
-/// The requests for one target at its mirror.
+/// Queries a mirror to find the responses that must be cached for one `warm` target.
 pub(super) struct TargetLister<'a> {
     pub(super) requests: NodeRequests<'a>,
     pub(super) retries: &'a RetryState,
@@ -70,7 +71,7 @@ pub(super) struct TargetLister<'a> {
     pub(super) mirror: &'a str,
     pub(super) login: Option<&'a HeaderValue>,
     pub(super) wanted: Vec<WantedResponse>,
-    /// The first failure for a document that clients can do without.
+    /// The first error that occurred while fetching an optional document.
     pub(super) skipped: Option<WarmError>,
     /// The machines that get no wheel of a locked package.
     pub(super) gap: Option<WheelGap>,
@@ -101,12 +102,12 @@ impl FetchedDocument {
 }
 
 impl TargetLister<'_> {
-    /// A `GET` with the login.
+    /// Builds a `GET` request with the user's credentials.
     pub(super) fn get(&self, path: String) -> ClientRequest {
         ClientRequest::get(path, self.login)
     }
 
-    /// Receives a document, which is wanted from then on.
+    /// Fetches a listing or manifest, and adds it to the responses that must be cached.
     pub(super) async fn document(
         &mut self,
         request: ClientRequest,
@@ -114,7 +115,7 @@ impl TargetLister<'_> {
         self.receive(request, true).await
     }
 
-    /// As [`Self::document`], with or without retries.
+    /// Like [`Self::document`], with or without retries.
     pub(super) async fn receive(
         &mut self,
         request: ClientRequest,
@@ -151,7 +152,7 @@ impl TargetLister<'_> {
         Ok((receipt, FetchedDocument { path, headers, bytes }))
     }
 
-    /// As [`Self::document`], for JSON that the service need not have.
+    /// Like [`Self::document`], but for an optional JSON document. Returns `None` if the document is unavailable or cannot be parsed.
     pub(super) async fn optional<T: DeserializeOwned>(
         &mut self,
         request: ClientRequest,

@@ -14,7 +14,7 @@ pub(super) struct HashCheck<'a> {
 }
 
 impl<'a> HashCheck<'a> {
-    /// A check against these digests. Without any, it accepts any body.
+    /// Creates a check against the `allowed` digests. If `allowed` is empty, every body passes.
     pub(super) fn new(allowed: &'a [Digest]) -> Self {
         let mut algorithms = HashSet::new();
         let distinct = allowed.iter().filter(|digest| algorithms.insert(digest.algorithm()));
@@ -36,13 +36,15 @@ impl<'a> HashCheck<'a> {
     }
 }
 
-/// The path of an index, if its URL is at the node. Below `/-/`, a mirror has the files of other hosts, which a lock may not choose.
+/// Returns the path of an index `url` that points to this node. Paths containing `/-/` are rejected, because they lead to other hosts,
+/// which a lock file must not be able to select.
 pub(super) fn at_node(node: &dyn Transport, url: &str) -> Option<String> {
     let path = format!("{}/", node.path_of(&url.parse().ok()?)?.trim_end_matches('/'));
     (!path.contains("/-/") && !path.contains('%')).then_some(path)
 }
 
-/// The paths of the indexes to try, in their order. A URL at another host stands for all `known` ones, first those that end like it.
+/// Maps a lock file's index `urls` to the paths to try on the node, in order. A URL on another host expands to all `known` indexes, with
+/// the longest matching path suffix first.
 pub(super) fn indexes(node: &dyn Transport, urls: &[String], known: &[String]) -> Vec<String> {
     let mut paths = Vec::new();
     for url in urls {

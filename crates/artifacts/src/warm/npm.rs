@@ -11,7 +11,8 @@ use super::requests::ClientRequest;
 use super::target::encoded;
 use crate::lock::LockedPackage;
 
-/// The `Accept` for the short form of the document. Offline, the mirror also gives it to clients that ask for the full one.
+/// The `Accept` header for npm's abbreviated package metadata. When offline, the mirror also serves this form to clients that request the
+/// full metadata.
 const ACCEPT: &str = "application/vnd.npm.install-v1+json; q=1.0, application/json; q=0.8, */*";
 
 #[derive(Default, Deserialize)]

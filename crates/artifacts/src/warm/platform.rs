@@ -28,7 +28,7 @@ impl FromStr for Platform {
 }
 
 impl Platform {
-    /// Each platform with each version of Python. The defaults are Linux on this machine's architecture, and any version.
+    /// Returns every combination of `platforms` and `pythons`. The defaults are Linux on the local architecture, and any Python version.
     pub fn machines(platforms: &[Self], pythons: &[PythonVersion]) -> Result<Vec<Machine>, String> {
         let default = platforms.is_empty().then(Self::of_this_machine);
         let mut machines = Vec::new();
@@ -51,7 +51,7 @@ impl Platform {
         self.0.variant.as_deref().filter(|variant| matches!(*variant, "glibc" | "musl"))
     }
 
-    /// A platform with the names that images use. Also takes the names that Rust and `uname` have for architectures.
+    /// Creates a platform with OCI names. Architecture names from Rust or `uname` are translated, such as `x86_64` to `amd64`.
     fn new(os: &str, architecture: &str, variant: Option<&str>) -> Self {
         let architecture = match architecture {
             "x86_64" => "amd64",
@@ -72,7 +72,7 @@ impl Platform {
         Self::new("linux", std::env::consts::ARCH, None)
     }
 
-    /// Whether this choice includes the platform of a manifest. A manifest without a variant runs on all.
+    /// Whether this `--platform` value matches a manifest's platform, `offered`. A manifest without a variant matches every variant.
     fn includes(&self, offered: &ImagePlatform) -> bool {
         let Self(wanted) = self;
         let variants =

@@ -11,7 +11,7 @@ use crate::lock::LockedPackage;
 /// The `Accept` that pip and uv send. The mirror stores one page for all clients that accept JSON.
 const ACCEPT: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
 
-/// A file with its version, as its name spells that.
+/// A file on a Python project page, with the version taken from its file name.
 struct ReleaseFile {
     version: String,
     /// The parsed version. `None`: the version is not one of PEP 440.
@@ -147,8 +147,8 @@ fn locked_release(
     Err(error)
 }
 
-/// The version and the files of the release that pip would choose: the named one, or else the newest that is not yanked. A
-/// pre-release counts only if there is no other one.
+/// Selects a release as pip would, and returns its version and files. This is the `named` version, or else the newest that is not yanked. A
+/// pre-release is chosen only if there is no final release.
 fn release(
     mut files: Vec<ReleaseFile>,
     named: Option<&str>,

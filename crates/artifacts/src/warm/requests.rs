@@ -18,12 +18,12 @@ use super::error::{WarmError, shown};
 use super::retry::retry_after;
 use super::transport::{LIST_FROM, MIRROR_PATH, NodeReply, Transport, WHERE_IS};
 
-/// Most bytes of a refusal or a report that are read.
+/// Maximum number of bytes read from an error response or a cache check report.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
-/// Most bytes of a page of a bucket's objects that are read.
+/// Maximum number of bytes read from one page of a bucket listing.
 const MAX_PAGE_BYTES: usize = 16 << 20;
 const MAX_REDIRECTS: usize = 10;
-/// How often a request is repeated that is above the node's limit for one client, and the longest wait before that.
+/// Maximum number of retries when the node's per-client rate limit rejects a request.
 const MAX_REPEATS: usize = 60;
 const MAX_PAUSE_S: u64 = 10;
 const AGENT: &str = concat!("straightway/", env!("CARGO_PKG_VERSION"));
@@ -36,7 +36,7 @@ pub(super) struct ClientRequest {
     pub(super) path: String,
     pub(super) accept: Option<&'static str>,
     pub(super) login: Option<HeaderValue>,
-    /// Whether a document that names the node is to be stored in a form for all its names.
+    /// Whether a document that contains the node's URL should be stored so that it can be served under any of the node's host names.
     pub(super) is_for_any_host: bool,
 }
 
@@ -96,7 +96,7 @@ impl ResponseReceipt {
         !matches!(self.outcome, CacheOutcome::NotStored(_))
     }
 
-    /// Whether a stored response is this one, and not an earlier version that it has failed to replace.
+    /// Whether `stored` is the response that was received, rather than an older version that the cache failed to replace.
     pub(super) fn is_of(&self, stored: &CheckedResponse) -> bool {
         match self.etag.as_ref().zip(stored.etag.as_ref()) {
             Some((received, other)) => received == other,
@@ -114,7 +114,7 @@ impl OpenResponse {
         text(self.reply.headers(), CONTENT_LENGTH)?.parse().ok()
     }
 
-    /// Gives the body to `take`. Also returns the headers.
+    /// Reads the body, passing each chunk to `take`. Returns a summary of the response and its headers.
     pub(super) async fn read(
         self,
         mut take: impl FnMut(&[u8]) -> Result<(), WarmError>,
@@ -132,7 +132,7 @@ impl OpenResponse {
 }
 
 impl NodeRequests<'_> {
-    /// The successful answer to a request, after the redirects that stay at the node.
+    /// Sends a request and follows redirects within the node. Fails unless the final response is successful.
     pub(super) async fn open(self, first: &ClientRequest) -> Result<OpenResponse, WarmError> {
         let path = &first.path;
         let mut request = first.clone();
@@ -160,7 +160,8 @@ impl NodeRequests<'_> {
         Err(WarmError::unusable(path, format!("redirects more than {MAX_REDIRECTS} times")))
     }
 
-    /// What the node has stored for a `GET` like this request. `None`: no route takes it, or the node is of an earlier version.
+    /// Asks the node what it has cached for a `GET` of `request`. Returns `None` if no route matches, or if the node's release lacks this
+    /// check.
     pub(super) async fn check(
         self,
         request: &ClientRequest,
@@ -168,7 +169,7 @@ impl NodeRequests<'_> {
         self.survey(request, false).await
     }
 
-    /// As [`Self::check`]. `with_sizes`: the report is to have the sizes of all members.
+    /// Like [`Self::check`]. If `with_sizes` is true, the report also includes the cache size of each cluster member.
     pub(super) async fn survey(
         self,
         request: &ClientRequest,
@@ -195,7 +196,8 @@ impl NodeRequests<'_> {
         }
     }
 
-    /// One page of the objects below a path. `None`: it leads to no bucket, or the node is of an earlier version.
+    /// Fetches one page of the bucket listing for `folder`. Returns `None` if the path is not routed to a bucket, or if the node's release
+    /// cannot list buckets.
     pub(super) async fn bucket_page(
         self,
         folder: &str,
@@ -219,7 +221,7 @@ impl NodeRequests<'_> {
         }
     }
 
-    /// The path of the node's mirror of a kind, with a slash at each end. It is the usual one unless the node names another.
+    /// Asks the node for the path of its `kind` mirror, such as `/pypi/`. Falls back to the preset's default path.
     pub(super) async fn mirror_path(self, kind: &dyn Preset) -> Result<String, WarmError> {
         let about = kind.about();
         let mut headers = HeaderMap::new();
@@ -230,13 +232,14 @@ impl NodeRequests<'_> {
         Ok(text(reply.headers(), MIRROR_PATH).unwrap_or(about.path).to_owned())
     }
 
-    /// The path that a link in the answer for `path` leads to. `None`: it leaves the node.
+    /// Resolves `link` against `path`. Returns `None` if the link points outside the node.
     pub(super) fn follow(self, path: &str, link: &str) -> Option<String> {
         let link = link.split('#').next()?;
         self.0.path_of(&resolve_reference(&self.0.url_of(path)?, link.as_bytes())?)
     }
 
-    /// Sends one request. Waits where the node's own limit asks for that. A service's 429 has a `Cache-Status`, and is a refusal.
+    /// Sends a request, waiting and retrying if the node's rate limit rejects it. A 429 from the upstream service, recognized by its
+    /// `Cache-Status` header, is returned to the caller.
     async fn send(
         self,
         method: Method,
@@ -269,7 +272,7 @@ pub(super) fn next_link(headers: &HeaderMap) -> Option<&str> {
     links.find(|(_, rest)| rest.split([';', ',']).any(is_next)).map(|(target, _)| target)
 }
 
-/// The beginning of a short body.
+/// Reads a response body up to a size limit.
 async fn message(reply: NodeReply, max_bytes: usize) -> Vec<u8> {
     let mut body = reply.into_body();
     let mut bytes = Vec::new();
@@ -303,7 +306,8 @@ async fn refusal(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmErro
     WarmError::Refused { path: shown(path), status, detail, retry_after }
 }
 
-/// Reads `Cache-Status` from its end. A member that only relays a response says nothing, and the entry before is its owner's.
+/// Determines the cache outcome from `Cache-Status`, starting at the last entry. A member that only relayed the response reports no
+/// outcome, so the preceding entry, from the member that owns the key, is used.
 fn outcome(headers: &HeaderMap) -> CacheOutcome {
     let lines = headers.get_all(CACHE_STATUS).iter().filter_map(|line| line.to_str().ok());
     let entries = lines.flat_map(|line| line.split(',')).rev();

@@ -13,7 +13,8 @@ use super::transport::TRANSIENT;
 const PAUSES_MS: [u64; 3] = [100, 400, 1600];
 /// Longest `Retry-After` that is waited for.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// After this many requests in a row have used up their retries, the service counts as down, and none is repeated until one succeeds.
+/// Number of consecutive requests that must exhaust their retries before the service is considered down. Retries are then disabled until a
+/// request succeeds.
 const MAX_EXHAUSTED: usize = 4;
 
 /// The state of the retries of one run.
@@ -58,7 +59,7 @@ impl RetryState {
     }
 }
 
-/// The least wait before a request with this answer is repeated. `None`: another attempt would end in the same way.
+/// Returns the minimum delay before retrying after this response, or `None` if the error is not transient.
 pub(super) fn retry_after(
     status: StatusCode,
     headers: &HeaderMap,

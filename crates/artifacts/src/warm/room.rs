@@ -7,11 +7,11 @@ use straightway_proxy::{Reason, size_to_hold};
 use super::error::WarmError;
 use crate::units::human_bytes;
 
-/// The space of the caches, as the checks have reported it.
+/// The cache capacity of the node or cluster, as reported by the node during `warm`.
 #[derive(Debug, Default)]
 pub(super) struct CacheRooms {
     caches: HashMap<Option<String>, CacheRoom>,
-    /// The room of each member that is up. Empty while one of them is unknown.
+    /// The cache capacity in bytes of each live member. Empty while any member's capacity is unknown.
     sizes: Vec<u64>,
     /// The number of members in the cluster. 0: the node is alone.
     members: u64,
@@ -34,7 +34,8 @@ impl CacheRooms {
         self.caches.values().map(|cache| cache.kept_bytes).sum()
     }
 
-    /// Fails if files of `bytes` cannot fit beside what is kept. `kept_bytes` of them are kept themselves.
+    /// Fails if files totalling `bytes` do not fit alongside the content already kept. `kept_bytes` is the part of `bytes` that is already
+    /// kept, and is not counted twice.
     pub(super) fn hold(&self, bytes: u64, kept_bytes: u64) -> Result<(), WarmError> {
         let room = self.bytes();
         let of_others = self.kept_bytes().saturating_sub(kept_bytes);
@@ -55,7 +56,7 @@ impl CacheRooms {
         )))
     }
 
-    /// Fails if one file of `len` bytes is too large. `limit` is that of its route on the node that was asked.
+    /// Fails if a file of `len` bytes is too large to cache. `limit` is the route's maximum object size on the queried node.
     pub(super) fn hold_file(&self, path: &str, len: u64, limit: u64) -> Result<(), WarmError> {
         let room = self.bytes();
         let is_set = self.caches.get(&None).is_some_and(|asked| limit < asked.bytes);
@@ -83,7 +84,7 @@ impl CacheRooms {
         Err(WarmError::unusable(path, why))
     }
 
-    /// Why a delivered file of `len` bytes is missing, and what helps. All files together have `bytes`.
+    /// Explains why a downloaded file of `len` bytes is not in the cache, with advice. `bytes` is the total size of all files being warmed.
     pub(super) fn why_missing(
         &self,
         reason: Option<Reason>,
@@ -118,7 +119,8 @@ impl CacheRooms {
         }
     }
 
-    /// The room of the caches that are up. It has no limit while the size of one is unknown, so that nothing is refused that may fit.
+    /// The total cache capacity of the live members. Returns `u64::MAX` while any capacity is unknown, so that files that might fit are not
+    /// rejected.
     fn bytes(&self) -> u64 {
         if self.sizes.is_empty() {
             return u64::MAX;
@@ -131,7 +133,7 @@ impl CacheRooms {
         asked.chain(self.sizes.iter().copied()).max().unwrap_or_default()
     }
 
-    /// The end of a sentence on the cluster's room.
+    /// Formats a note about unavailable members, to append to an error message about cluster capacity.
     fn absence(&self) -> String {
         let present = self.sizes.len() as u64;
         if present == 0 || present >= self.members {
@@ -140,13 +142,13 @@ impl CacheRooms {
         format!(" while only {present} of its {} members answer", self.members)
     }
 
-    /// The flag for caches that hold these bytes together. It is always above their present size.
+    /// Suggests a `--size` flag with which the caches together could hold `bytes`. The suggestion always exceeds the current size.
     fn size(&self, bytes: u64) -> String {
         let present = if self.sizes.is_empty() { self.members } else { self.sizes.len() as u64 };
         self.size_of_each(bytes.div_ceil(present.max(1)).max(self.largest()))
     }
 
-    /// The flag for caches that hold these bytes each.
+    /// Suggests a `--size` flag with which each cache could hold `bytes`.
     fn size_of_each(&self, bytes: u64) -> String {
         let size = size_to_hold(bytes);
         format!("--size {size}{}", if self.members > 1 { " on each member" } else { "" })

@@ -5,10 +5,10 @@ use glob::Pattern;
 
 use super::error::WarmError;
 
-/// Most files that a message offers.
+/// Maximum number of example file names in an error message.
 const MAX_EXAMPLES: usize = 3;
 
-/// A pattern of Python's `fnmatch`, in which a star also matches slashes. One that ends with a slash names all files of a folder.
+/// A glob pattern with the syntax of Python's `fnmatch`, where `*` also matches slashes. A trailing slash selects all files in a folder.
 #[derive(Debug, Clone)]
 pub struct FilePattern(Pattern);
 

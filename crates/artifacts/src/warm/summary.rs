@@ -18,9 +18,9 @@ const MAX_DATE_MS: u64 = 253_402_300_799_000;
 pub struct WarmSummary {
     pub(super) fetched: FileCount,
     pub(super) present: FileCount,
-    /// The files that were delivered, and were missing at the end.
+    /// The files that were downloaded but were not in the cache at the end of the run.
     pub(super) not_stored: FileCount,
-    /// The targets that have failed for another reason.
+    /// The number of targets that failed for a reason other than files missing from the cache.
     pub(super) failed: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) kept: Option<Vec<KeepSummary>>,

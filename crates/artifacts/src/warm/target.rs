@@ -10,7 +10,7 @@ use super::error::shown;
 use super::transport::Transport;
 use crate::lock::LockedPackage;
 
-/// Characters that no request target may hold. `%` stays, because a typed URL is encoded already.
+/// Characters to percent-encode in a request target. `%` is excluded, because URLs from the user are already encoded.
 const NOT_IN_URLS: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
 /// One argument of `warm`.
@@ -29,7 +29,7 @@ pub enum WarmTarget {
 }
 
 impl WarmTarget {
-    /// Reads a path, a URL at the node, or a name. No message repeats a password or a query.
+    /// Parses a path, a URL on the node, or an artifact name. Error messages never include a password or query.
     pub fn read(text: &str, node: &dyn Transport) -> Result<Self, String> {
         let scheme = text.split_once(':').unwrap_or_default().0.to_ascii_lowercase();
         if text.starts_with('/') {
@@ -49,7 +49,7 @@ impl WarmTarget {
         }
     }
 
-    /// The target's path, if that ends with a slash and so may stand for objects of a bucket.
+    /// Returns the target's path if it ends with a slash, in which case it may be a folder in a bucket.
     pub fn folder(&self) -> Option<&str> {
         match self {
             Self::Path(path) if path.ends_with('/') && !path.contains('?') => Some(path),
@@ -82,7 +82,7 @@ impl fmt::Display for WarmTarget {
     }
 }
 
-/// A typed path or URL as a request may hold it.
+/// Percent-encodes a user-supplied path or URL for use in a request, and drops any fragment.
 pub fn encoded(text: &str) -> String {
     utf8_percent_encode(text.split('#').next().unwrap_or_default(), NOT_IN_URLS).to_string()
 }

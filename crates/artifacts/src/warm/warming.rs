@@ -32,25 +32,28 @@ use crate::keep::messages::{ChoiceRequest, KeepSummary};
 use crate::lock::WheelGap;
 use crate::needs::ModelDependency;
 
-/// Most times that a file is fetched. One that a full cache has evicted returns as a proven one, and is then harder to evict.
+/// Maximum number of times a file is fetched. Refetching helps because the cache gives a higher priority to a file that returns soon after
+/// eviction.
 const MAX_ROUNDS: usize = 4;
 
 /// Receives the progress, failures and warnings of a [`Warming`].
 pub trait WarmObserver: Sync {
-    /// Files are about to be fetched, at first all and later those that were evicted. `bytes` is their length, if that is known.
+    /// Called before each round of downloads. The first round fetches all files, and later rounds refetch evicted files. `bytes` is the
+    /// round's total size, if known.
     fn begin(&self, files: usize, bytes: Option<u64>);
 
-    /// These further bytes have arrived.
+    /// Called with the number of bytes received since the previous call.
     fn advance(&self, bytes: u64);
 
     /// A target has failed. Called at most once for each target.
     fn fail(&self, error: &WarmError);
 
-    /// Something is not as the operator may expect.
+    /// Reports a warning to the user.
     fn warn(&self, text: &str);
 }
 
-/// One run of `warm`. An error of its methods ends it, whereas the failure of one target only goes to the observer.
+/// One run of the `warm` command. An error returned by a method aborts the run. The failure of a single target is only reported to the
+/// observer.
 pub struct Warming<'a> {
     requests: NodeRequests<'a>,
     retries: RetryState,
@@ -66,7 +69,7 @@ pub struct Warming<'a> {
 
 struct TargetState {
     target: WarmTarget,
-    /// The name with its commit, digest or version, once it is listed.
+    /// The artifact name with the resolved commit, digest or version. Set once the target's files have been listed.
     version: Option<ArtifactName>,
     /// Whether the operator has named the target. `false`: it is only needed by another target.
     is_named: bool,
@@ -105,7 +108,7 @@ impl<'a> Warming<'a> {
         }
     }
 
-    /// Warms all targets, and keeps none.
+    /// Fetches all targets into the cache without protecting them from eviction.
     #[inline(never)]
     pub fn run(&mut self) -> BoxFuture<'_, Result<(), WarmError>> {
         Box::pin(async move {
@@ -114,7 +117,7 @@ impl<'a> Warming<'a> {
         })
     }
 
-    /// Finds the files and their sizes. It stores only documents.
+    /// Lists the files of all targets and determines their sizes. Only metadata, such as listings and manifests, is cached at this stage.
     async fn prepare(&mut self, is_for_keep: bool) -> Result<(), WarmError> {
         self.list().await?;
         self.survey().await?;
@@ -142,7 +145,7 @@ impl<'a> Warming<'a> {
         self.check_room()
     }
 
-    /// Fetches all files, and again those that are gone afterwards, as long as they become fewer.
+    /// Fetches all files, and then refetches any that are missing from the cache, for as long as each round makes progress.
     async fn fetch(&mut self, lease: Option<&KeepLease<'_>>) -> Result<(), WarmError> {
         self.judge_sizes().await?;
         let mut pending = self.chosen(|item| item.wanted.receipts.is_empty());
@@ -187,7 +190,8 @@ impl<'a> Warming<'a> {
         WarmSummary { kept: self.kept.clone(), released: self.released.clone(), ..summary }
     }
 
-    /// The models of which only chosen files were to be warmed, and are stored now.
+    /// Builds the request that tells the node which models were warmed partially, with `--include` or `--exclude`. Returns `None` if there
+    /// are no such models.
     pub fn choice(&self) -> Option<ChoiceRequest> {
         let models = self.targets.iter().filter(|state| {
             state.is_named
@@ -257,7 +261,7 @@ impl<'a> Warming<'a> {
         Ok(())
     }
 
-    /// The name of a target with its version, what its clients need, and what they do not get.
+    /// Lists one target. Returns its name with the resolved version, the responses to cache, and the machines for which a wheel is missing.
     async fn list_one(
         &self,
         TargetState { target, is_named, .. }: &TargetState,
@@ -321,7 +325,8 @@ impl<'a> Warming<'a> {
         Ok((Some(name), lister.wanted, lister.gap))
     }
 
-    /// Asks what the node has already, and how much it can hold. The node then evicts other objects before the ones that it has found.
+    /// Asks the node for its capacity and for the responses that it already has. As a side effect, these responses are evicted later than
+    /// other objects.
     async fn survey(&mut self) -> Result<(), WarmError> {
         let all = self.chosen(|_| true);
         let first = all.first().copied();
@@ -377,7 +382,7 @@ impl<'a> Warming<'a> {
         Ok(())
     }
 
-    /// Receives a response and its alias, and drops their bytes.
+    /// Fetches an item through the node, and its alias path if any, so that the node caches them. The bodies are discarded.
     async fn receive_one(&self, item: &WarmItem) -> Result<Vec<ResponseReceipt>, WarmError> {
         let WantedResponse { request, alias, is_file, allowed, .. } = &item.wanted;
         let opened = self.requests.open(request).await?;
@@ -396,7 +401,7 @@ impl<'a> Warming<'a> {
         Ok(receipts)
     }
 
-    /// Checks all that was received.
+    /// Checks which of the fetched responses are actually in the cache.
     async fn confirm(&mut self) -> Result<(), WarmError> {
         let received = self.chosen(|item| !item.wanted.receipts.is_empty());
         let check = |at: usize| self.is_stored(&self.items[at].wanted.receipts).boxed();
@@ -424,8 +429,8 @@ impl<'a> Warming<'a> {
         Ok(true)
     }
 
-    /// Says which targets only the same login can get offline. The node has repeated each request without the login, and these
-    /// checks also make the answers to that durable.
+    /// Warns about targets that will be available offline only with the same credentials. The node has already retried each request
+    /// anonymously, and this check also makes those responses durable.
     async fn warn_of_logins(&self) -> Result<(), WarmError> {
         let personal = self.chosen(|item| item.is_stored && item.wanted.request.login.is_some());
         let check = |at: usize| self.is_stored_for_all(&self.items[at].wanted.receipts).boxed();
@@ -455,7 +460,7 @@ impl<'a> Warming<'a> {
         Ok(true)
     }
 
-    /// Fails the targets that lack a response, each with one message.
+    /// Reports one error for each target that has a response missing from the cache.
     fn report_missing(&self, is_for_keep: bool) {
         let missing = self.chosen(WarmItem::is_missing);
         if let Err(error) = self.check_room() {
@@ -485,7 +490,7 @@ impl<'a> Warming<'a> {
         self.rooms.hold(self.bytes_of(&all), self.bytes_of(&kept))
     }
 
-    /// The known lengths of some items together. Those with the same digest count once.
+    /// Sums the known sizes of the items at the indices `chosen`. Items with the same digest count once.
     fn bytes_of(&self, chosen: &[usize]) -> u64 {
         let mut digests = HashSet::new();
         let all = chosen.iter().map(|at| &self.items[*at].wanted);
@@ -494,7 +499,7 @@ impl<'a> Warming<'a> {
         distinct.filter_map(|wanted| wanted.len).fold(0, u64::saturating_add)
     }
 
-    /// Some of the items that a target still wants.
+    /// Returns the indices of the items that match a predicate and are still needed by a target.
     fn chosen(&self, is_chosen: fn(&WarmItem) -> bool) -> Vec<usize> {
         let items = self.items.iter().enumerate();
         let chosen = items.filter(|(_, item)| is_chosen(item) && self.wants(&item.targets));
@@ -525,8 +530,8 @@ impl<'a> Warming<'a> {
         self.for_each(chosen, |at| self.items[at].targets.clone(), work).await
     }
 
-    /// Does some work for each number, a few at a time, and returns the results of the successes. Each failure is known before more work
-    /// begins, so none begins for a target that was refused.
+    /// Runs `work` for each of `numbers` with limited concurrency, and returns the successful results. Failures are handled before more
+    /// work starts, so no work starts for a target that the service has rejected.
     async fn for_each<'w, T>(
         &self,
         numbers: Vec<usize>,

@@ -78,8 +78,8 @@ fn all_keys<K: Ord + Clone, V>(ours: &BTreeMap<K, V>, theirs: &BTreeMap<K, V>) -
     ours.keys().chain(theirs.keys()).cloned().collect()
 }
 
-/// A name that `owning` has made an own one, while `keeping` has kept a version of the service, and neither knew of the other. A merge would
-/// hide that version, although no command has named it.
+/// Finds a repository that `owning` imported from a folder while `keeping` independently kept an upstream version of it. This is a
+/// conflict, because merging would silently hide the upstream version.
 fn own_name_conflict<'a>(owning: &'a Content, keeping: &Content) -> Option<&'a RepositoryId> {
     let new_own_names = repositories_where(owning, &keeping.position, Item::is_own_unknown_to);
     let is_kept_of_service =
@@ -90,7 +90,8 @@ fn own_name_conflict<'a>(owning: &'a Content, keeping: &Content) -> Option<&'a R
     new_own_names.into_iter().find(|name| newly_kept.contains(name) && !is_hidden(name))
 }
 
-/// A mirror of each side for which one route would stand. A route makes the keys of only one mirror, so it would not find the other's files.
+/// Finds two different mirrors, one from each ledger, that map to the same route. This is a conflict, because a route uses only one
+/// mirror's cache keys and would not find the other mirror's files.
 fn mirror_conflict<'a>(ours: &'a Content, theirs: &'a Content) -> Option<[&'a MirrorId; 2]> {
     let share_route = |our_mirror: &MirrorId, their_mirror: &MirrorId| {
         let overlaps =
@@ -110,7 +111,7 @@ fn mirror_conflict<'a>(ours: &'a Content, theirs: &'a Content) -> Option<[&'a Mi
     })
 }
 
-/// Whether a merge would give `taking` its first files of a mirror.
+/// Whether `taking` has no items for `mirror` yet, and would gain files for it by merging `bringing`.
 fn brings_mirror(bringing: &Content, mirror: &MirrorId, taking: &Content) -> bool {
     taking.items_at(mirror).next().is_none()
         && bringing.items_at(mirror).any(|item| item.has_file_unknown_to(&taking.position))

@@ -5,7 +5,7 @@ use crate::error::LedgerError;
 use crate::names::{ItemId, Owner, TagId};
 use crate::state::{File, FileRole, Position};
 
-/// Why no rule may remove a version.
+/// The reason why `prune` must not remove a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PruneObstacle {
     /// A branch or tag leads to the version.

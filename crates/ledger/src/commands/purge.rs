@@ -6,7 +6,7 @@ use crate::index::KeyUser;
 use crate::names::{ItemId, Text};
 use crate::state::{ChangeId, Discard, File, Purge, Revocation, stems_of};
 
-/// Most revocations that are remembered for the caches that have missed them.
+/// Maximum number of revocations that are remembered for the caches that have missed them.
 const MAX_REVOCATIONS: usize = 4096;
 
 /// Whether a purge may change anything.
@@ -31,7 +31,7 @@ pub(crate) fn purged_items(
     })
 }
 
-/// Adds a purge to the set of each item and lease that it may change.
+/// Adds `purge` to the `by_user` entry of each item and lease that it may affect.
 fn assign(catalog: &Catalog, purge: &Purge, by_user: &mut BTreeMap<KeyUser, PurgeSet>) {
     for user in users(catalog, purge).collect::<BTreeSet<_>>() {
         by_user.entry(user).or_default().insert(purge);
@@ -93,7 +93,8 @@ pub(super) fn revoke(catalog: &mut Catalog, mut revocations: Vec<Revocation>, ch
     known.keep_newest(MAX_REVOCATIONS);
 }
 
-/// The items and leases that may have a covered file. A lease learns the tags of its files late, so each one may.
+/// Returns the items and leases that may contain a file matched by `purge`. A purge by tag returns all leases, because the tags of leased
+/// files may not be known yet.
 fn users<'a>(catalog: &'a Catalog, purge: &'a Purge) -> impl Iterator<Item = KeyUser> + 'a {
     let indexes = catalog.indexes();
     let tag = if let Purge::Tag(tag) = purge { Some(tag) } else { None };
@@ -104,7 +105,7 @@ fn users<'a>(catalog: &'a Catalog, purge: &'a Purge) -> impl Iterator<Item = Key
     indexes.keys.index.near(purge).map(|key_use| key_use.user.clone()).chain(tagged)
 }
 
-/// Purges, of which those of keys may be as many as an item has files.
+/// A set of purges to match files against. It may contain as many single-key purges as an item has files.
 #[derive(Default)]
 struct PurgeSet {
     stems: BTreeSet<Text>,

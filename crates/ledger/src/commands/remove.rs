@@ -79,8 +79,8 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
     catalog.effects.discards.extend(unspared.chain(removal.discards));
 }
 
-/// Whether the removal of a version also removes its tags. The tags of a package lead to its highest version, and a sample has never taken
-/// a tag from a whole version.
+/// Whether removing a version also removes its tags. False for packages, whose tags follow the highest version. Also false for a partially
+/// warmed version without holds, which never displaces a complete version's tag.
 fn takes_its_tags_along(catalog: &Catalog, id: &ItemId) -> bool {
     id.repository().and_then(|repository| repository.mirror.preset()).is_some_and(Preset::has_blobs)
         && !catalog.item(id).is_some_and(Item::is_sample)
@@ -95,7 +95,8 @@ pub(super) fn forget(catalog: &mut Catalog, items: &[ItemId], as_of: &Position) 
     }
 }
 
-/// Whether the end of a version would give an own name back to the service, or move one of its tags back.
+/// Whether this version was imported from a folder, and is either tagged or the repository's only such version. Dropping it would roll a
+/// tag back, or send requests for the name upstream again.
 fn carries_own_name(catalog: &Catalog, id: &ItemId) -> bool {
     let Some(repository) = id.repository() else { return false };
     let is_only_one = catalog.indexes().own_versions.get(repository).all(|other| other == id);

@@ -8,17 +8,17 @@ use crate::change::{Addition, Command, Note, Stamp};
 use crate::names::{TagId, Text};
 use crate::state::{ChangeId, HistoryAction, HistoryEntry, HistoryItem, HoldLength, Record};
 
-/// The facts about a command that have to be read before it runs.
+/// The state captured before a command runs, which is needed to write its history entries afterwards.
 pub(crate) struct PendingReport {
     action: HistoryAction,
-    /// The items that the command concerns, by [`key_of`] their names.
+    /// The items that the command affects, keyed by normalized name (see [`key_of`]).
     items: BTreeMap<String, HistoryItem>,
     /// The version to which each tag pointed before the command sets it.
     earlier_versions: BTreeMap<TagId, Text>,
 }
 
 impl PendingReport {
-    /// Reads the facts before a command runs. `None`: the command gets no entry.
+    /// Captures the state before `command` runs. Returns `None` if the command gets no history entry.
     pub(crate) fn begin(catalog: &Catalog, command: &Command, stamp: &Stamp) -> Option<Self> {
         stamp.note.as_ref()?;
         let action = match command {
@@ -137,7 +137,7 @@ impl PendingReport {
     }
 }
 
-/// The text that all spellings of a name share.
+/// Normalizes a name, so that different spellings give the same map key.
 fn key_of(name: &str) -> String {
     let preset = name.split_once(':').and_then(|(kind, _)| straightway_mirrors::named(kind));
     if preset.is_some_and(Preset::ignores_case) {

@@ -13,7 +13,7 @@ use super::position::Position;
 use super::tag::TagHistory;
 use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, RepositoryId, TagId, Text};
 
-/// All of a ledger that a joining node [brings along](crate::Command::Merge).
+/// The part of a ledger's state that is [merged](crate::Command::Merge) when a node joins a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
     pub(crate) position: Position,
@@ -29,7 +29,7 @@ pub struct Content {
     pub(crate) history: History,
 }
 
-/// All that a [`Ledger`](crate::Ledger) is restored from.
+/// The complete persistent state of a [`Ledger`](crate::Ledger).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     pub(crate) id: LedgerId,
@@ -38,7 +38,7 @@ pub struct Snapshot {
 }
 
 impl Content {
-    /// The changes that this content has.
+    /// The version vector that says which changes this content includes.
     pub fn position(&self) -> &Position {
         &self.position
     }
@@ -59,7 +59,7 @@ impl Content {
         from_first.map_while(move |((other, name), _)| (other == repository).then_some(name))
     }
 
-    /// The versions of a mirror, and the paths whose keys begin as its own do. It reads all items.
+    /// Returns the versions from `mirror`, and the groups of kept paths under its cache key prefix. Scans all items.
     pub(crate) fn items_at<'a>(&'a self, mirror: &'a MirrorId) -> impl Iterator<Item = &'a Item> {
         let is_at_mirror = move |(id, item): &(&ItemId, &Item)| match id.repository() {
             Some(repository) => repository.mirror == *mirror,

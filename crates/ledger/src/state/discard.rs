@@ -6,28 +6,30 @@ use serde::{Deserialize, Serialize};
 use super::file::File;
 use crate::names::Text;
 
-/// How the keys continue of the files that an index has linked with a signature.
+/// The marker appended to the cache key of a file that a package index links to with a signed URL.
 const SIGNED_LINK: &str = "#link-";
 
 /// Responses that the caches must remove.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Discard {
-    /// The response with exactly this key. The ledger withholds it while its stem is in use.
+    /// The response with exactly this key. It is not deleted while an item or lease uses its file.
     Key(Text),
-    /// All responses under this stem. The ledger withholds the discard while the stem is in use.
+    /// All responses whose key is this string, optionally followed by `#` and a suffix. They are not deleted while an item or lease uses
+    /// the key.
     Stem(Text),
     /// The responses whose keys begin with this, unless the ledger [uses](crate::Ledger::uses) them.
     Folder(Text),
     /// All responses that a purge covers.
     Purge(Purge),
-    /// The responses of a login.
+    /// The responses cached for credentials that have lost access.
     Login(Revocation),
     /// The responses of the artifacts with a name, unless the ledger uses them.
     Named(Box<NamedDiscard>),
 }
 
-/// What `rm` removes on the members that it could not ask for their keys. They may apply it before they have routes.
+/// Describes by name the artifacts that `rm` deletes on members it could not query for cache keys. It is self-contained, because a member
+/// may apply it before loading its routes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NamedDiscard {
     /// The IDs of the members that could not be asked.
@@ -36,15 +38,15 @@ pub struct NamedDiscard {
     pub kind: String,
     /// The name of the repository.
     pub repository: String,
-    /// Whether `repository` is only the beginning of names.
+    /// True if `repository` is a name prefix rather than a full name.
     pub is_beginning: bool,
-    /// The versions, commits, tags and digests that go. `None`: all do.
+    /// The versions, commits, tags and digests to remove. `None` removes all of them.
     pub references: Option<BTreeSet<String>>,
-    /// How the keys of each route begin, and whether the route is a mirror of that kind.
+    /// For each route, its cache key prefix and whether it is a mirror of type `kind`.
     pub roots: BTreeSet<(String, bool)>,
 }
 
-/// What a purge covers. A file leaves the ledger even if that is only one of its responses.
+/// Selects the cached responses to purge. A file is removed from the ledger if any of its responses matches.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Purge {
@@ -56,12 +58,12 @@ pub enum Purge {
     Tag(Text),
 }
 
-/// The responses that the service has refused to a login.
+/// Selects the responses cached for credentials that the upstream service now rejects.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Revocation {
-    /// How the keys of the responses begin.
+    /// The prefix of the affected cache keys.
     pub prefix: Text,
-    /// How the keys end, which is the hash of the login.
+    /// The suffix of the affected cache keys, which is the hash of the credentials.
     pub suffix: Text,
 }
 
@@ -93,7 +95,7 @@ impl Revocation {
     }
 }
 
-/// The stems that cover a key: all that precedes a `#`, and the key itself.
+/// Returns each prefix of `key` that ends before a `#`, and then `key` itself. For `a#b#c`, these are `a`, `a#b` and `a#b#c`.
 pub(crate) fn stems_of(key: &str) -> impl Iterator<Item = &str> {
     key.match_indices('#').map(|(at, _)| &key[..at]).chain([key])
 }

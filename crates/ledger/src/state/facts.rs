@@ -19,8 +19,8 @@ pub(crate) struct MergeSides<'a> {
     pub(crate) theirs: &'a Position,
 }
 
-/// A set of values, each with the change that made it, sorted by value. After a merge, it may have the values of two copies that have each
-/// replaced the same one.
+/// A sorted set of values, each labelled with the change that added it. If two ledger copies replace the same value independently, a merge
+/// retains both replacements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Facts<T>(Vec<Fact<T>>);
 
@@ -43,7 +43,7 @@ impl<T> Facts<T> {
         self.0.iter().map(|fact| &fact.value)
     }
 
-    /// The values that a copy has never had.
+    /// Returns the values added by changes that the given ledger copy has not seen.
     pub(crate) fn unknown_to(&self, copy: &Position) -> impl Iterator<Item = &T> {
         self.0.iter().filter(|fact| !copy.has(fact.made_by)).map(|fact| &fact.value)
     }
@@ -52,7 +52,7 @@ impl<T> Facts<T> {
         self.0.retain(|fact| !is_removed(&fact.value));
     }
 
-    /// As [`Self::remove`], among the values that a copy has had.
+    /// Like [`Self::remove`], but considers only the values that already existed at the position `copy`.
     pub(crate) fn remove_known_to(
         &mut self,
         copy: &Position,
@@ -75,7 +75,7 @@ impl<T: Ord + Clone> Facts<T> {
         self.extend(values.into_iter().map(|value| Fact { value, made_by }));
     }
 
-    /// Lets all values count as made by this change, so that no removal undoes them which did not know of it.
+    /// Marks all values as added by `change`, so that they survive a merge with a copy that removed them without having seen `change`.
     pub(crate) fn confirm(&mut self, change: ChangeId) {
         for fact in &mut self.0 {
             fact.made_by = change;

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::Text;
 
-/// A path that the clients of an item need.
+/// One file of a ledger item, identified by its cache key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct File {
-    /// The stem of the keys of its responses. It identifies the file within its item.
+    /// The common prefix of the cache keys of the file's responses. It identifies the file within its item.
     pub key: Text,
-    /// The key of its body, if that is stored under its digest.
+    /// The cache key of the file's body, if the body is stored by digest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blob: Option<Text>,
     /// The length of the body in bytes. 0: it is not known.
@@ -20,21 +20,21 @@ pub struct File {
     pub url: Text,
     /// How much the file matters to its item.
     pub role: FileRole,
-    /// The parts of the file that a command has seen stored. Only that can be lost.
+    /// The parts of the file that a command has confirmed as cached. Only these parts can later count as lost.
     #[serde(default, skip_serializing_if = "FileParts::is_empty")]
     pub stored: FileParts,
-    /// Whether its body is long, and has to lie whole on each member that holds it.
+    /// True if the body is large but cannot be split across members, so each replica must be complete.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub is_indivisible: bool,
     /// The tags by which its responses can be purged.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub purge_tags: BTreeSet<Text>,
-    /// A number that stays the same for as long as any item or lease has the key. So if two copies agree on it, the file was neither
-    /// removed nor purged in between. A command leaves it to the ledger.
+    /// A number that is constant while any item or lease uses the key. If two ledger copies have the same value, the file was neither
+    /// removed nor purged in between. The ledger assigns it, so commands pass `None`.
     pub generation: Option<u32>,
 }
 
-/// What a file means to its item. The holds end when a purge takes the last file of the highest role.
+/// How essential a file is to its item, in ascending order. The item's holds are released when the last file of its highest role is purged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FileRole {
@@ -43,21 +43,21 @@ pub enum FileRole {
     /// Other versions may have the file at the same path, as with the layers of images.
     #[default]
     Shared,
-    /// The file's path names the item.
+    /// The file's path is specific to this item.
     Distinct,
 }
 
-/// Some of the responses that make up a file.
+/// Flags for the cache entries that can make up a file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FileParts {
-    /// A response under its key that only says which body the path has.
+    /// An entry under the file's key that only points to the body.
     #[serde(skip_serializing_if = "Not::not")]
     pub name: bool,
-    /// A whole body under its key.
+    /// A complete body stored under the file's key.
     #[serde(skip_serializing_if = "Not::not")]
     pub body: bool,
-    /// A whole body under its digest.
+    /// A complete body stored under its digest.
     #[serde(skip_serializing_if = "Not::not")]
     pub blob: bool,
 }
@@ -75,7 +75,8 @@ impl File {
         self.url.split_at(self.url.find('/').unwrap_or_default())
     }
 
-    /// Takes over what was known about the same body, because a request may leave it out.
+    /// Fills in details that a request may have omitted from `earlier`, a previous entry for this file. If the blobs differ, only purge
+    /// tags are copied.
     pub(crate) fn complete_from(&mut self, earlier: &Self) {
         self.purge_tags.extend(earlier.purge_tags.iter().cloned());
         if self.blob.is_some() && self.blob != earlier.blob {
@@ -97,7 +98,7 @@ impl FileParts {
         *self == Self::default()
     }
 
-    /// The parts that `others` lack.
+    /// Returns the parts that are set in `self` but not in `others`.
     #[must_use]
     pub fn without(self, others: Self) -> Self {
         Self {

@@ -12,21 +12,21 @@ use super::discard::Purge;
 use super::position::{ChangeId, Position};
 use crate::names::Text;
 
-/// Most bytes of all entries, and of the items of one.
+/// Maximum total size of the history in bytes.
 const MAX_BYTES: usize = 4 << 20;
 const MAX_ITEMS_BYTES: usize = 1 << 20;
-/// The bytes that an entry, an item and a text count for beside their characters. The first also limits the number of entries.
+/// The fixed overhead in bytes charged for each history entry, in addition to its strings. This also bounds the number of entries.
 const ENTRY_BYTES: usize = 256;
 const ITEM_BYTES: usize = 32;
 const TEXT_BYTES: usize = 12;
-/// Entries with more items have separate lanes.
+/// Entries with more items than this are queued separately from smaller entries, so that they do not push those out of the history.
 const FEW_ITEMS: usize = 32;
 
-/// The latest changes that concern an operator.
+/// A size-limited audit log of recent ledger changes, for operators.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredHistory", into = "StoredHistory")]
 pub struct History {
-    /// The entries by lane. No lane is empty.
+    /// The entries, in one queue ("lane") per action, token and size class. No queue is empty.
     lanes: BTreeMap<LaneId, Lane>,
     dropped_until_ms: Option<u64>,
 }
@@ -35,7 +35,8 @@ pub struct History {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryEntry {
     pub(crate) change: ChangeId,
-    /// The highest time up to this entry. It sorts the entries of unrelated ledgers, and never contradicts the order of one ledger.
+    /// The sort key: the maximum `time_ms` of this entry and all earlier entries. It interleaves merged ledgers by time while preserving
+    /// each ledger's order.
     pub(crate) order_ms: u64,
     /// The time of the change, in milliseconds since the Unix epoch.
     pub time_ms: u64,
@@ -45,11 +46,11 @@ pub struct HistoryEntry {
     pub client: Option<Text>,
     /// What has happened.
     pub action: HistoryAction,
-    /// What the command has named.
+    /// The name, key, prefix or tag that the command was given.
     pub target: Option<HistoryTarget>,
     /// The affected items, sorted by name.
     pub items: Vec<HistoryItem>,
-    /// The number of items for which the entry has no room.
+    /// The number of affected items left out of `items` because of the size limit.
     pub omitted_items: usize,
 }
 
@@ -57,39 +58,39 @@ pub struct HistoryEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HistoryAction {
-    /// The items have got a hold.
+    /// The items were protected from eviction by a hold.
     Kept,
     /// The items have come from a bundle or a folder, perhaps with a hold.
     Imported,
-    /// Tags that led to another version lead to the items.
+    /// Tags were moved from another version to the items.
     Moved,
     /// A command has ended a hold.
     Released,
     /// The time of a hold was over.
     Expired,
-    /// `rm` has taken the items.
+    /// The items were removed by `rm`.
     Removed,
-    /// `prune` has taken the items.
+    /// The items were removed by `prune`.
     Pruned,
-    /// A purge has taken some or all of the items' files.
+    /// Some or all of the items' files were purged.
     Purged,
 }
 
-/// What a command that removes content has named.
+/// The argument given to a command that removes content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HistoryTarget {
-    /// Artifacts, or the beginning of their names.
+    /// An artifact name or name prefix.
     Name(Text),
-    /// Responses. The text has no secrets.
+    /// The key, prefix or tag of a purge, with secrets redacted.
     Purge(Purge),
 }
 
-/// A version or some held paths in an entry.
+/// An artifact version or group of kept paths that a history entry mentions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HistoryItem {
-    /// The item's name, as an [`ItemId`](crate::ItemId) is displayed, but with its capitals.
+    /// The item's name, formatted like an [`ItemId`](crate::ItemId) but in its original case.
     pub name: Text,
     /// The branches and tags that have led to the item.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -97,7 +98,7 @@ pub struct HistoryItem {
     /// The version from which the tags have moved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<Text>,
-    /// The hold that the item has got.
+    /// The duration of the hold that was set on the item, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<HoldLength>,
 }
@@ -126,12 +127,12 @@ impl History {
         self.dropped_until_ms
     }
 
-    /// The history's bytes, in units that are about as long as a stored key.
+    /// The history's size in units of `ENTRY_BYTES`, which is roughly the size of one stored cache key.
     pub(crate) fn size(&self) -> usize {
         self.bytes() / ENTRY_BYTES
     }
 
-    /// Appends the entry of a new change. That takes time for the lanes, and not for their entries.
+    /// Appends an entry and trims the history to its size limit. The cost depends on the number of queues, not on the number of entries.
     pub(crate) fn add(&mut self, mut entry: HistoryEntry) {
         let newest = self.lanes.values().filter_map(|lane| lane.entries.back());
         entry.order_ms = newest.map(|(other, _)| other.order_ms).fold(entry.time_ms, u64::max);
@@ -147,7 +148,7 @@ impl History {
         self.trim();
     }
 
-    /// Takes in the entries of the changes that this copy has never had.
+    /// Adds the entries from `theirs` whose changes are not included in `our_position`.
     pub(crate) fn merge(&mut self, theirs: &Self, our_position: &Position) {
         let unknown = theirs.unsorted().filter(|entry| !our_position.has(entry.change));
         *self = Self::from(StoredHistory {
@@ -187,7 +188,7 @@ impl History {
 }
 
 impl HistoryEntry {
-    /// The number of its change. Ledgers that were merged may each have had one with that number.
+    /// The number of the change that produced this entry. After a merge, different changes may share a number.
     pub fn number(&self) -> u64 {
         self.change.number
     }
@@ -254,7 +255,7 @@ impl fmt::Display for HistoryTarget {
     }
 }
 
-/// Identifies a lane by its action, the name of its token, and its breadth.
+/// Identifies a queue of history entries by `(action, token name, size class)`.
 type LaneId = (HistoryAction, Option<Text>, Breadth);
 
 /// How many items an entry has.
@@ -273,8 +274,8 @@ struct Lane {
 }
 
 impl Lane {
-    /// The rank of the lane for dropping entries: the highest gives way. Its newest entry does not count, so that a large one does not
-    /// displace itself.
+    /// Ranks this queue for trimming. The queue with the highest value loses entries first. The newest entry's size is excluded, so that a
+    /// large entry does not evict itself.
     fn excess(&self) -> Option<(usize, Reverse<(u64, ChangeId)>)> {
         let (newest, bytes) = self.entries.back()?;
         Some((self.bytes - bytes, Reverse((newest.order_ms, newest.change))))

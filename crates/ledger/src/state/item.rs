@@ -9,7 +9,7 @@ use super::file::File;
 use super::position::{ChangeId, Position};
 use crate::names::{Owner, Text};
 
-/// A version, or some held paths.
+/// The unit that the ledger tracks: an artifact version or a group of kept paths, with its files and holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Item {
@@ -18,12 +18,12 @@ pub struct Item {
     records: Facts<Record>,
     #[serde(skip_serializing_if = "Facts::is_empty")]
     holds: Facts<Hold>,
-    /// When the item has arrived. There are several only after a merge.
+    /// When the item was added. There is more than one value only after a merge.
     #[serde(skip_serializing_if = "Facts::is_empty")]
     arrivals: Facts<Moment>,
 }
 
-/// When a change has happened. Its number orders it, whatever the clock has said.
+/// When a change happened. Moments are ordered by change number, regardless of the wall-clock time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Moment {
     /// The number of the change.
@@ -32,17 +32,17 @@ pub struct Moment {
     pub time_ms: u64,
 }
 
-/// An [`ArtifactRecord`] as JSON, which takes a tenth of the memory of its values.
+/// An [`ArtifactRecord`] stored as JSON text, which takes a tenth of the memory of the parsed form.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Record {
     /// The package index of the record. A version has a record for each index that lists it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     index: Option<Text>,
-    /// The number of the change that has added the record, by which those of one index are sorted.
+    /// The number of the change that added this record. It orders the records of the same package index.
     number: u64,
     reason: RecordReason,
     is_own: bool,
-    /// The aliases of the record, repeated here because a start does not parse the JSON.
+    /// The record's other repository names, duplicated here so that startup need not parse the JSON.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<Text>,
     json: Text,
@@ -55,18 +55,18 @@ pub struct Hold {
     pub owner: Owner,
     /// The name of its item, as the operator has spelled it.
     pub name: Text,
-    /// The other names by which the hold was set, such as that of a tag.
+    /// Other names that the operator used to keep this item, such as a name with a tag in place of the version.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub typed_names: BTreeSet<Text>,
     /// When the hold may end.
     pub end: HoldEnd,
 }
 
-/// The end of a hold. A later one is greater.
+/// When a hold expires. A later expiry compares as greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HoldEnd {
-    /// The hold lasts until a [change](crate::Expiry) ends it, which is no earlier than this.
+    /// The hold has an expiry time. It stays in force past that time until an [`Expiry`](crate::Expiry) is applied.
     At {
         /// The end of the hold, in milliseconds since the Unix epoch.
         time_ms: u64,
@@ -109,7 +109,7 @@ impl Item {
         })
     }
 
-    /// The change that has brought the item. A repeated import or keep does not renew that.
+    /// When the item was first added. Importing or keeping it again does not update this.
     pub fn arrival(&self) -> Option<Moment> {
         self.arrivals.values().next_back().copied()
     }
@@ -125,12 +125,12 @@ impl Item {
         !self.records.is_empty()
     }
 
-    /// Why the site has the item. A later command can only strengthen the reason.
+    /// Why the item is in the ledger. Later commands can only raise the reason, in the order `Kept < Chosen < Imported`.
     pub fn reason(&self) -> RecordReason {
         self.records.values().map(|record| record.reason).max().unwrap_or(RecordReason::Kept)
     }
 
-    /// Whether the item was made from a folder, so that the service has no say about its name.
+    /// Whether the item was imported from a local folder, in which case its name is never requested upstream.
     pub fn is_own(&self) -> bool {
         self.records.values().any(|record| record.is_own)
     }
@@ -142,7 +142,8 @@ impl Item {
             .flat_map(|record| record.aliases.iter().map(|alias| (alias, record.number)))
     }
 
-    /// Whether the ledger has a reason to remember the item. An own model outlasts its files, because its name must stay closed.
+    /// Whether the item should stay in the ledger. A model imported from a folder stays even without files, so that its name is never
+    /// requested upstream.
     pub(crate) fn lasts(&self) -> bool {
         let is_wanted = self.is_held() || self.reason() != RecordReason::Kept;
         self.is_own() || is_wanted && !self.files.is_empty()
@@ -167,7 +168,7 @@ impl Item {
         self.files.unknown_to(copy).next().is_some()
     }
 
-    /// As [`Self::files`], but with all forms of a file that merged copies have given it.
+    /// Like [`Self::files`], but includes every variant of a file if a merge has left several under one key.
     pub fn all_files(&self) -> impl Iterator<Item = &File> {
         self.files.values()
     }
@@ -199,8 +200,8 @@ impl Item {
         self.files.add(added.into_values(), change);
     }
 
-    /// Adds a record, in place of those of its index that its command has read. They are not parsed here, because releases that know other
-    /// fields would write other JSON.
+    /// Adds `record`, replacing the records for the same package index that existed at `as_of`. Records are not parsed and merged here,
+    /// because members on different releases would produce different JSON.
     pub(crate) fn add_record(&mut self, mut record: Record, as_of: &Position, change: ChangeId) {
         record.number = change.number;
         self.records.remove_known_to(as_of, |earlier| {
@@ -214,8 +215,8 @@ impl Item {
         self.records.add([record], change);
     }
 
-    /// Sets holds in place of those of the same owners. The holds of one command do not replace each other. They hold all that the item
-    /// has, also if another copy has ended it meanwhile.
+    /// Adds `holds`, replacing existing holds with the same owner. The new holds do not replace each other. Also marks the item's content
+    /// as added by `change`, so that it survives a merge with a copy that removed it.
     pub(crate) fn set_holds(&mut self, mut holds: Vec<Hold>, change: ChangeId) {
         self.holds.remove(|earlier| {
             let replaces =
@@ -238,7 +239,7 @@ impl Item {
         self.holds.remove(is_ended);
     }
 
-    /// Notes the tags by which the responses under some keys can be purged now.
+    /// Replaces the purge tags of the files whose keys are in `purge_tags`.
     pub(crate) fn retag(
         &mut self,
         purge_tags: &BTreeMap<&Text, &BTreeSet<Text>>,

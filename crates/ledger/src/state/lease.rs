@@ -8,10 +8,10 @@ use super::file::File;
 use crate::error::LedgerError;
 use crate::names::Text;
 
-/// Most purged tags that a lease remembers.
+/// Maximum number of purged tags that a lease remembers.
 const MAX_PURGED_TAGS: usize = 1024;
 
-/// The files of a running command. No `rm` frees them.
+/// The files in use by a running command. `rm` does not delete them while the lease lasts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// The number of the change that has last renewed the lease.
@@ -63,7 +63,7 @@ impl Lease {
         self.files.values()
     }
 
-    /// Whether a renewal with this file would protect nothing new.
+    /// Whether the lease already covers `file`, so that adding it again would protect nothing more.
     pub fn has(&self, file: &File) -> bool {
         self.files.get(&file.key).is_some_and(|leased| {
             (file.blob.is_none() || leased.blob == file.blob)
@@ -72,7 +72,7 @@ impl Lease {
         })
     }
 
-    /// Whether an `rm` would have freed this file without the lease.
+    /// Whether `rm` has asked to delete `file`, and this lease is deferring the deletion.
     pub fn withholds(&self, file: &File) -> bool {
         self.withheld.contains(&Discard::Stem(file.key.clone()))
     }
@@ -85,7 +85,7 @@ impl Lease {
         }
     }
 
-    /// Fails unless the lease has had a file ever since the command could check it.
+    /// Checks that `file` is in the lease and has not been purged during the lease.
     pub(crate) fn check(&self, file: &File) -> Result<(), LedgerError> {
         let has_purged_tag = |tag| self.has_too_many_tags || self.purged_tags.contains(tag);
         if self.purged_keys.contains(&file.key) || file.purge_tags.iter().any(has_purged_tag) {

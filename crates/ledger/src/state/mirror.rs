@@ -3,26 +3,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::Text;
 
-/// Most paths that are remembered of a route besides its first and its present one.
+/// Maximum number of former paths remembered per route, excluding its original and current paths.
 const MAX_FORMER_PATHS: usize = 8;
 
-/// The two ends of a route. An operator may change one of them at a time.
+/// A route's client-facing path and its origin. The route is still recognized if the operator changes one of the two at a time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RouteEnds {
-    /// Where clients ask the node, with the host if the route has one.
+    /// The route's path on the node, including the host if the route has one.
     pub path: Text,
     /// The URL of the service.
     pub origin: Text,
 }
 
-/// What the keys of a route have in place of its ends. These are its ends at the time of its first keep or import.
+/// The origin and path used in a route's cache keys. They are fixed at the route's first keep or import, so that reconfiguring the route
+/// does not change its keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteKeys {
-    /// How the keys begin, as in [`MirrorId::root`](crate::MirrorId::root).
+    /// The cache key prefix, as in [`MirrorId::root`](crate::MirrorId::root).
     pub root: Text,
-    /// What stands for the route in the keys that no other route may use.
+    /// The path that identifies the route in cache keys that are not shared with other routes.
     pub path: Text,
-    /// The other paths that the route has had since, the latest first. Documents with links have their path in their keys.
+    /// The route's other previous paths, most recent first. They are needed because documents with links include the route's path in their
+    /// cache keys.
     pub former_paths: Vec<Text>,
 }
 
@@ -39,12 +41,12 @@ pub struct Address {
 }
 
 impl Address {
-    /// Whether one route may stand for both addresses.
+    /// Whether the two addresses share an origin or a path, and so may describe the same route.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         self.ends.origin == other.ends.origin || self.ends.path == other.ends.path
     }
 
-    /// The former paths of its route, once that has this path.
+    /// Returns the new value of `former_paths` for when the route moves to `path`.
     fn paths_before(&self, path: &Text) -> Vec<Text> {
         let paths = [&self.ends.path].into_iter().chain(&self.former_paths);
         let others =
@@ -53,11 +55,11 @@ impl Address {
     }
 }
 
-/// The root of a mirror, with its addresses.
+/// A mirror's cache key prefix and the addresses of its routes.
 type Mirror<'a> = (&'a Text, Vec<&'a Address>);
 
-/// Decides how the keys of each route are made. No two origins get the same root, and no two routes the same path, because they would serve
-/// each other's responses.
+/// Chooses the [`RouteKeys`] for each route. Different origins never share a key prefix, and different routes never share a key path,
+/// because they would serve each other's responses.
 pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<RouteKeys> {
     let mut inherited: Vec<(Option<&Text>, Option<&Address>)> = Vec::new();
     for route in routes {
@@ -99,7 +101,8 @@ pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<Ro
     routes.iter().zip(&inherited).map(keys_of).collect()
 }
 
-/// The root of a route's keys and its last address, as far as the ledger has them. Its origin counts before its path.
+/// Looks up the cache key prefix and previous address of `route`, if the ledger has them. A match by origin takes precedence over a match
+/// by path.
 fn inherited_keys<'a>(
     mirrors: &[Mirror<'a>],
     route: &RouteEnds,

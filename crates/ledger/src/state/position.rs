@@ -5,16 +5,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::LedgerId;
 
-/// One change among those of all ledgers. Each fact stores one, so it is written as a pair.
+/// Identifies a change uniquely across all ledgers. It is serialized compactly as a pair, because every stored value carries one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "(u64, LedgerId)", into = "(u64, LedgerId)")]
 pub(crate) struct ChangeId {
-    /// The change's number, which is higher than that of each change that its ledger had before.
+    /// The change's sequence number, which is higher than all earlier numbers in its ledger.
     pub(crate) number: u64,
     pub(crate) ledger: LedgerId,
 }
 
-/// A version vector: the last change that a copy has of its own ledger, and of each one that it has branched from or merged.
+/// A version vector. It holds the last applied change for this ledger's ID, and for every ledger that it branched from or merged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position(BTreeMap<LedgerId, u64>);
 
@@ -47,7 +47,8 @@ impl Position {
 }
 
 impl ChangeId {
-    /// The generation of the keys which this change brings into the ledger. It need only differ from the earlier ones of the same key.
+    /// Derives the `File::generation` for keys that this change adds. The value only has to differ from earlier generations of the same
+    /// key.
     pub(crate) fn generation(self) -> u32 {
         (self.ledger.0.wrapping_add(self.number) & u64::from(u32::MAX))
             .try_into()

@@ -11,12 +11,12 @@ use crate::names::Text;
 /// Where a branch or tag has pointed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TagEntry {
-    /// The version that has brought the tag.
+    /// The version that the tag was recorded with.
     pub version: Text,
-    /// The digest that the tag names, if that is a signature of the version.
+    /// The signature manifest's digest, if the tag points to a signature of the version rather than to the version itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<Text>,
-    /// The stems at which clients ask for the tag. A purge of one ends the tag.
+    /// The cache key prefixes of the requests that resolve this tag. Purging any of them removes the tag.
     pub keys: BTreeSet<Text>,
     /// The time of the change, for comparison with the service's last answer. It does not order the entries.
     pub time_ms: u64,
@@ -35,7 +35,7 @@ impl TagHistory {
         self.0.iter().rev().map(|fact| &fact.value)
     }
 
-    /// The versions with the changes that have named them, the oldest first. It is empty unless the tag has moved.
+    /// Returns each version that the tag has pointed to and when it was set, oldest first. Empty if the tag has never moved.
     pub(crate) fn moves(&self) -> impl Iterator<Item = (&Text, Moment)> {
         let moves = self.0.iter().filter(|fact| self.0.len() > 1 && fact.value.signature.is_none());
         moves.map(|Fact { value, made_by }| {
@@ -43,12 +43,12 @@ impl TagHistory {
         })
     }
 
-    /// Whether a copy has had all its entries.
+    /// Whether the given ledger copy has seen every entry in this tag history.
     pub(crate) fn is_known_to(&self, copy: &Position) -> bool {
         self.0.iter().all(|fact| copy.has(fact.made_by))
     }
 
-    /// Appends entries. A version keeps only its newest one.
+    /// Appends `entries`, retaining only the newest entry for each version.
     pub(crate) fn extend(&mut self, entries: Vec<TagEntry>, change: ChangeId) {
         self.0.extend(entries.into_iter().map(|value| Fact { value, made_by: change }));
         let mut versions = BTreeSet::new();
@@ -61,8 +61,8 @@ impl TagHistory {
         self.0.retain(|fact| !is_removed(&fact.value));
     }
 
-    /// Merges the entries of another copy. Both sides keep their order. A new entry of theirs follows only those of ours that they had, so
-    /// our other entries win over it.
+    /// Merges the tag history `theirs` into this history, preserving the order within each. A new entry from `theirs` is placed before the
+    /// local entries that the other copy had not seen, so local changes win conflicts.
     pub(crate) fn merge(&mut self, theirs: &Self, sides: MergeSides<'_>) {
         let ours = std::mem::take(&mut self.0);
         let our_places: BTreeMap<_, _> = ours.iter().zip(0..).collect();

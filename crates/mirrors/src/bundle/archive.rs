@@ -9,17 +9,17 @@ use super::blob::{algorithm_name, is_blob_digest};
 use super::error::BundleError;
 
 const BLOCK: usize = 512;
-/// Longest path that fits into a header.
+/// Maximum length of a path that fits into a header.
 const MAX_SHORT_PATH_BYTES: usize = 100;
 /// The two empty blocks that end an archive.
 pub const END_OF_ARCHIVE: &[u8] = &[0; 2 * BLOCK];
 /// The content of `oci-layout`.
 pub(super) const MARKER: &[u8] = br#"{"imageLayoutVersion":"1.0.0"}"#;
-/// Most headers of an archive.
+/// Maximum number of headers per archive.
 const MAX_HEADERS: usize = 250_000;
-/// Longest pax header or long name.
+/// Maximum length of a pax header or long name.
 const MAX_EXTENSION_BYTES: usize = 16 * 1024;
-/// Longest entry. Sums of lengths cannot overflow below it.
+/// Maximum size of a tar entry in bytes. The limit ensures that sums of entry sizes cannot overflow.
 pub(super) const MAX_ENTRY_BYTES: u64 = 1 << 44;
 
 /// A file of an OCI image layout.
@@ -29,16 +29,16 @@ pub enum EntryName {
     Marker,
     /// `index.json`.
     Index,
-    /// The blob with these digits of its digest.
+    /// The blob with this hex digest.
     Blob(String),
     /// A file that other tools add, such as `manifest.json`.
     Other(String),
 }
 
-/// What follows the bytes that an [`EntryReader`] has been given.
+/// The result of feeding bytes to an [`EntryReader`]: what comes next in the tar stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EntryStep {
-    /// More framing.
+    /// The reader needs more header or padding bytes.
     More,
     /// A file of this length. The caller reads or skips its bytes itself.
     File(EntryName, u64),
@@ -50,7 +50,7 @@ pub enum EntryStep {
 #[derive(Debug, Default)]
 pub struct EntryReader {
     expected: Expected,
-    /// The bytes that fill the block of the last entry.
+    /// The number of padding bytes after the previous entry, up to the next block boundary.
     padding: usize,
     headers: usize,
     /// The path that an extension header has given the next entry.
@@ -75,7 +75,7 @@ impl EntryReader {
         }
     }
 
-    /// Takes the next [`Self::wanted`] bytes. Fewer mean that the stream has ended.
+    /// Consumes the next [`Self::wanted`] bytes. Passing fewer bytes signals the end of the stream.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<EntryStep, BundleError> {
         if bytes.len() != self.wanted() {
             let is_first = self.headers == 0 && matches!(self.expected, Expected::Header);
@@ -181,7 +181,7 @@ impl EntryName {
         })
     }
 
-    /// The blocks before the bytes of this file. The path of a SHA-512 needs GNU's entry for a long name.
+    /// Builds the tar header blocks for this file. The path of a SHA-512 blob needs an extra GNU long-name entry.
     pub fn header(&self, len: u64) -> Vec<u8> {
         let path = self.to_string();
         let mut blocks = Vec::new();
@@ -235,7 +235,8 @@ pub fn padding(len: u64) -> &'static [u8] {
     &END_OF_ARCHIVE[..usize::try_from(rest).unwrap_or_default()]
 }
 
-/// How every exported bundle begins. One that another tool has packed begins otherwise, and may have any order.
+/// Returns the first tar block of every exported bundle. An archive that starts differently was packed by another tool, and its entries may
+/// be in any order.
 pub fn first_block() -> [u8; BLOCK] {
     header_block(EntryType::Regular, &EntryName::Marker.to_string(), MARKER.len() as u64)
 }

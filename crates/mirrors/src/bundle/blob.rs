@@ -13,7 +13,7 @@ const SHA512_DIGITS: usize = 128;
 /// A file below `blobs/`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BundleBlob {
-    /// The digits of its SHA-256, or of its SHA-512 if an image names it by that.
+    /// The blob's SHA-256 in hex, or its SHA-512 if an image refers to it by that algorithm.
     pub hex: String,
     /// The blob's length in bytes.
     pub len: u64,
@@ -30,7 +30,7 @@ impl BundleBlob {
         self.digest_text().parse().ok()
     }
 
-    /// The blob's digest as a descriptor spells it.
+    /// The blob's digest in OCI descriptor format, such as `sha256:HEX`.
     pub fn digest_text(&self) -> String {
         digest_text(&self.hex)
     }

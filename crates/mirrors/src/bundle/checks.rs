@@ -5,11 +5,11 @@ use super::archive::MAX_ENTRY_BYTES;
 use super::error::{BundleError, shown};
 use crate::record::{ArtifactRecord, ArtifactShape, MAX_ALIASES, is_path, is_target};
 
-/// Most branches and tags of one version.
+/// Maximum number of branches and tags of one version.
 pub(super) const MAX_TAGS: usize = 64;
-/// Most locks of one version.
+/// Maximum number of lock file digests recorded for one version.
 pub(super) const MAX_LOCKS: usize = 64;
-/// The length of the digest of a lock or a bundle.
+/// The number of hex digits in the digest that identifies a lock file or bundle.
 pub(super) const OWNER_DIGITS: usize = 32;
 
 pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {

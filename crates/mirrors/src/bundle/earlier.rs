@@ -13,7 +13,7 @@ pub(super) const EARLIER_TYPE: &str = "application/vnd.straightway.earlier.v1+js
 /// A file of an earlier bundle.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EarlierFile {
-    /// The digits of the file's blob, as in [`BundleBlob::hex`].
+    /// The hex digest of the file's blob, as in [`BundleBlob::hex`].
     pub blob: String,
     /// The name and version of its artifact, for messages.
     pub artifact: String,
@@ -22,11 +22,11 @@ pub struct EarlierFile {
     /// The path of the file's mirror, as in [`ArtifactRecord::mirror`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<String>,
-    /// The file's path below the mirror's, from [`ArtifactRecord::path_of`].
+    /// The file's path relative to the mirror, from [`ArtifactRecord::path_of`].
     pub path: String,
-    /// The digest by which its service knows it.
+    /// The digest that the upstream service uses for the file.
     pub digest: String,
-    /// The [digest](super::BundleContents::digest) of its bundle, by which a node can tell whether it has imported that.
+    /// The [digest](super::BundleContents::digest) of the earlier bundle, which lets a node check whether it has imported that bundle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<String>,
     /// The digests of the lock files that need the file, as in [`ArtifactRecord::locks`].
@@ -34,7 +34,7 @@ pub struct EarlierFile {
     pub locks: BTreeSet<String>,
 }
 
-/// A blob that an update needs but does not contain.
+/// A blob that an incremental bundle needs but omits, because an earlier bundle contains it.
 #[derive(Debug)]
 pub struct ReusedBlob {
     /// The blob's digest and length.
@@ -43,18 +43,18 @@ pub struct ReusedBlob {
     pub files: Vec<EarlierFile>,
 }
 
-/// The document in which an update lists the files of earlier bundles.
+/// The document in which an incremental bundle lists the files that it reuses from earlier bundles.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct EarlierList {
-    /// The media type of the list. A program that knows no updates reads the list as a manifest, and refuses the bundle because of this
-    /// type.
+    /// The list's media type. A release without support for incremental bundles reads the list as a manifest, and rejects the bundle
+    /// because it does not know this type.
     pub(super) media_type: String,
     pub(super) files: Vec<EarlierFile>,
 }
 
 impl EarlierFile {
-    /// The files that a node has after it has imported this artifact. For an update, they include the reused ones.
+    /// Returns the files that a node has after importing `artifact`, including files reused from earlier bundles.
     pub fn all_of(artifact: &ArtifactRecord) -> impl Iterator<Item = Self> {
         artifact.files.iter().filter_map(|file| {
             Some(Self {

@@ -3,7 +3,7 @@ use thiserror::Error;
 
 use super::blob::digest_text;
 
-/// Longest text of a bundle that a message repeats, in characters.
+/// Maximum number of characters from a bundle that an error message quotes.
 const MAX_SHOWN: usize = 200;
 
 /// Why a bundle is refused.
@@ -24,13 +24,13 @@ pub enum BundleError {
     /// An entry is not as long as its descriptor says.
     #[error("the blob {} does not have the size that the bundle states for it", digest_text(.0))]
     WrongSize(String),
-    /// Bytes do not have their digest.
+    /// Content does not match its digest.
     #[error("{0} does not have the digest that the bundle states for it; copy the bundle again")]
     WrongDigest(String),
     /// A document cannot be read.
     #[error("{0} of the bundle is malformed: {1}")]
     Malformed(String, String),
-    /// A name could lead to other content than it seems to.
+    /// A name in the bundle is unsafe, because it could resolve to different content than it suggests.
     #[error("the bundle has {1:?} as {0}, which is not valid")]
     Name(&'static str, String),
     /// An image has no name.
@@ -38,7 +38,7 @@ pub enum BundleError {
         "the image {0} has no full name in the bundle; write it with one, as in oci-archive:FILE:IMAGE:TAG"
     )]
     Unnamed(String),
-    /// The bundle has no manifests of a registry, so its images have no digests.
+    /// The archive is in Docker's legacy format, which lacks registry manifests and therefore image digests.
     #[error(
         "the archive is in Docker's older format, not in the OCI image layout; write it with `podman save --format oci-archive` or Docker 25 or later, or convert it with `skopeo copy docker-archive:FILE oci-archive:NEW_FILE:IMAGE:TAG`"
     )]
@@ -63,7 +63,7 @@ impl BundleError {
         Self::Name(what, shown(text))
     }
 
-    /// The refusal of the entry with this path.
+    /// Creates the error for a disallowed archive entry at the given path.
     pub fn entry(path: &str, why: &'static str) -> Self {
         Self::Entry(shown(path), why)
     }

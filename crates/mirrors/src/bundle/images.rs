@@ -7,7 +7,7 @@ use crate::preset::host_in;
 use crate::record::image::subject_of_tag;
 use crate::record::{ArtifactRecord, ArtifactShape};
 
-/// The name that Docker and Kubernetes make of a short one.
+/// Expands a short image name as Docker and Kubernetes do, such as `alpine` to `docker.io/library/alpine`.
 pub(super) fn full_name(name: &str) -> String {
     match name.split_once('/') {
         Some((first, _)) if host_in(first).is_some() => name.to_owned(),
@@ -16,8 +16,8 @@ pub(super) fn full_name(name: &str) -> String {
     }
 }
 
-/// Moves each attachment into the records that have its subject. One without such a record stays by itself. `spend` is told of the
-/// files that each step looks at.
+/// Merges each signature or referrer into the records of the images that it refers to. If there is no such image, it remains a separate
+/// record. `spend` is called with the number of files examined, so that the caller can limit the work.
 pub(super) fn attach<E>(
     records: Vec<ArtifactRecord>,
     mut spend: impl FnMut(usize) -> Result<(), E>,
@@ -58,7 +58,8 @@ pub(super) fn attach<E>(
     Ok(whole)
 }
 
-/// The digest of the manifest that a signature or referrer is about. A referrer with a tag of its own is an artifact by itself.
+/// Returns the digest of the manifest that a signature or referrer refers to. Returns `None` for a referrer with an ordinary tag, which
+/// counts as a separate artifact.
 fn subject_of(record: &ArtifactRecord) -> Option<String> {
     match record.tags.first().filter(|_| record.kind.shape() == ArtifactShape::Image) {
         Some(tag) => subject_of_tag(tag),

@@ -18,50 +18,51 @@ use crate::digest::Algorithm;
 use crate::record::image::OCI_INDEX;
 use crate::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, Referrer};
 
-/// Longest index, manifest or configuration.
+/// Maximum length of an index, manifest or configuration.
 pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
-/// Most bytes of all documents together. That is enough for 50,000 versions of npm with 10 KiB each.
+/// Maximum size in bytes of all documents together. That is enough for 50,000 versions of npm with 10 KiB each.
 const MAX_TOTAL_BYTES: u64 = 512 << 20;
-/// Most files, folders and tags of all artifacts. A manifest counts each time that it is referred to.
+/// Maximum number of files, folders and tags of all artifacts. A manifest counts each time that it is referred to.
 const MAX_FILES: usize = 200_000;
 
 pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 const MANIFEST_TYPES: [&str; 4] =
     [OCI_MANIFEST, OCI_INDEX, "application/vnd.docker.distribution.manifest.v2+json", DOCKER_LIST];
-/// How the media types of this program begin.
+/// The prefix of Straightway's media types.
 const OWN_TYPES: &str = "application/vnd.straightway.";
 pub(super) const CONFIG_TYPE: &str = "application/vnd.straightway.config.v1+json";
-/// The media type of an own model. A version that does not know these would ask the service for the name, so it has to refuse the bundle.
+/// The config media type of a model imported from a folder. A separate type makes older releases reject the bundle, since they would
+/// request the model's name upstream.
 pub(super) const OWN_MODEL_TYPE: &str = "application/vnd.straightway.own-model.v1+json";
-/// On an image in the index: the digests of the blobs that were left out, with commas between them.
+/// The annotation on an image's index entry that lists the digests of blobs missing from the bundle, separated by commas.
 pub(super) const ABSENT: &str = "vnd.straightway.absent";
-/// On an image in the index: the digests among [`ABSENT`] that belong to other platforms than the chosen ones.
+/// The annotation that lists which [`ABSENT`] blobs were left out because they belong to unselected platforms.
 pub(super) const OMITTED: &str = "vnd.straightway.omitted";
 /// Where `docker save` and containerd put the full name of an image.
 pub(super) const FULL_NAME: &str = "io.containerd.image.name";
-/// `docker save` and containerd give a signature no name, but this annotation with the digest of the signed manifest.
+/// The annotation that holds the digest of a signed manifest. `docker save` and containerd put it on signatures in place of a name.
 const SUBJECT: &str = "io.containerd.manifest.subject";
 
 /// What an import stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ImportMode {
-    /// Bodies, and the names that open them to all clients.
+    /// Store file contents and their paths, so that all clients can download them.
     Artifacts,
-    /// Bodies alone, so images need no names.
+    /// Store file contents only, by digest. Images need no names in this mode.
     Blobs,
 }
 
-/// All that a bundle says before its blobs.
+/// A bundle's metadata: everything that precedes the blobs in the archive.
 #[derive(Debug)]
 pub struct BundleContents {
     /// The bundle's artifacts, whose names have been checked.
     pub artifacts: Vec<ArtifactRecord>,
     /// The blobs that follow the documents.
     pub blobs: Vec<BundleBlob>,
-    /// For an update: the further blobs of its artifacts, which earlier bundles have brought.
+    /// The blobs that an incremental bundle omits because earlier bundles contain them.
     pub reused: Vec<ReusedBlob>,
-    /// The manifests and configurations with the digits of their digests, each after one that refers to it.
+    /// The manifests and configurations with their hex digests. Each document comes after a document that refers to it.
     pub documents: Vec<(String, Vec<u8>)>,
     index: Vec<u8>,
 }
@@ -90,12 +91,12 @@ pub(super) struct LayoutReader {
     /// The lengths of the documents that are yet to come, and whether each is a manifest.
     wanted: BTreeMap<String, (u64, bool)>,
     documents: Vec<(String, Vec<u8>)>,
-    /// The place of each document, and what it refers to if it is a manifest.
+    /// For each document read so far, its position in the document list and, for a manifest, the parts that it refers to.
     known: BTreeMap<String, (usize, Option<ImageParts>)>,
     total_bytes: u64,
 }
 
-/// Refuses the content of `oci-layout` unless it names the version that is known.
+/// Checks that the `oci-layout` file declares a supported layout version (1.x).
 pub fn check_marker(bytes: &[u8]) -> Result<(), BundleError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -124,7 +125,8 @@ impl BundleContents {
         Ok(layout.finish(mode)?)
     }
 
-    /// The bundle's digest, which is the same for each export of the same versions with the same files. It owns the holds of an import.
+    /// Returns the bundle's digest, which is the same for every export of the same versions and files. It identifies the bundle as the
+    /// owner of the holds that an import sets.
     pub fn digest(&self) -> String {
         let names = self.artifacts.iter().map(ArtifactRecord::name);
         let texts: BTreeSet<_> =
@@ -135,7 +137,7 @@ impl BundleContents {
         digits
     }
 
-    /// The files that an update to this bundle may leave out.
+    /// Returns the files that a later incremental bundle may omit because this bundle provides them.
     pub fn files(&self) -> impl Iterator<Item = EarlierFile> {
         let digest = self.digest();
         let files = self.artifacts.iter().flat_map(EarlierFile::all_of);
@@ -168,7 +170,7 @@ impl BundleContents {
 }
 
 impl ImageParts {
-    /// Reads the manifest or index with these digits of its digest.
+    /// Parses `bytes` as an OCI manifest or index whose hex digest is `hex`.
     pub fn read(hex: &str, bytes: &[u8]) -> Result<Self, BundleError> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
@@ -247,7 +249,7 @@ impl LayoutReader {
         Ok(layout)
     }
 
-    /// The length of the blob with these digits, if it is a document that is yet to come.
+    /// Returns the expected length of the blob `hex` if it is a manifest or other document that the reader still needs.
     pub(super) fn wants(&self, hex: &str) -> Option<u64> {
         self.wanted.get(hex).map(|(len, _)| *len)
     }
@@ -343,7 +345,8 @@ impl LayoutReader {
         })
     }
 
-    /// Adds each signature without a name to the repositories that have its subject. One for an absent platform is left out.
+    /// Adds each unnamed signature to the repositories that contain the signed manifest. Signatures for platforms missing from the bundle
+    /// are skipped.
     fn add_unnamed(
         &self,
         artifacts: &mut Vec<ArtifactRecord>,
@@ -374,7 +377,7 @@ impl LayoutReader {
         Ok(())
     }
 
-    /// The files in all lists, by their blobs.
+    /// Returns the files reused from earlier bundles, grouped by blob digest.
     fn earlier_files(&self) -> Result<BTreeMap<String, Vec<EarlierFile>>, BundleError> {
         let mut files = BTreeMap::<_, Vec<_>>::new();
         let mut seen = BTreeSet::new();
@@ -435,7 +438,8 @@ impl LayoutReader {
         }
     }
 
-    /// An image, in `repository` or else as its descriptor names it. An index may lack the manifests of all platforms but one.
+    /// Builds the record for the image `root`. The name is `repository` if given, and otherwise comes from the descriptor. A multi-platform
+    /// image needs only one platform's manifest to be present.
     fn image(
         &self,
         root: &Descriptor,
@@ -493,7 +497,7 @@ impl LayoutReader {
     }
 }
 
-/// An image without files, as its descriptor names it.
+/// Creates an image record without files, taking the name from the annotations of `root`.
 fn named_image(root: &Descriptor, version: String) -> Result<ArtifactRecord, BundleError> {
     let Some(full) = name_of(root) else {
         return Err(BundleError::Unnamed(version));
@@ -528,7 +532,8 @@ fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {
     Ok(())
 }
 
-/// Charges a model's folders to the budget. The list of a model has an entry for each folder, and one name can have hundreds of them.
+/// Subtracts a model's folders from `budget`, the remaining number of entries allowed. Each folder becomes a listing entry, and one file
+/// path can contain hundreds of folders.
 fn spend_on_folders(budget: &mut usize, model: &ArtifactRecord) -> Result<(), BundleError> {
     let mut seen = BTreeSet::new();
     let folders = model.files.iter().flat_map(RecordedFile::folders);

@@ -8,7 +8,7 @@ use super::layout::{BundleContents, ImportMode, LayoutReader, MAX_DOCUMENT_BYTES
 
 const OUT_OF_ORDER: &str = "is there twice, belongs to no artifact, or is out of order; `straightway import FILE` takes any order";
 
-/// What follows the bytes that a [`BundleReader`] has been given.
+/// The result of feeding bytes to a [`BundleReader`]: what comes next in the stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BundleStep {
     /// More bytes for the reader.
@@ -35,7 +35,7 @@ enum ReadPhase {
     Marker,
     Index,
     Documents(Box<LayoutReader>),
-    /// The reader is among the blobs, and has the lengths of those that are yet to come.
+    /// Reading blobs. Holds the lengths of the blobs still expected.
     Blobs(BTreeMap<String, u64>),
 }
 
@@ -51,12 +51,13 @@ impl BundleReader {
         self.document.as_ref().map_or_else(|| self.entries.wanted(), |(_, len)| *len)
     }
 
-    /// The contents, once, after the first step that is not [`BundleStep::More`].
+    /// Takes the bundle's metadata. It is available once, after [`Self::feed`] first returns something other than [`BundleStep::More`].
     pub fn take_contents(&mut self) -> Option<BundleContents> {
         self.contents.take()
     }
 
-    /// Takes the next [`Self::wanted`] bytes. Fewer mean that the stream has ended. After an error, the reader is of no use.
+    /// Consumes the next [`Self::wanted`] bytes. Passing fewer bytes signals the end of the stream. The reader must not be used after an
+    /// error.
     pub fn feed(&mut self, bytes: Vec<u8>) -> Result<BundleStep, BundleError> {
         if let Some((name, len)) = self.document.take() {
             if bytes.len() != len {
@@ -111,7 +112,7 @@ impl BundleReader {
         Ok(BundleStep::More)
     }
 
-    /// Ends the documents.
+    /// Finishes reading the metadata documents, and switches to reading blobs.
     fn blobs(&mut self) -> Result<&mut BTreeMap<String, u64>, BundleError> {
         self.phase = match std::mem::replace(&mut self.phase, ReadPhase::Marker) {
             ReadPhase::Documents(layout) => {

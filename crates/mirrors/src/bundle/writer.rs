@@ -21,7 +21,7 @@ use crate::record::ArtifactRecord;
 
 const ARTIFACT_TYPE: &str = "application/vnd.straightway.artifact.v1";
 const FILE_TYPE: &str = "application/octet-stream";
-/// Files in one [`EarlierList`], so that it stays below the limit of a document.
+/// Maximum number of files in one [`EarlierList`], which keeps the list below the document size limit.
 const FILES_IN_LIST: usize = 2000;
 
 /// Collects artifacts. The result does not depend on their order.
@@ -32,7 +32,7 @@ pub struct LayoutWriter {
     documents: BTreeMap<String, Vec<u8>>,
 }
 
-/// The digests of the blobs of an image's manifests that a bundle lacks.
+/// The digests of the blobs that an image refers to but the bundle does not contain.
 #[derive(Debug, Default)]
 pub struct LeftOut {
     /// All blobs that the bundle lacks.
@@ -42,7 +42,7 @@ pub struct LeftOut {
 }
 
 impl LayoutWriter {
-    /// Adds a model or a package. Its files with a blob become layers. Tags beyond the limit are left out, but never the default one.
+    /// Adds a model or package. Each file that has a blob becomes a layer. Tags over the limit are dropped, but never `main` or `latest`.
     pub fn add_artifact(&mut self, mut artifact: ArtifactRecord) -> Result<(), BundleError> {
         artifact.files.sort_by(|a, b| a.name.cmp(&b.name));
         let mut tags = Vec::from_iter(artifact.tags);
@@ -78,14 +78,14 @@ impl LayoutWriter {
         self.add_document_as(BundleBlob::of(&bytes).hex, bytes)
     }
 
-    /// Adds a manifest under the digits by which its registry names it. [`Self::finish`] verifies them.
+    /// Adds a manifest under `hex`, the digest that its registry uses. [`Self::finish`] verifies the digest.
     pub fn add_document_as(&mut self, hex: String, bytes: Vec<u8>) -> BundleBlob {
         let blob = BundleBlob { hex, len: bytes.len() as u64 };
         self.documents.insert(blob.hex.clone(), bytes);
         blob
     }
 
-    /// Names an image whose manifests have been added.
+    /// Adds an image to the bundle's index under `name`. Its manifests must have been added already.
     pub fn add_image(
         &mut self,
         name: String,
@@ -106,7 +106,8 @@ impl LayoutWriter {
         self.take_contents()
     }
 
-    /// As [`Self::finish`], but without the bytes of these files. If it needs none of them, the result is an ordinary bundle.
+    /// Like [`Self::finish`], but builds an incremental bundle that omits the content of the `earlier` files. If none of them is needed,
+    /// the result is an ordinary bundle.
     pub fn finish_since(
         mut self,
         mut earlier: BTreeSet<EarlierFile>,

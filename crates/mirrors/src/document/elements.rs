@@ -1,8 +1,8 @@
 //! Finds the objects in the arrays of a JSON object, such as the files on a project's page, in a stream.
 
-/// Longest object in bytes. A longer one is skipped.
+/// Maximum length of an object in bytes. A longer one is skipped.
 const MAX_ELEMENT_BYTES: usize = 32 * 1024;
-/// The nesting inside an element: the document, the array, the element.
+/// The JSON nesting depth inside an array element: 1 for the document, 2 for the array, 3 for the element.
 const DEPTH: usize = 3;
 
 /// Finds the elements of arrays in a stream of JSON.

@@ -3,7 +3,7 @@ use serde::Deserialize;
 
 use super::json::JsonScanner;
 
-/// Longest entry that is read, in bytes. A longer one is changed.
+/// Maximum size in bytes of a buffered list entry. A larger entry is rewritten without checking its `size` field.
 const MAX_ENTRY_BYTES: usize = 64 * 1024;
 
 /// Scans a stream of JSON that is a list of objects with a `size`.
@@ -46,7 +46,7 @@ impl EntryScanner {
         }
     }
 
-    /// Changes the bytes that were held back.
+    /// Rewrites the buffered bytes and appends them to the output.
     pub(super) fn flush(&mut self, out: &mut Vec<u8>) {
         self.members.push(&self.held, &|_| None, out);
         self.held.clear();

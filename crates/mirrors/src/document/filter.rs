@@ -6,16 +6,17 @@ use thiserror::Error;
 
 use super::rewrite::Rewriter;
 
-/// Longest document in bytes, before and after each step.
+/// Maximum document size in bytes, both before and after decompression.
 const MAX_BYTES: u64 = 1 << 30;
-/// Longest document that is rewritten, in bytes. The longest known ones have 40 MB.
+/// Maximum length of a document that is rewritten, in bytes. The longest known ones have 40 MB.
 const MAX_REWRITTEN_BYTES: u64 = 256 << 20;
-/// Beyond this many bytes, a document may be at most [`MAX_GROWTH`] times as long as it was on the wire. Real ones reach 30.
+/// Documents up to this size are exempt from the compression ratio limit, [`MAX_GROWTH`]. Real documents reach a ratio of 30.
 const FREE_BYTES: u64 = 64 << 20;
 const MAX_GROWTH: u64 = 200;
-/// Bytes on the wire beyond twice the decoded ones. The longest header of gzip has 192 KiB; more are empty blocks or members.
+/// Limits gzip overhead: `compressed <= 2 * decoded + MAX_PADDING_BYTES`. A gzip header has at most 192 KiB, so any more must be empty
+/// blocks or members.
 const MAX_PADDING_BYTES: u64 = 256 << 10;
-/// Bytes that one step takes. The decoder gives at most a few times that many.
+/// Maximum number of input bytes processed per call to `step`. The decoder's output per call is at most a few times as large.
 const STEP_BYTES: usize = 32 * 1024;
 
 /// Why a document is refused.
@@ -24,7 +25,7 @@ pub enum DocumentError {
     /// The document is longer than this many bytes, or never ends.
     #[error("the document is longer than {} MiB", .0 >> 20)]
     TooLong(u64),
-    /// The document grows more than any real document.
+    /// The compression ratio is implausibly high, as in a decompression bomb.
     #[error("the document grows to more than {MAX_GROWTH} times its size")]
     TooCompressed,
     /// The document is not valid gzip.
@@ -32,7 +33,7 @@ pub enum DocumentError {
     Undecodable(#[from] io::Error),
 }
 
-/// Turns the bytes of the origin into those to store.
+/// Decompresses and rewrites a document as it streams from the origin into the cache.
 #[derive(Debug)]
 pub struct DocumentFilter {
     decoder: Option<Box<MultiGzDecoder<Vec<u8>>>>,
@@ -49,7 +50,7 @@ impl DocumentFilter {
         Self { decoder, rewriter, taken: 0, decoded: 0, given: 0 }
     }
 
-    /// Takes the first bytes of `input` and returns their number. Appends the result to `out`, which may be nothing yet.
+    /// Processes a prefix of `input`, and returns the number of bytes consumed. Appends any output to `out`.
     pub fn step(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<usize, DocumentError> {
         let input = &input[..input.len().min(STEP_BYTES)];
         let Some(decoder) = &mut self.decoder else {
@@ -63,7 +64,7 @@ impl DocumentFilter {
         self.pass(taken, &decoded, out).map(|()| taken)
     }
 
-    /// Appends the rest, after the last byte of the origin.
+    /// Flushes the remaining output to `out`. Call this after the last input byte.
     pub fn finish(mut self, out: &mut Vec<u8>) -> Result<(), DocumentError> {
         // An empty body may be labelled as compressed.
         if let Some(decoder) = self.decoder.take().filter(|_| self.taken > 0) {

@@ -2,7 +2,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// Longest tag in bytes. A longer one counts as text.
+/// Maximum length of a tag in bytes. A longer one counts as text.
 const MAX_TAG_BYTES: usize = 16 * 1024;
 
 /// A part of a page.
@@ -19,7 +19,7 @@ pub(crate) struct HtmlScanner {
     held: Vec<u8>,
     /// The quote that ends the current value.
     quote: Option<u8>,
-    /// Whether a value may begin here. Elsewhere a quote is only a character, as in a comment.
+    /// True after an `=`, where a quote starts an attribute value. Elsewhere, such as in a comment, a quote is an ordinary character.
     is_after_equals: bool,
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn attribute<'a>(tag: &'a [u8], name: &str) -> Option<Cow<'a, str>> {
     value_of(&tag[find(tag, name)?])
 }
 
-/// Appends a tag with another value for one attribute, if `map` has one.
+/// Appends `tag` to `out`, replacing the value of the attribute `name` if `map` returns a new value.
 pub(super) fn map_attribute(
     tag: &[u8],
     name: &str,
@@ -90,7 +90,7 @@ pub(super) fn map_attribute(
     }
 }
 
-/// The names of all attributes in lower case, with their values. One without a value has an empty one.
+/// Returns the tag's attributes as `(lowercase name, value)` pairs. A missing value is returned as an empty string.
 pub(crate) fn attributes(tag: &[u8]) -> impl Iterator<Item = (String, Cow<'_, str>)> {
     places(tag).filter_map(|(name, value)| {
         Some((
@@ -100,13 +100,13 @@ pub(crate) fn attributes(tag: &[u8]) -> impl Iterator<Item = (String, Cow<'_, st
     })
 }
 
-/// Where the value of an attribute stands, with its quotes.
+/// Returns the byte range of the attribute's value within `tag`, including quotes.
 fn find(tag: &[u8], name: &str) -> Option<Range<usize>> {
     places(tag)
         .find_map(|(found, value)| value.filter(|_| found.eq_ignore_ascii_case(name.as_bytes())))
 }
 
-/// The name of each attribute, and where its value stands.
+/// Returns each attribute's name and the byte range of its value, if any.
 fn places(tag: &[u8]) -> impl Iterator<Item = (&[u8], Option<Range<usize>>)> {
     let until = move |from: usize, ends: &dyn Fn(u8) -> bool| {
         tag[from..].iter().position(|byte| ends(*byte)).map(|len| from + len)

@@ -1,6 +1,6 @@
 //! Finds the members with one name in a stream of JSON. Text inside other strings is never taken for one.
 
-/// Longest value that is changed, in bytes.
+/// Maximum length of a value that is changed, in bytes.
 const MAX_VALUE_BYTES: usize = 8 * 1024;
 
 /// How the JSON members with the wanted name are changed.
@@ -27,9 +27,9 @@ pub(super) struct JsonScanner {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     BetweenStrings,
-    /// In a string that is short enough to be the name.
+    /// Inside a string that is still short enough to be the wanted member name.
     InName,
-    /// After the name. Only a colon shows that it is no value.
+    /// After a string that matches the wanted name. The string is a member name only if a colon follows.
     BeforeColon,
     BeforeValue,
     InValue,

@@ -5,17 +5,17 @@ use super::entries::EntryScanner;
 use super::html::{self, HtmlPiece, HtmlScanner};
 use super::json::{JsonScanner, MemberEdit};
 
-/// How a document is rewritten. Each variant has the name of a member of JSON objects.
+/// How a document is rewritten. The first string in each variant is the name of the JSON fields to change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rewrite {
-    /// These members, or the `href` attributes of an HTML page, become paths at the node.
+    /// Rewrites the links in the named JSON fields, or in HTML `href` attributes, to paths on the node.
     Paths(&'static str),
-    /// These members become absolute URLs of the node, for clients that resolve no others. Values that do not begin like a URL or
-    /// with a slash stay, because a dependency or a script may have the same name.
+    /// Rewrites the links in the named JSON fields to absolute URLs on the node, for clients that cannot resolve relative links. Values
+    /// that do not start like a URL or with a slash are unchanged, because a dependency or script may have the same field name.
     Urls(&'static str),
-    /// These members become the absolute URL of the second text, a path below the mirror's.
+    /// Sets the named JSON fields to a fixed absolute URL on the node. The second string is that URL's path relative to the mirror.
     Fixed(&'static str, &'static str),
-    /// These members get the second name, which clients do not know.
+    /// Renames the JSON fields from the first string to the second, so that clients ignore them.
     Rename(&'static str, &'static str),
 }
 
@@ -26,7 +26,7 @@ impl Rewrite {
     }
 }
 
-/// Gives the new link for a link of a document. `None`: it stays.
+/// Maps a link in a document to its replacement. Returns `None` to leave the link unchanged.
 pub type LinkMap = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 /// Rewrites one document. The result does not depend on how the input is split.
@@ -63,7 +63,7 @@ impl Rewriter {
         Self { syntax, map }
     }
 
-    /// Leaves the entries of a list in JSON unchanged whose `size` is above a limit.
+    /// Makes the rewriter skip JSON list entries whose `size` field exceeds `limit`.
     #[must_use]
     pub fn sparing_above(self, limit: Option<u64>) -> Self {
         let syntax = match (self.syntax, limit) {
@@ -73,7 +73,7 @@ impl Rewriter {
         Self { syntax, map: self.map }
     }
 
-    /// Takes the next bytes, and appends those of the result that are certain.
+    /// Rewrites the next chunk into `out`. An incomplete token at the end is buffered until more input arrives.
     pub fn push(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         match &mut self.syntax {
             Syntax::Json(members) => members.push(bytes, &self.map, out),

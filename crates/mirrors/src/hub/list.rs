@@ -15,13 +15,13 @@ use crate::digest::{Algorithm, Digest};
 use crate::entry::{JsonFields, ServiceEntry};
 use crate::preset::decoded;
 
-/// The name of a Xet hash that clients are not to use, as in [`HIDE_XET`](crate::HIDE_XET).
+/// The name to which [`HIDE_XET`](crate::HIDE_XET) renames the `xetHash` field, so that clients ignore it.
 const HIDDEN_HASH: &str = "unusedHash";
 const MAX_PAGES: usize = 100;
-/// Most bytes of all pages together, and of the answer.
+/// Maximum total size in bytes of a file listing's pages. The generated response has the same limit.
 const MAX_LIST_BYTES: usize = 8 << 20;
 
-/// Why a list answers nothing.
+/// The reason why a commit's file listing cannot be used to answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ListError {
     /// The list is beyond a limit.
@@ -32,7 +32,7 @@ pub enum ListError {
     Malformed,
 }
 
-/// A search in the list of one commit. It keeps only its answer.
+/// Answers a hub request by scanning a commit's file listing page by page. Only the entries needed for the response are retained.
 #[derive(Debug)]
 pub struct ListSearch<'a> {
     request: &'a HubRequest,
@@ -41,12 +41,12 @@ pub struct ListSearch<'a> {
     path: String,
     pages: usize,
     read_bytes: usize,
-    /// Entries in JSON, each behind a comma.
+    /// The matching entries as JSON, each preceded by a comma.
     found: String,
     file: Option<ListEntry>,
     has_folder: bool,
     description: JsonFields,
-    /// The further fields that the description has for a file.
+    /// Extra per-file fields from the `siblings` array of the repository metadata, keyed by file name.
     siblings: HashMap<String, Value>,
 }
 
@@ -107,7 +107,7 @@ impl<'a> ListSearch<'a> {
     /// The longest page that is read. The hub puts 1,000 entries of about 300 bytes on one.
     pub const MAX_PAGE_BYTES: usize = 4 << 20;
 
-    /// Begins the answer to a request whose revision stands for this commit.
+    /// Starts a search that answers `request`. `commit` is the commit that the request's revision resolves to.
     pub fn new(request: &'a HubRequest, commit: &'a str) -> Self {
         let path = match &request.question {
             HubQuestion::File(path) => decoded(path).into_owned(),
@@ -128,7 +128,7 @@ impl<'a> ListSearch<'a> {
         }
     }
 
-    /// Gives a description the fields that do not follow from the list. To be called before the first page.
+    /// Supplies the repository metadata that cannot be derived from the file listing. Call this before feeding the first page.
     pub fn describe(&mut self, description: Option<&ServiceEntry>) {
         let (HubQuestion::Info { .. }, Some(description)) = (&self.request.question, description)
         else {
@@ -142,7 +142,7 @@ impl<'a> ListSearch<'a> {
         }
     }
 
-    /// The most bytes that the next page may have.
+    /// The maximum allowed size of the next page, in bytes.
     pub fn room(&self) -> usize {
         let left = MAX_LIST_BYTES.saturating_sub(self.read_bytes);
         if self.pages < MAX_PAGES { left.min(Self::MAX_PAGE_BYTES) } else { 0 }
@@ -175,7 +175,7 @@ impl<'a> ListSearch<'a> {
         }
     }
 
-    /// Reads an entry of a record.
+    /// Processes one listing entry taken from an artifact record.
     pub(crate) fn add(&mut self, entry: ListEntry) {
         drop(self.take(entry));
     }
@@ -206,7 +206,7 @@ impl<'a> ListSearch<'a> {
         Ok(())
     }
 
-    /// The answer, after the last page. That for a file which is listed is the one to a `HEAD`.
+    /// Builds the response after the last page has been fed. For a request for an existing file, this is a `HEAD` response.
     pub fn finish(self) -> Response<String> {
         let commit = json!(self.commit);
         let found = self.found.get(1..).unwrap_or_default();
@@ -255,12 +255,12 @@ impl<'de> Visitor<'de> for &mut ListSearch<'_> {
 }
 
 impl ListEntry {
-    /// A folder whose ID is not known. Clients do not use that.
+    /// Creates a folder entry with an all-zero object ID. Clients do not use folder IDs.
     pub(crate) fn folder(path: &str) -> Self {
         Self { kind: "directory".into(), oid: "0".repeat(40), path: path.into(), ..Self::default() }
     }
 
-    /// The entry of a file, with all that follows from its digest.
+    /// Creates a file entry, deriving the Git object ID and LFS fields from `digest`.
     pub(crate) fn file(path: &str, size: u64, digest: &Digest) -> Self {
         let oid = digest.hex();
         let mut entry = Self {
@@ -283,7 +283,7 @@ impl ListEntry {
         entry
     }
 
-    /// The hub's fields that a derived entry lacks. There are none if it describes other bytes.
+    /// Returns the fields of this entry that are missing or different in `derived`. Empty if the two entries describe different content.
     pub(crate) fn beyond(&self, derived: &Self) -> JsonFields {
         if !self.has_content_of(derived) {
             return JsonFields::new();
@@ -297,7 +297,7 @@ impl ListEntry {
         fields
     }
 
-    /// Adds the fields of a recorded entry, unless they would make it describe other bytes.
+    /// Merges in the fields of the recorded `entry`, unless the result would describe different file content.
     pub(crate) fn with(self, entry: Option<&ServiceEntry>) -> Self {
         let Some(entry) = entry else { return self };
         let mut fields = self.fields();
@@ -308,7 +308,7 @@ impl ListEntry {
             .unwrap_or(self)
     }
 
-    /// Shows a Xet hash only for a large file above this length. Its SHA-256 stands in if the hub has stated none.
+    /// Exposes a Xet hash only if this is an LFS file larger than `len`. Uses the file's SHA-256 if the hub gave no Xet hash.
     pub(crate) fn with_xet_above(mut self, len: Option<u64>) -> Self {
         let stated = self.xet_hash.take();
         if let Some(large) = self.lfs.as_ref().filter(|_| len.is_some_and(|len| self.size > len)) {
@@ -342,7 +342,7 @@ impl ListEntry {
         self.kind == "file"
     }
 
-    /// The entry's form in the description of a repository.
+    /// Formats the entry as an element of the `siblings` array in the repository metadata.
     fn sibling(&self, stated: Option<Value>, has_blobs: bool) -> String {
         let mut sibling = stated.unwrap_or_else(|| json!({ "rfilename": self.path }));
         if has_blobs {
@@ -370,7 +370,7 @@ impl ListEntry {
     }
 }
 
-/// The rest of a path that lies in a folder.
+/// Returns a path relative to the given folder, or `None` if the path is outside the folder.
 fn below<'a>(path: &'a str, folder: &str) -> Option<&'a str> {
     if folder.is_empty() { Some(path) } else { path.strip_prefix(folder)?.strip_prefix('/') }
 }

@@ -6,7 +6,7 @@ use sha1::{Digest as _, Sha1};
 use crate::hub_path::{COMMIT, below_kind, is_repository, revision_of_file};
 use crate::preset::{header, is_hex};
 
-/// The path below `resolve/` of the file in `[datasets/][OWNER/]NAME/raw/REVISION/FILE`.
+/// Converts `[datasets/][OWNER/]NAME/raw/REVISION/FILE` to the corresponding `resolve/` path.
 pub fn file_of_raw(path: &str) -> Option<String> {
     if !path.contains("/raw/") || revision_of_file(path).is_some() {
         return None;
@@ -30,7 +30,7 @@ pub fn file_of_raw(path: &str) -> Option<String> {
     revision_of_file(&file).is_some().then_some(file)
 }
 
-/// The answer below `raw/` for the file with this head. `None`: git holds the file itself.
+/// Builds the Git LFS pointer response for a `raw/` request from the file's response headers. Returns `None` if the file is not in LFS.
 pub fn raw_pointer(head: &HeaderMap) -> Option<Response<String>> {
     let tag = header(head, "x-linked-etag").or_else(|| header(head, "etag"))?;
     let sha256 = Some(tag.trim_matches('"')).filter(|digits| is_hex(digits, 64))?;
@@ -46,7 +46,7 @@ pub fn raw_pointer(head: &HeaderMap) -> Option<Response<String>> {
     response.body(pointer).ok()
 }
 
-/// The text that git holds in place of a large file, and its object id.
+/// Returns the Git LFS pointer text for a file, and the pointer's Git object ID.
 pub(super) fn lfs_pointer(sha256: &str, size: u64) -> (String, String) {
     let text =
         format!("version https://git-lfs.github.com/spec/v1\noid sha256:{sha256}\nsize {size}\n");

@@ -13,7 +13,7 @@ pub(super) const ERROR_CODE: &str = "x-error-code";
 pub(super) const NO_ENTRY: &str = "EntryNotFound";
 const KINDS: [&str; 4] = ["models", "datasets", "spaces", "kernels"];
 
-/// A model, a dataset, a space or a kernel. Its paths are below the mirror's.
+/// A Hugging Face repository: a model, dataset, space or kernel. Its methods return paths relative to the mirror's path.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct HubRepository {
     kind: &'static str,
@@ -60,7 +60,7 @@ impl HubRequest {
     /// Another name of the default branch, which [`Self::of`] replaces.
     pub const HEAD: &str = "HEAD";
 
-    /// Reads the target of a request that the preset caches, or takes for a query.
+    /// Parses a request's path and query. The request must be cacheable or a read-only `POST` according to `preset`.
     pub fn of(preset: &dyn Preset, place: &Place) -> Option<Self> {
         if !preset.is_hub() {
             return None;
@@ -92,19 +92,19 @@ impl HubRequest {
         })
     }
 
-    /// The request for the description of a repository, if the path asks whether the client may read its files.
+    /// Converts a repository's `/auth-check` path into a request for that repository's metadata. Returns `None` for other paths.
     pub fn of_auth_check(preset: &dyn Preset, path: &str) -> Option<Self> {
         let path = path.strip_suffix("/auth-check")?;
         let request = Self::of(preset, &Place::of(path, None))?;
         (request.repository.api_path() == path).then_some(request)
     }
 
-    /// The answer to `auth-check` for a client that may read the files.
+    /// The response to `auth-check` for a client that may read the files.
     pub fn access_granted() -> Response<String> {
         uncached("text/plain; charset=utf-8", "OK".to_owned())
     }
 
-    /// Reads a request for the description of `A/B` as one about the repository `A`, which has no owner. Also returns `B`.
+    /// Reinterprets a metadata request for `A/B` as a request for the ownerless repository `A`. Returns that request and `B`.
     pub fn without_owner(&self) -> Option<(Self, &str)> {
         let HubQuestion::Info { .. } = self.question else { return None };
         let (name, entry) = self.repository.name.split_once('/')?;
@@ -134,24 +134,24 @@ impl HubRequest {
         Some(&*self.revision).filter(|revision| is_hex(revision, 40))
     }
 
-    /// The commit that the head of a file names.
+    /// Reads the commit hash from a file's `x-repo-commit` response header.
     pub fn commit_of(head: &HeaderMap) -> Option<&str> {
         header(head, COMMIT).filter(|commit| is_hex(commit, 40))
     }
 
-    /// Makes the head of a file name another commit.
+    /// Sets the `x-repo-commit` response header to `commit`.
     pub fn set_commit(head: &mut HeaderMap, commit: &str) {
         if let Ok(commit) = HeaderValue::from_str(commit) {
             head.insert(COMMIT, commit);
         }
     }
 
-    /// Whether a response shows the repository and says that it lacks the file or folder. Other 404s may hide a private repository.
+    /// Whether the response is a 404 for a missing file or folder in an accessible repository. Other 404s may hide a private repository.
     pub fn is_absent(status: StatusCode, head: &HeaderMap) -> bool {
         status == StatusCode::NOT_FOUND && header(head, ERROR_CODE) == Some(NO_ENTRY)
     }
 
-    /// Whether a response says that the client may no longer list the repository. A gated one is listed for all clients.
+    /// Whether the response means that the client may no longer list the repository. Gated repositories can be listed by all clients.
     pub fn is_withdrawn(status: StatusCode, head: &HeaderMap, has_login: bool) -> bool {
         match (status, header(head, ERROR_CODE)) {
             (StatusCode::NOT_FOUND, code) => code == Some("RepoNotFound"),
@@ -161,7 +161,7 @@ impl HubRequest {
     }
 }
 
-/// The revision and the question in the segments behind the name of a repository.
+/// Parses the API path segments after the repository name into the revision and the kind of request.
 fn in_api<'a>(segments: &[&'a str], query: &str) -> Option<(&'a str, HubQuestion)> {
     let is_set = |name| {
         parameters(query, name).any(|value| value == "1" || value.eq_ignore_ascii_case("true"))
@@ -201,7 +201,7 @@ impl HubRepository {
         Self { kind, name: name.to_owned() }
     }
 
-    /// The text that [`Self::named`] reads.
+    /// Returns `[datasets/][OWNER/]NAME`, the format that [`Self::named`] parses.
     pub fn full_name(&self) -> String {
         if self.kind == KINDS[0] {
             self.name.clone()
@@ -210,29 +210,30 @@ impl HubRepository {
         }
     }
 
-    /// The full name in lower case for the `id` in its description.
+    /// Converts the `id` field of the repository metadata into a lowercase full name. Returns `None` if the name is invalid.
     pub fn name_for(&self, id: &str) -> Option<String> {
         Some(Self { kind: self.kind, name: id.to_ascii_lowercase() }.full_name())
             .filter(|name| is_repository(name))
     }
 
-    /// The beginning of the paths that describe the repository.
+    /// The repository's API path prefix: `api/KIND/NAME`.
     pub fn api_path(&self) -> String {
         format!("api/{}/{}", self.kind, self.name)
     }
 
-    /// The beginning of the paths of the repository's files, up to the revision.
+    /// The path prefix for file downloads: `[KIND/]NAME/resolve/`.
     pub fn files_path(&self) -> String {
         let kind = if self.kind == KINDS[0] { String::new() } else { format!("{}/", self.kind) };
         format!("{kind}{}/resolve/", self.name)
     }
 
-    /// The first page of the list of a revision's files, as the hub's own client asks for it.
+    /// The path and query of the first page of a revision's file listing, exactly as the official client requests it.
     pub fn list_path(&self, revision: &str) -> String {
         format!("{}/tree/{revision}?recursive=true&expand=false", self.api_path())
     }
 
-    /// The page behind the one with this head. Only the query of the link counts, so a login is sent to no other path.
+    /// Returns the path of the next listing page, from the `Link` header in `head`. Only the link's query is used, so credentials are never
+    /// sent to another path.
     pub fn next_page(&self, revision: &str, head: &HeaderMap) -> Option<String> {
         let lines = head.get_all(LINK).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
         let links = lines.collect::<Vec<_>>().join(",");
@@ -243,7 +244,7 @@ impl HubRepository {
         Some(format!("{}/tree/{revision}?{query}", self.api_path()))
     }
 
-    /// The documents that may say which commit a revision stands for. The first one is its description.
+    /// Returns the API paths whose responses may resolve `revision` to a commit. The first path is the revision's metadata.
     pub fn pointer_paths(&self, revision: &str) -> Vec<String> {
         let api = self.api_path();
         let mut paths = vec![format!("{api}/revision/{revision}"), format!("{api}/refs")];
@@ -253,7 +254,8 @@ impl HubRepository {
         paths
     }
 
-    /// The commit that one of these documents gives the revision, and whether the document is its description.
+    /// Finds the commit for `revision` in a response from one of [`Self::pointer_paths`]. The flag is true if `document` is repository
+    /// metadata rather than a list of refs.
     pub fn commit_in(document: &[u8], revision: &str) -> Option<(String, bool)> {
         #[derive(Deserialize)]
         struct Description {

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use super::list::ListedFile;
 
-/// Most files that are returned at a time.
+/// Maximum number of files that are returned at a time.
 const BATCH_FILES: usize = 8;
 
-/// A position in the files of a commit, in the order of their paths. Clones share the files.
+/// A cursor over a commit's files, sorted by path. Clones share the file list.
 #[derive(Debug, Clone)]
 pub struct SortedFiles {
     files: Arc<[ListedFile]>,
-    /// The parts that lie ahead, the nearest one last.
+    /// A stack of the index ranges still to visit, with the next range on top.
     ahead: Vec<Range<usize>>,
 }
 
@@ -23,12 +23,13 @@ impl SortedFiles {
         Self { files: files.into(), ahead: vec![all] }
     }
 
-    /// The memory of the shared files.
+    /// The memory used by the shared file list, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.files.iter().map(|file| size_of::<ListedFile>() + file.path.len()).sum()
     }
 
-    /// The next few files. `wants` gets the lowest and the highest path of a part, which is skipped if it returns `false`.
+    /// Returns the next batch of files. `wants` is called with the first and last path of a range of files, and returns `false` to skip
+    /// that range.
     pub fn next_batch(&mut self, wants: impl Fn(&str, &str) -> bool) -> Option<&[ListedFile]> {
         loop {
             let part = self.ahead.pop()?;

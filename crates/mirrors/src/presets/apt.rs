@@ -6,15 +6,16 @@ use crate::resource::{Class, Resource};
 use crate::subject::Subject;
 use crate::ties::{IndexMember, NodeDuty, PathTies};
 
-/// Endings of binary and source packages.
+/// File extensions of binary and source packages.
 const PACKAGES: [&str; 4] = [".deb", ".udeb", ".ddeb", ".dsc"];
-/// How the names of lists begin, and how those of their forms end.
+/// File name prefixes of apt's index lists.
 const LISTS: [&str; 6] =
     ["Packages", "Sources", "Contents-", "Translation-", "Components-", "Commands-"];
 const FORMS: [&str; 7] = [".xz", ".gz", ".zst", ".bz2", ".lzma", ".lz4", ""];
-/// The family of all packages. A path does not tell which suites list it.
+/// The single group name (see [`PathTies`]) that links all packages to all indexes, because a package's path does not say which suites list
+/// it.
 const POOL: &str = "";
-/// Most folders between a release file and one of its members, and most members with the bytes of their names.
+/// Maximum folder depth between a `Release` file and a file that it lists.
 const MAX_DEPTH: usize = 4;
 const MAX_MEMBERS: usize = 4096;
 const MAX_NAME_BYTES: usize = 256;
@@ -165,7 +166,8 @@ fn listed(line: &[u8]) -> Option<(Digest, &str)> {
     Some((digest, words.nth(1)?.trim_start_matches("./")))
 }
 
-/// Finds the paragraph of a package. Its `Filename` is relative to the URL in apt's sources, which the node does not know.
+/// Creates a search for a package's stanza in a `Packages` index. The `Filename` field is matched as a path suffix, because it is relative
+/// to a URL in apt's sources that the node does not know.
 fn in_packages(index: &str, path: &str) -> Box<dyn Search> {
     let index = format!("/{}", decoded(index));
     let path = format!("/{}", decoded(path));

@@ -4,7 +4,7 @@ use crate::resource::Resource;
 use crate::subject::Subject;
 use crate::ties::PathTies;
 
-/// How the names of the forms of an index end, in the order in which clients try them.
+/// File name suffixes of conda's index formats, in the order in which clients try them.
 const FORMS: [&str; 4] = ["_shards.msgpack.zst", ".json.zst", ".json.bz2", ".json"];
 
 #[derive(Debug)]

@@ -14,7 +14,8 @@ use crate::ties::{NodeDuty, PathTies};
 const CONFIG: &str = "config.json";
 /// The path of downloads. cargo appends `/NAME/VERSION/download`.
 const DOWNLOADS: &str = "-/crates";
-/// Longest name or version, and longest `dl`, in bytes. The length of a link grows with their product.
+/// Maximum length in bytes of a crate name or version. Together with the limit on the `dl` template, this bounds the length of a download
+/// URL.
 const MAX_WORD_BYTES: usize = 256;
 const MAX_TEMPLATE_BYTES: usize = 2048;
 
@@ -162,7 +163,7 @@ fn is_name(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
-/// The folders of a name in the index.
+/// Returns a crate's directory prefix in the index, such as `se/rd` for `serde`.
 fn prefix(name: &str) -> String {
     match name.len() {
         len @ ..=2 => len.to_string(),
@@ -175,7 +176,7 @@ fn index_path(name: &str) -> String {
     format!("{}/{name}", prefix(name)).to_ascii_lowercase()
 }
 
-/// Fills in the markers of `dl`, as cargo does.
+/// Builds a download URL by expanding the placeholders in the registry's `dl` template, as cargo does.
 fn link(template: &str, name: &str, version: &str, digest: &Digest) -> String {
     let markers = [
         ("{crate}", name.to_owned()),

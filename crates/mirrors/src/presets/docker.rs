@@ -17,7 +17,8 @@ use crate::subject::Subject;
 const HUB: &str = "registry-1.docker.io";
 /// The names by which clients mean the default registry.
 const DEFAULT_NAMES: [&str; 3] = ["docker.io", "index.docker.io", HUB];
-/// The `Accept` for manifests. It has all types, whatever the client accepts: registries answer by this field without saying so in `Vary`.
+/// The `Accept` header for upstream manifest requests. It lists all manifest types, whatever the client accepts, because registries vary
+/// their response by `Accept` without declaring that in `Vary`.
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 pub(crate) const OLLAMA: &str = "registry.ollama.ai";
@@ -321,7 +322,7 @@ fn is_name_word(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-/// The last segment but one, or nothing.
+/// Returns the second-to-last path segment, such as `manifests`, or an empty string.
 fn action_of(path: &str) -> &str {
     path.rsplit('/').nth(1).unwrap_or_default()
 }
@@ -331,7 +332,7 @@ fn namespace(query: Option<&str>) -> Option<&str> {
     query?.split('&').find_map(|parameter| parameter.strip_prefix("ns="))
 }
 
-/// The registry that the first segment of a path names, and the path there.
+/// If the first segment of `path` is a registry host, returns that host and the path on that registry.
 fn named_registry(path: &str) -> Option<(String, String)> {
     let (first, rest) = path.split_once('/')?;
     let (host, path) = match first.strip_prefix('_') {
@@ -344,7 +345,8 @@ fn named_registry(path: &str) -> Option<(String, String)> {
     (endpoint(rest).is_some() && endpoint(&path).is_some()).then_some((host, path))
 }
 
-/// The host in `_HOST__OWNER`. Ollama's names have one segment for both, without dots or colons. No OCI name begins like that.
+/// Decodes the `HOST` part of `_HOST__OWNER`, such as `example_com-5000` to `example.com:5000`. Ollama needs this encoding because its
+/// names allow only one segment, without dots or colons. No OCI name starts with `_`.
 fn unpacked_host(packed: &str) -> String {
     let host = packed.to_ascii_lowercase().replace('_', ".");
     match host.rsplit_once('-') {

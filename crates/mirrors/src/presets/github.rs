@@ -4,7 +4,7 @@ use crate::preset::{About, Place, Preset, Service, decoded};
 use crate::resource::Resource;
 use crate::subject::Subject;
 
-/// The folders in which GitHub's own servers have the files of all repositories.
+/// First path segments that are not owner names, because GitHub serves files of any repository under them.
 const NO_OWNERS: [&str; 7] =
     ["_codeload", "api", "codeload", "media", "raw", "repos", "repositories"];
 

@@ -3,7 +3,7 @@ use crate::preset::{About, Place, Preset, decoded};
 use crate::resource::Resource;
 use crate::subject::Subject;
 
-/// Most modules in which a package is looked for.
+/// Maximum number of parent paths that are tried as the module containing a package.
 const MAX_PARENTS: usize = 16;
 
 #[derive(Debug)]
@@ -95,7 +95,7 @@ fn is_canonical(version: &str) -> bool {
     core.is_some_and(|core| core.split('.').count() == 3 && core.split('.').all(is_number))
 }
 
-/// A path with capitals for the letters that follow an exclamation mark.
+/// Decodes Go's module path escaping, in which `!a` stands for `A`.
 fn with_capitals(path: &str) -> String {
     let mut parts = path.split('!');
     let mut plain = parts.next().unwrap_or_default().to_owned();

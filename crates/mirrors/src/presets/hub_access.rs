@@ -5,10 +5,11 @@ use serde_json::json;
 use crate::hub_path::below_kind;
 use crate::preset::forbidden;
 
-/// What may follow the name of a repository without an owner. With that name, it looks like `OWNER/NAME`.
+/// Endpoint names that can follow the name of an ownerless repository. They make a path ambiguous, because `NAME/ACTION` looks like
+/// `OWNER/NAME`.
 const ACTIONS: &str = "archive blame blob commit commits compare croissant git-receive-pack git-upload-pack head info media objects \
                        parquet paths-info raw refs resolve revision tree treesize viewer";
-/// The parts of the API that have accounts, searches and lists, and no files.
+/// API endpoints for accounts, searches and lists, which serve no repository files.
 const OF_SERVICE: &str = "agent-harnesses collections daily_papers datasets-tags-by-type models-tags-by-type organizations papers \
                           quicksearch repos telemetry trending users validate-yaml whoami whoami-v2";
 

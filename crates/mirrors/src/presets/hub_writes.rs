@@ -1,6 +1,6 @@
 //! Which repository of the Hugging Face hub a request changes.
 
-/// The endpoints of a repository that change its branches, its tags or its readers. Other `POST`s are queries, or prepare an upload.
+/// The repository endpoints that modify branches, tags or access rights. Other `POST` requests are read-only or only prepare an upload.
 const WRITES: [&str; 7] =
     ["branch", "commit", "discussions", "lfs-files", "settings", "super-squash", "tag"];
 
@@ -24,7 +24,7 @@ pub(super) fn changed_by(path: &str) -> Vec<String> {
     }
 }
 
-/// How the paths of a repository's descriptions and files begin.
+/// Returns a repository's two path prefixes: `[API metadata, files]`.
 fn prefixes(kind: &str, name: &[&str]) -> [String; 2] {
     let name = name.join("/");
     let name = name.strip_suffix(".git").unwrap_or(&name);

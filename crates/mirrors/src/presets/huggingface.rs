@@ -16,7 +16,8 @@ use crate::resource::{Class, Form, Resource};
 use crate::subject::Subject;
 use crate::xet::{HIDE_XET, XET_FOLDER};
 
-/// Endpoints of a repository without an owner that do not describe its content. Their paths look like those of a repository with one.
+/// Repository endpoints that do not describe content. They need a list because, for an ownerless repository, `NAME/ENDPOINT` looks like
+/// `OWNER/NAME`.
 const NOT_CONTENT: [&str; 9] = [
     "auth-check",
     "discussions",
@@ -29,7 +30,7 @@ const NOT_CONTENT: [&str; 9] = [
     "user-access-request",
 ];
 
-/// The message for an error of the hub that comes without one.
+/// The fallback `x-error-message` for a hub error that has no message.
 const HUB_FAILS: HeaderValue = HeaderValue::from_static(
     "the hub failed to answer, and the mirror has nothing stored for this request; try again later",
 );
@@ -246,7 +247,8 @@ impl Preset for HuggingFace {
     }
 }
 
-/// The `Location` from which the Python client downloads a file of a branch after its `HEAD`.
+/// Builds the `Location` header for a `HEAD` of a file on a branch. The URL is pinned to the current commit, and the Python client
+/// downloads from it.
 fn download_url(client: &Client<'_>, headers: &HeaderMap) -> Option<HeaderValue> {
     let commit = header(headers, COMMIT)?;
     at_commit(client.path, commit)?;
@@ -254,7 +256,7 @@ fn download_url(client: &Client<'_>, headers: &HeaderMap) -> Option<HeaderValue>
     format!("{}{}", client.node, bound(path, Some(commit))).try_into().ok()
 }
 
-/// The path that a file of a branch or tag has in a commit.
+/// Replaces the branch or tag in a file's `resolve/` path with `commit`.
 fn at_commit(path: &str, commit: &str) -> Option<String> {
     let revision =
         revision_of_file(path).filter(|revision| !is_hex(revision, 40) && is_hex(commit, 40))?;

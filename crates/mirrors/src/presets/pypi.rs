@@ -19,7 +19,7 @@ const JSON: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
 const ARCHIVES: [&str; 7] = [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".egg"];
 /// The ending of the file that has the metadata of an archive (PEP 658).
 const METADATA: &str = ".metadata";
-/// The family of the pages for `--find-links`, which may link to any file.
+/// The group name (see [`PathTies`]) for `--find-links` pages, which may link to files of any project.
 const ANY_PROJECT: &str = "";
 
 #[derive(Debug)]
@@ -205,7 +205,7 @@ fn page(accept: &'static str) -> Resource {
     Resource { accept, ..Resource::index(Some(Rewrite::Paths("url"))) }
 }
 
-/// What stands before the folder of the pages in the URL of an index, and that folder. devpi calls it `+simple`.
+/// Splits an index path into its parent and its last segment, which must be `simple` or devpi's `+simple`.
 fn index_folder(origin_path: &str) -> Option<(&str, &str)> {
     let split = origin_path.trim_end_matches('/').rsplit_once('/');
     split.filter(|(_, last)| matches!(*last, "simple" | "+simple"))
@@ -215,7 +215,7 @@ fn is_archive(name: &str) -> bool {
     ARCHIVES.iter().any(|end| name.ends_with(end))
 }
 
-/// The normal names of the projects that a file may belong to.
+/// Returns the normalized project names that `file` may belong to. The name of an old source archive can be ambiguous.
 fn projects(file: &str) -> Vec<String> {
     let file = file.trim_end_matches(METADATA);
     let mut dashes = file.match_indices('-').map(|(at, _)| at);
@@ -232,7 +232,7 @@ fn projects(file: &str) -> Vec<String> {
     ends.into_iter().filter_map(|end| normal_name(&file[..end?])).collect()
 }
 
-/// The normal name of the project of an archive, and its version.
+/// Parses an archive's file name into the normalized project name and the version.
 fn release(file: &str) -> Option<(String, &str)> {
     let ending = ARCHIVES.into_iter().find(|end| file.ends_with(end))?;
     let stem = &file[..file.len() - ending.len()];
@@ -274,7 +274,7 @@ enum Syntax {
 struct WantedFile {
     /// The decoded path of the archive.
     archive: String,
-    /// Whether the file is the metadata of the archive.
+    /// True if the search is for the archive's `.metadata` file rather than the archive itself.
     is_metadata: bool,
 }
 
@@ -288,7 +288,7 @@ impl InPage {
 }
 
 impl WantedFile {
-    /// The link to the file, if `url` is that of the archive.
+    /// If `url` points to the wanted archive, returns the link to that archive or to its `.metadata` file.
     fn link(&self, url: &str) -> Option<String> {
         let url = url.split('#').next()?;
         let (path, query) = url.split_at(url.find('?').unwrap_or(url.len()));

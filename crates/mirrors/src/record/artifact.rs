@@ -9,10 +9,10 @@ use crate::digest::Digest;
 use crate::entry::{MAX_ENTRY_BYTES, ServiceEntry, fields_of};
 use crate::kind::RecordKind;
 
-/// Most aliases of a model.
+/// Maximum number of aliases per model.
 pub(crate) const MAX_ALIASES: usize = 16;
 
-/// One version of a model, an image or a package. Except for an image, its JSON is the configuration of its manifest in a bundle.
+/// The metadata of one version of a model, image or package. For models and packages, bundles store its JSON as the OCI config blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArtifactRecord {
     /// The kind of the artifact's mirror.
@@ -26,10 +26,10 @@ pub struct ArtifactRecord {
     pub tags: BTreeSet<String>,
     /// All of the artifact's files, also those whose bytes the bundle lacks.
     pub files: Vec<RecordedFile>,
-    /// For npm: its entry in the document of its package.
+    /// For npm: this version's entry in the package's metadata document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub document: Option<ServiceEntry>,
-    /// The description of a model, or the fields of a package's page in JSON, without the lists of files and versions.
+    /// The upstream JSON metadata of the model or package, without the lists of files and versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<ServiceEntry>,
     /// For pypi: the contents of the `<meta>` tags of its page in HTML.
@@ -44,13 +44,13 @@ pub struct ArtifactRecord {
     /// For npm: when this version was published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
-    /// The path of the mirror that this version has come through. A bundle leaves out the usual one.
+    /// The path of the mirror that this version was fetched through. Bundles omit it if it is the preset's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror: Option<String>,
-    /// Whether its node has another mirror of its kind, which clients use unless they name this one.
+    /// True if the version came through a secondary mirror, rather than the node's default mirror of this kind.
     #[serde(default, rename = "extra", skip_serializing_if = "std::ops::Not::not")]
     pub is_extra: bool,
-    /// For a model: whether it was made from a folder, so that its service has no say about its name.
+    /// True for a model imported from a local folder. Its name is never requested upstream.
     #[serde(default, rename = "own", skip_serializing_if = "std::ops::Not::not")]
     pub is_own: bool,
     /// For pypi: the folder of the index that lists this version, unless that is `simple/`.
@@ -59,20 +59,21 @@ pub struct ArtifactRecord {
     /// For an image: the tags of its signatures and attestations, with their digests. Their manifests and layers are among `files`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub signatures: BTreeMap<String, String>,
-    /// For an image: those of its manifests that have a subject, by their digests.
+    /// For an image: the OCI referrers (manifests with a `subject` field), keyed by digest.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub referrers: BTreeMap<String, Referrer>,
-    /// For a package in a bundle: the digests of the lock files that need it. An import turns them into holds.
+    /// For a package in a bundle: the digests of the lock files that need it. On import, each lock file gets a separate hold on the
+    /// package.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub locks: BTreeSet<String>,
 }
 
-/// A manifest that says something about another one.
+/// An OCI referrer: a manifest, such as a signature, that is attached to another manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Referrer {
     /// The digest of the manifest that the referrer is about.
     pub subject: String,
-    /// Its entry in the list of referrers.
+    /// The referrer's descriptor, as listed by the OCI referrers API.
     pub descriptor: Value,
 }
 
@@ -84,7 +85,7 @@ pub struct RecordedFile {
     pub name: String,
     /// The file's length in bytes.
     pub size: u64,
-    /// The digest by which its service knows it.
+    /// The digest that the upstream service uses for the file.
     #[serde(with = "as_text")]
     pub digest: Digest,
     /// For pypi: the percent-encoded folder below the mirror's path in which the file lies, with a slash at its end.
@@ -99,19 +100,19 @@ pub struct RecordedFile {
     /// For pypi: when the file was published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upload_time: Option<String>,
-    /// Those fields of its entry in a hub's list or a Python page that do not follow from the ones above.
+    /// Extra fields from the file's entry in a hub listing or Python project page, which cannot be derived from the rest of this struct.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entry: Option<ServiceEntry>,
-    /// For pypi: likewise, the attributes of its link in HTML.
+    /// For PyPI: extra attributes of the file's HTML link, which cannot be derived from the rest of this struct.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attributes: Option<ServiceEntry>,
-    /// The path below the mirror's that lock files have for the file, unless that is [`ArtifactRecord::path_of`].
+    /// The mirror-relative path that lock files use for this file, if it differs from [`ArtifactRecord::path_of`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// Whether the operator has chosen to go without the file.
+    /// True if the operator deliberately excluded the file.
     #[serde(default, rename = "omitted", skip_serializing_if = "std::ops::Not::not")]
     pub is_omitted: bool,
-    /// The digits of the blob with its bytes. `None`: the bundle lacks them.
+    /// The hex digest of the blob with the file's content. `None` if the bundle does not contain the content.
     #[serde(skip)]
     pub blob: Option<String>,
     /// The media type, if the file is the manifest of an image.
@@ -120,7 +121,7 @@ pub struct RecordedFile {
 }
 
 impl RecordedFile {
-    /// A file whose bytes the bundle lacks so far.
+    /// Creates a file entry that has no content blob yet.
     pub fn new(name: String, size: u64, digest: Digest) -> Self {
         Self {
             name,
@@ -139,7 +140,7 @@ impl RecordedFile {
         }
     }
 
-    /// The paths of the folders in its name, from the top.
+    /// Returns the file's ancestor folders, outermost first. For `a/b/c`, these are `a` and `a/b`.
     pub(crate) fn folders(&self) -> impl Iterator<Item = &str> {
         self.name.match_indices('/').map(|(end, _)| &self.name[..end])
     }
@@ -175,7 +176,7 @@ impl ArtifactRecord {
         format!("{}:{}@{}", self.kind.name(), self.repository, self.version)
     }
 
-    /// The percent-encoded path below the mirror's at which an import stores a file.
+    /// The percent-encoded path relative to the mirror at which an import stores a file.
     pub fn path_of(&self, file: &RecordedFile) -> String {
         self.kind.rules().path_of(self, file)
     }
@@ -185,7 +186,7 @@ impl ArtifactRecord {
         file.path.iter().cloned().chain([self.path_of(file)]).collect()
     }
 
-    /// The files that make this version complete.
+    /// Returns the files that the operator has not excluded. The version is complete if all of them are present.
     pub fn chosen_files(&self) -> impl Iterator<Item = &RecordedFile> {
         self.files.iter().filter(|file| !file.is_omitted)
     }
@@ -198,7 +199,7 @@ impl ArtifactRecord {
         self.files.push(file);
     }
 
-    /// Adds the files and attachments that another record has besides.
+    /// Merges in the files, signatures and referrers from `other` that this record lacks.
     pub fn extend(&mut self, other: &Self) {
         let mut others: BTreeMap<_, _> =
             other.files.iter().map(|file| (&file.name, file)).collect();
@@ -214,7 +215,7 @@ impl ArtifactRecord {
         self.inherit_entries(other);
     }
 
-    /// Takes those entries from an earlier record of its version that it lacks itself.
+    /// Fills in missing upstream metadata from `earlier`, a previous record of the same version.
     pub(super) fn inherit_entries(&mut self, earlier: &Self) {
         let files: BTreeMap<_, _> = earlier.files.iter().map(|file| (&file.name, file)).collect();
         for file in &mut self.files {
@@ -250,7 +251,7 @@ impl ArtifactRecord {
         self.add_aliases(earlier.aliases.iter().cloned());
     }
 
-    /// Adds other names of a model, as far as it has room for them.
+    /// Adds alternative names for a model, up to the maximum number of aliases.
     pub fn add_aliases(&mut self, names: impl IntoIterator<Item = String>) {
         for name in names {
             if self.aliases.len() < MAX_ALIASES
@@ -262,7 +263,7 @@ impl ArtifactRecord {
         }
     }
 
-    /// The length of all the service's entries in the record.
+    /// The total size in bytes of the upstream JSON metadata in this record.
     pub fn entry_bytes(&self) -> usize {
         let of_files = self.files.iter().flat_map(|file| [&file.entry, &file.attributes]);
         let entries = of_files.chain([&self.document, &self.description, &self.meta]).flatten();

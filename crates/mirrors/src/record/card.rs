@@ -8,11 +8,11 @@ use thiserror::Error;
 use crate::entry::{JsonFields, MAX_ENTRY_BYTES, ServiceEntry};
 
 const MAX_DEPTH: usize = 32;
-/// Most bytes of all values, with the copies that anchors and aliases make.
+/// Maximum memory in bytes for a model card's parsed YAML, including copies made by anchors and aliases.
 const MAX_BYTES: usize = 16 << 20;
-/// The bytes that a value takes besides its text.
+/// The estimated memory overhead of one YAML value, in addition to its text.
 const VALUE_BYTES: usize = 128;
-/// The fields of a card that a description repeats.
+/// The model card fields that are copied to the top level of the repository metadata.
 const REPEATED: [&str; 4] = ["library_name", "mask_token", "model-index", "pipeline_tag"];
 /// The fields that become tags, each with the prefix that it gets.
 const TAGGED: [(&str, &str); 8] = [
@@ -26,14 +26,14 @@ const TAGGED: [(&str, &str); 8] = [
     ("license", "license:"),
 ];
 
-/// Why a card describes nothing.
+/// An error from parsing the YAML front matter of a model card.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum CardError {
     /// The YAML is malformed. The text is the parser's message.
     #[error("its metadata is not valid YAML: {0}")]
     Syntax(String),
-    /// The card's metadata is a list or a text, or has such a key.
+    /// The metadata is not a YAML mapping, or has a key of an unsupported type.
     #[error("its metadata does not consist of names and values")]
     Shape,
     /// The card's metadata is beyond a limit.
@@ -41,7 +41,7 @@ pub enum CardError {
     TooLarge,
 }
 
-/// The description that follows from a card. `None`: it has no metadata.
+/// Derives repository metadata from a model card (`README.md`). Returns `None` if the card has no YAML front matter.
 pub fn card_description(readme: &[u8]) -> Result<Option<ServiceEntry>, CardError> {
     let Some(yaml) = metadata_in(&decode(readme)) else { return Ok(None) };
     let mut reader =
@@ -82,7 +82,7 @@ fn decode(bytes: &[u8]) -> String {
     )
 }
 
-/// The text from the first line of dashes up to the second, so that an error has the number of its line.
+/// Extracts the YAML front matter. The opening `---` line is included, so that parser errors have the right line numbers.
 fn metadata_in(readme: &str) -> Option<String> {
     let text = readme
         .trim_start_matches('\u{feff}')
@@ -100,7 +100,7 @@ fn metadata_in(readme: &str) -> Option<String> {
     None
 }
 
-/// The words of a field, which may have one word or a list.
+/// Returns the strings in a field that holds either a single value or a list.
 fn words(value: &Value) -> Vec<String> {
     match value {
         Value::Array(items) => items.iter().filter_map(word).collect(),
@@ -191,7 +191,8 @@ impl YamlReader<'_> {
     }
 }
 
-/// The value of a word without quotes, unless it is a text. As in YAML 1.2, `no` is a language.
+/// Parses an unquoted YAML scalar as null, a boolean or a number. Returns `None` for a string. As in YAML 1.2, `no` is a string, which
+/// matters because it is a language code.
 fn typed(plain: &str) -> Option<Value> {
     match plain {
         "" | "~" | "null" | "Null" | "NULL" => Some(Value::Null),

@@ -98,7 +98,8 @@ impl KindRules for ModelRules {
     }
 }
 
-/// Answers as a hub at which the revision of the request is this commit. Files above `xet_from` bytes are listed for Xet.
+/// Builds the hub API response to `request` from the recorded `model`, treating the requested revision as the model's commit. Files larger
+/// than `xet_from` bytes are listed with a Xet hash.
 pub fn hub_answer(
     model: &ArtifactRecord,
     request: &HubRequest,

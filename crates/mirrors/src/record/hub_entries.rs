@@ -10,9 +10,9 @@ use crate::hub::{HubQuestion, HubRepository, HubRequest, ListEntry, ListSearch};
 use crate::preset::Place;
 use crate::presets::named;
 
-/// Most bytes of the entries of all files and folders of a commit. That is enough for the Xet hashes of 50,000 files.
+/// Maximum total size in bytes of a commit's recorded listing entries. This is enough for the Xet hashes of 50,000 files.
 const MAX_LIST_BYTES: usize = 4 << 20;
-/// The fields of a sibling that follow from the list.
+/// The fields of a `siblings` entry that can be derived from the file listing, and so need not be recorded.
 const LISTED: [&str; 3] = ["blobId", "lfs", "size"];
 
 #[derive(Deserialize)]
@@ -24,7 +24,8 @@ struct Description {
     others: JsonFields,
 }
 
-/// The fields of a hub's description that do not follow from the list of its files. `None`: it is about another commit.
+/// Extracts the repository metadata that cannot be derived from the file listing. Returns `None` if `document` is malformed or describes a
+/// different commit.
 pub fn description_in(document: &[u8], commit: &str) -> Option<ServiceEntry> {
     let Description { sha, siblings, mut others } = serde_json::from_slice(document).ok()?;
     if sha.is_some_and(|sha| sha != commit) {
@@ -42,8 +43,8 @@ pub fn description_in(document: &[u8], commit: &str) -> Option<ServiceEntry> {
     Some(ServiceEntry::carried(others, MAX_ENTRY_BYTES))
 }
 
-/// Adds the hub's description and entries to a model's record. `pages` are stored documents with their paths. Those that `expand` has made
-/// add their fields to the usual ones.
+/// Copies repository and per-file metadata into `model` from `pages`, which are cached hub responses as `(path, body)`. Responses to
+/// `expand` queries contribute additional fields.
 pub(super) fn add_entries(model: &mut ArtifactRecord, pages: &[(String, Vec<u8>)]) {
     let mut pages: Vec<_> =
         pages.iter().filter(|(_, page)| page.len() <= ListSearch::MAX_PAGE_BYTES).collect();

@@ -10,7 +10,7 @@ use super::rules::{KindRules, PackagePage, document};
 use crate::digest::Algorithm;
 use crate::preset::decoded;
 
-/// How cosign's tags end for the signatures, attestations and bills of materials of a manifest.
+/// The tag suffixes that cosign uses for signatures, attestations and SBOMs.
 pub const SIGNATURE_ENDINGS: [&str; 3] = [".sig", ".att", ".sbom"];
 pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
@@ -75,18 +75,19 @@ impl KindRules for ImageRules {
     }
 }
 
-/// The tag with the referrers of a manifest at a registry that has no API for them. Those of cosign continue it.
+/// Returns the fallback tag `sha256-HEX`, which lists a manifest's referrers on registries without the referrers API. cosign's tags add a
+/// suffix to it.
 pub fn referrers_tag(digest: &str) -> String {
     digest.replace(':', "-")
 }
 
-/// The digest of the manifest that a tag of referrers or signatures is about.
+/// Extracts the manifest digest from a referrers or signature tag, such as `sha256:HEX` from `sha256-HEX.sig`.
 pub fn subject_of_tag(tag: &str) -> Option<String> {
     let hex = tag.strip_prefix("sha256-")?.split('.').next()?;
     is_lower_hex(hex, 64).then(|| format!("sha256:{hex}"))
 }
 
-/// The answer to `tags/list` with this query. `path` is that of the request at the node.
+/// Builds a `tags/list` response, paginated according to `query`. `path` is the request's path on the node.
 pub fn tag_list(name: &str, tags: &BTreeSet<String>, path: &str, query: &str) -> Response<String> {
     let last = parameter(query, "last");
     let page_size = parameter(query, "n").and_then(|count| count.parse().ok());
@@ -107,7 +108,7 @@ pub fn tags_in(list: &[u8]) -> Vec<String> {
     members(list, "tags").iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// The answer for the referrers of a manifest: those in the stored `lists` of the registry, and the recorded ones.
+/// Builds an OCI referrers response by merging the registry's cached `lists` with the `recorded` descriptors.
 pub fn referrer_list(lists: &[Vec<u8>], recorded: Vec<Value>, query: &str) -> Response<String> {
     let wanted = parameter(query, "artifactType");
     let all = recorded.into_iter().chain(lists.iter().flat_map(|list| members(list, "manifests")));

@@ -3,22 +3,22 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::preset::decoded;
 
-/// Longest name, version or path. A key of the cache has 2 KiB.
+/// Maximum length in bytes of a name, version or path, chosen to fit into a 2 KiB cache key.
 const MAX_NAME_BYTES: usize = 1024;
 const IN_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 const IN_PATH: &AsciiSet = &IN_SEGMENT.remove(b'/');
 
-/// The name of a file as a part of a path. Its slashes stay.
+/// Percent-encodes a file name for a URL path, leaving slashes unchanged.
 pub fn encoded_path(name: &str) -> String {
     utf8_percent_encode(name, IN_PATH).to_string()
 }
 
-/// A text as one segment of a path.
+/// Percent-encodes a string as a single path segment.
 pub(super) fn segment(text: &str) -> String {
     utf8_percent_encode(text, IN_SEGMENT).to_string()
 }
 
-/// Whether this is a folder at the origin itself.
+/// Whether this is a valid folder path on the origin, rather than on another host.
 pub(super) fn is_folder(folder: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~".contains(&byte);
     folder.is_empty()
@@ -27,7 +27,7 @@ pub(super) fn is_folder(folder: &str) -> bool {
             && !decoded(folder).starts_with("-/")
 }
 
-/// Whether this is a percent-encoded path that stays below the mirror's.
+/// Whether `path` is a valid percent-encoded relative path that cannot escape the mirror's path.
 pub(crate) fn is_target(path: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+%~:@!=,".contains(&byte);
     path.bytes().all(is_plain) && is_path(&decoded(path))
@@ -41,7 +41,7 @@ pub fn is_path(path: &str) -> bool {
         && path.split(['/', '\\', ';']).all(|segment| !matches!(segment, "." | ".."))
 }
 
-/// Whether a text begins with a letter or a digit, and has nothing else but these signs.
+/// Whether `text` starts with an ASCII letter or digit, and contains only letters, digits and characters from `signs`.
 pub(super) fn is_word(text: &str, signs: &str) -> bool {
     text.len() <= MAX_NAME_BYTES
         && text.starts_with(|first: char| first.is_ascii_alphanumeric())

@@ -15,7 +15,8 @@ use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEn
 use crate::preset::{Place, decoded, file_name};
 use crate::presets::named;
 
-/// A longer `readme` is left out of a record. The tarball has it too, and it would take most of the ledger.
+/// Maximum size of a `readme` field that is recorded. Larger readmes would dominate the ledger's size, and the tarball contains them
+/// anyway.
 const MAX_README_BYTES: usize = 4 << 10;
 
 pub(super) struct NpmRules;
@@ -30,18 +31,19 @@ struct PackageDocument {
     time: JsonFields,
     #[serde(flatten)]
     others: JsonFields,
-    /// The version or tag, if the client asks for the document of one.
+    /// The requested version or tag, if the client asked for a single version's metadata.
     #[serde(skip)]
     asked: Option<String>,
     /// Whether the service's document was read.
     #[serde(skip)]
     is_read: bool,
-    /// The highest recorded version with its description, which describes the package if the service's document was not read.
+    /// The highest recorded version and its package metadata, used as a fallback if no upstream document was read.
     #[serde(skip)]
     described_by: Option<(String, ServiceEntry)>,
 }
 
-/// The document of a version. It stays text, because all of them may have tens of MiB, and ten times that as values.
+/// One version's metadata as JSON text. It is not parsed, because a package's versions can total tens of MiB, and ten times that when
+/// parsed.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(from = "Value", into = "Value")]
 struct VersionText {
@@ -279,7 +281,8 @@ impl PackageDocument {
         is_newer
     }
 
-    /// Moves the tag of a version that is not there to the newest earlier one of its channel, or drops it.
+    /// Repoints each dist-tag whose version is unavailable to the newest older version with the same pre-release label. Drops the tag if
+    /// there is no such version.
     fn settle_tags(&mut self) {
         self.tags.retain(|_, to| {
             let named = to.as_str().unwrap_or_default();
@@ -314,12 +317,12 @@ impl From<VersionText> for Value {
     }
 }
 
-/// The name of the only file of a version.
+/// Returns the file name of a version's tarball.
 fn tarball(version: &ArtifactRecord) -> String {
     format!("{}-{}.tgz", file_name(&version.repository), version.version)
 }
 
-/// Orders versions as SemVer does. Those that it does not allow come first, by their numbers.
+/// Returns a sort key in SemVer order. Invalid versions sort first, ordered by their numeric parts.
 fn rank(version: &str) -> (Option<Version>, Vec<u64>) {
     match Version::parse(version) {
         Ok(parsed) => (Some(Version { build: BuildMetadata::EMPTY, ..parsed }), Vec::new()),
@@ -329,7 +332,7 @@ fn rank(version: &str) -> (Option<Version>, Vec<u64>) {
     }
 }
 
-/// The word that marks a preview, such as `-beta.`.
+/// Returns a version's pre-release label, such as `-beta.`.
 fn channel(version: &str) -> impl Iterator<Item = char> {
     let without_build = version.chars().take_while(|character| *character != '+');
     without_build
@@ -337,7 +340,7 @@ fn channel(version: &str) -> impl Iterator<Item = char> {
         .take_while(|character| !character.is_ascii_digit())
 }
 
-/// The entry of a version without the fields that [`listed`] restores.
+/// Prepares a version's metadata for recording by removing the fields that [`listed`] can reconstruct.
 fn carried(mut entry: JsonFields, file: &RecordedFile) -> ServiceEntry {
     let has_script = |name: &&str| entry.get("scripts").is_some_and(|all| all.get(name).is_some());
     if ["preinstall", "install", "postinstall"].iter().any(has_script) {
@@ -356,7 +359,7 @@ fn carried(mut entry: JsonFields, file: &RecordedFile) -> ServiceEntry {
     ServiceEntry::carried(entry, MAX_ENTRY_BYTES)
 }
 
-/// The entry of a recorded version in the document of its package.
+/// Rebuilds a recorded version's entry for the npm package document, with `link` as the tarball URL.
 fn listed(version: &ArtifactRecord, file: &RecordedFile, link: String) -> Value {
     let mut entry = fields_of(version.document.as_ref());
     let mut dist = take_object(&mut entry, "dist");
@@ -380,7 +383,8 @@ fn listed(version: &ArtifactRecord, file: &RecordedFile, link: String) -> Value 
     entry.into()
 }
 
-/// Whether a text is well-formed Subresource Integrity, with no SHA-512 but `actual`. A client skips its check for one that it cannot read.
+/// Whether `text` is a well-formed Subresource Integrity string in which every SHA-512 equals `actual`. This matters because clients skip
+/// verification if they cannot parse the string.
 fn is_integrity(text: &str, actual: &str) -> bool {
     text.split(' ').all(|hash| {
         let (algorithm, digits) = hash.split_once('-').unwrap_or_default();

@@ -6,10 +6,10 @@ use crate::hub::{HubQuestion, HubRequest};
 use crate::preset::Place;
 use crate::presets::named;
 
-/// One form of a page, a list or a description.
+/// One cached representation of a package page, file listing or repository metadata document.
 #[derive(Debug)]
 pub struct StoredPage {
-    /// The page's path and query below the mirror's.
+    /// The page's path and query relative to the mirror.
     pub path: String,
     /// The page's body.
     pub bytes: Vec<u8>,
@@ -17,7 +17,7 @@ pub struct StoredPage {
     pub is_anonymous: bool,
 }
 
-/// What a stored page is about. The pages of one topic would be merged.
+/// Groups the cached pages that describe the same thing, and whose content would therefore be merged.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
     ModelDescription,
@@ -28,7 +28,7 @@ enum Topic {
 }
 
 impl StoredPage {
-    /// The first link of an npm document. It shows by which name its client has reached the node.
+    /// Returns the first tarball URL in an npm document. The URL reveals the host name by which the client reached the node.
     pub fn first_tarball(&self) -> Option<&str> {
         let (_, rest) = str::from_utf8(&self.bytes).ok()?.split_once("\"tarball\":")?;
         rest.split('"').nth(1)
@@ -65,7 +65,8 @@ impl StoredPage {
     }
 }
 
-/// For each topic the anonymous pages that describe a version, or else a single page. Returns their paths and bodies.
+/// Selects the cached pages from which to build a version's record, as `(path, body)`. For each topic, takes the publicly readable pages
+/// that describe the version, or else a single page.
 pub fn choose_pages(
     record: &ArtifactRecord,
     files: &[(String, RecordedFile)],

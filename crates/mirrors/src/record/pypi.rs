@@ -33,7 +33,7 @@ struct ProjectPage {
     versions: Option<Vec<Value>>,
 }
 
-/// Where the head of a page comes from. The greatest one counts.
+/// The source of a page's project-level metadata. If there are several sources, the one that sorts highest wins.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum HeadSource {
     None,
@@ -183,7 +183,8 @@ fn index_of(release: &ArtifactRecord) -> &str {
     release.index.as_deref().unwrap_or(MAIN_INDEX)
 }
 
-/// The folder in which an import stores the file with this path. Another host is left out, because that node may not serve it.
+/// Returns the folder in which an import stores the file at `path`. Any `-/HOST/` prefix is dropped, because the importing node may not
+/// serve that host.
 fn folder_of(path: &str) -> Option<String> {
     let elsewhere = path.strip_prefix("-/").and_then(|rest| rest.split_once('/'));
     let folder = parent(elsewhere.map_or(path, |(_, rest)| rest));

@@ -8,9 +8,9 @@ use super::pypi_link::escaped;
 use crate::document::html::attribute;
 use crate::entry::{JsonFields, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
 
-/// Most names of `<meta>` tags, and most contents of one.
+/// Maximum number of distinct `<meta>` tag names, and of values per name.
 const MAX_TAGS: usize = 64;
-/// The tags that stand for a field in JSON (PEP 708 and 792): their name, its path, and whether it is a list.
+/// The HTML `<meta>` tags that have a JSON equivalent (PEP 708 and 792), as `(tag name, JSON path, is a list)`.
 const IN_BOTH_FORMS: [(&str, &[&str], bool); 4] = [
     ("pypi:alternate-locations", &["alternate-locations"], true),
     ("pypi:project-status", &["project-status", "status"], false),
@@ -18,7 +18,7 @@ const IN_BOTH_FORMS: [(&str, &[&str], bool); 4] = [
     ("pypi:tracks", &["meta", "tracks"], true),
 ];
 
-/// The metadata of a project's page, in JSON and in HTML. A form that is empty follows from the other one.
+/// The project-level metadata of a PyPI page, in JSON and HTML form. A missing form is derived from the other form.
 #[derive(Default)]
 pub(super) struct PageHead {
     pub(super) fields: JsonFields,

@@ -8,11 +8,10 @@ use crate::document::html::attributes;
 use crate::entry::{JsonFields, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
 use crate::preset::{decoded, file_name};
 
-/// The names under which a link offers the metadata of its wheel as a file (PEP 658 and 714), without `data-`.
+/// The attribute names, without `data-`, that advertise a wheel's separate metadata file (PEP 658 and 714).
 const METADATA: [&str; 2] = ["core-metadata", "dist-info-metadata"];
 
-/// A file on a project's page, in JSON and in HTML. Each form is the service's own if it has sent that, and otherwise follows from the
-/// other one.
+/// A file link on a project page, in JSON and HTML form. A form that upstream has not sent is derived from the other form.
 #[derive(Debug)]
 pub(super) struct PageLink {
     pub(super) filename: String,
@@ -50,7 +49,7 @@ impl PageLink {
         (!link.filename.is_empty()).then_some(link)
     }
 
-    /// The link to a recorded file. The checked fields of the record override its entries.
+    /// Creates the link to a recorded `file`. The record's validated fields override the saved upstream metadata.
     pub(super) fn to(file: &RecordedFile, url: String) -> Self {
         let mut json = match &file.entry {
             Some(entry) => entry.fields(),
@@ -69,7 +68,8 @@ impl PageLink {
         Self { filename: file.name.clone(), url, json: Some(json.into_iter().collect()), html }
     }
 
-    /// Copies all but its address into the record of its file. The metadata is no part of a record, so clients read it from the wheel.
+    /// Copies the link's fields, except the URL, into `file`. The separate `.metadata` file is not recorded, so clients read the metadata
+    /// from the wheel.
     pub(super) fn describe(&self, file: &mut RecordedFile) {
         let mut json = self.json();
         file.requires_python = text(&json, "requires-python").map(str::to_owned);
@@ -97,7 +97,8 @@ impl PageLink {
         }
     }
 
-    /// Adds a link of the same name from a page that was read later. JSON says more, so HTML does not replace its address.
+    /// Merges in `later`, a link to the same file from another page. Only a JSON link replaces the URL, because JSON is more detailed than
+    /// HTML.
     pub(super) fn merge(&mut self, later: Self) {
         if later.json.is_some() {
             self.json = later.json;
@@ -110,7 +111,7 @@ impl PageLink {
         decoded(without_query(&self.url)) == decoded(path)
     }
 
-    /// Whether the link states this SHA-256 or none.
+    /// Whether the link's SHA-256 equals `sha256` or is absent.
     pub(super) fn allows(&self, sha256: &str) -> bool {
         self.json()
             .get("hashes")
@@ -126,7 +127,7 @@ impl PageLink {
         }
     }
 
-    /// Takes back the link's offer of metadata unless that file is wanted.
+    /// Stops advertising the link's `.metadata` file unless `is_wanted` accepts that file's URL.
     pub(super) fn retain_metadata(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool) {
         let link = format!("{}.metadata", without_query(&self.url));
         for entry in self.json.iter_mut().chain(&mut self.html) {
@@ -159,7 +160,7 @@ impl PageLink {
     }
 }
 
-/// Those fields of a link in JSON that a record has beside its entry.
+/// Returns the JSON link fields that come from dedicated fields of `file`, such as `size` and `yanked`.
 fn recorded_fields(file: &RecordedFile) -> JsonFields {
     let yanked =
         file.yanked.as_ref().map(|why| if why.is_empty() { json!(true) } else { json!(why) });
@@ -235,7 +236,7 @@ fn is_offer(name: &str, value: &Value) -> bool {
         && !matches!(value, Value::Null | Value::Bool(false))
 }
 
-/// Whether an attribute makes a browser do nothing. A bundle may have any name there.
+/// Whether an HTML attribute name is safe to output, unlike `onclick` or `style`. Attribute names from a bundle are untrusted.
 fn is_inert(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_lowercase())
         && name

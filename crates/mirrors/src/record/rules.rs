@@ -4,43 +4,44 @@ use http::Response;
 use super::artifact::{ArtifactRecord, RecordedFile};
 use crate::digest::Algorithm;
 
-/// The names, paths and documents of one kind. All paths are percent-encoded, and below the mirror's.
+/// The rules for the names, paths and metadata documents of one artifact kind. All paths are percent-encoded and relative to the mirror.
 ///
 /// No method has a default, so that a new kind must decide on each.
 pub trait KindRules: Sync {
-    /// Whether a bundle may have this repository.
+    /// Whether this repository name is valid in a bundle.
     fn is_repository(&self, name: &str) -> bool;
 
-    /// Whether a bundle may have this version.
+    /// Whether this version string is valid in a bundle.
     fn is_version(&self, version: &str) -> bool;
 
-    /// Whether a bundle may have this branch or tag.
+    /// Whether this branch or tag name is valid in a bundle.
     fn is_tag(&self, tag: &str) -> bool;
 
-    /// Whether no client could take a file for that of another artifact.
+    /// Whether `record` may contain `file`. False if a client could mistake the file for part of another artifact.
     fn may_have(&self, record: &ArtifactRecord, file: &RecordedFile) -> bool;
 
-    /// The hash function by which a record knows a file, given that of its service.
+    /// Chooses the hash algorithm for a recorded file, given the algorithm `stated` by the upstream service.
     fn algorithm(&self, stated: Option<Algorithm>) -> Algorithm;
 
     /// Where an import stores a file.
     fn path_of(&self, record: &ArtifactRecord, file: &RecordedFile) -> String;
 
-    /// The service's own fields in the name that opens a file. `None`: its files need no names, so storing one opens it to all clients.
+    /// Returns the service-specific headers for the cache entry that maps a file's path to its blob. Returns `None` if this kind has no
+    /// such entries, so that storing a file makes it available to all clients.
     fn name_fields(
         &self,
         record: &ArtifactRecord,
         file: &RecordedFile,
     ) -> Option<Vec<(&'static str, String)>>;
 
-    /// The path of the service's document that lists the files, unless that is one of them.
+    /// Returns the path of the upstream document that lists the version's files. `None` if that document is itself one of the files.
     fn list_path(&self, record: &ArtifactRecord) -> Option<String>;
 
     /// The paths at which clients ask where a branch or a tag points.
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String>;
 
-    /// The records of a stored version: one for each index that lists some of its `files`. Those and its stored `pages` come with their
-    /// paths. `earlier` are its stored records, which know what the pages no longer say.
+    /// Builds the records for a cached version, one per package index that lists any of its `files`. `files` and the cached `pages` are
+    /// paired with their paths. The `earlier` records supply details that the pages no longer contain.
     fn describe(
         &self,
         record: ArtifactRecord,
@@ -49,16 +50,16 @@ pub trait KindRules: Sync {
         earlier: &[ArtifactRecord],
     ) -> Vec<ArtifactRecord>;
 
-    /// An empty page, if the path is that of a page of this package.
+    /// Creates an empty page to fill in, if `path` is a package page of `repository`.
     fn page(&self, repository: &str, path: &str) -> Option<Box<dyn PackagePage>>;
 }
 
 /// How a record changes a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PageEdit {
-    /// The service has just sent the page, so only what it lacks is added.
+    /// The page is fresh from upstream, so the record only adds missing entries.
     Complete,
-    /// The service is out of reach, so the links and tags of the record count.
+    /// Upstream is unreachable, so the record's links and tags override the page's.
     Overrule,
 }
 
@@ -67,7 +68,8 @@ pub trait PackagePage: Send {
     /// Whether a record belongs on this page.
     fn lists(&self, record: &ArtifactRecord) -> bool;
 
-    /// Adds a page of the service in any of its forms. `base` completes its relative links. `false`: it is no such page.
+    /// Merges in an upstream `page` in any supported format, resolving relative links against `base`. Returns `false` if it is not a valid
+    /// package page.
     fn read(&mut self, page: &[u8], base: &str) -> bool;
 
     /// Adds a file, and the tags of its version. Returns whether the page has changed.
@@ -80,10 +82,11 @@ pub trait PackagePage: Send {
         edit: PageEdit,
     ) -> bool;
 
-    /// Leaves out the files whose links are not wanted. A file that only accompanies such a one is not asked about.
+    /// Removes the files whose link `is_wanted` rejects. `is_wanted` is not called for a removed file's companions, such as its `.metadata`
+    /// file.
     fn retain(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool);
 
-    /// The response for a client with this `Accept`. `None`: it asks for a version that is not there.
+    /// Renders the page in a format that matches `accept`. Returns `None` if the requested version is not on the page.
     fn write(&self, accept: &str) -> Option<Response<String>>;
 }
 

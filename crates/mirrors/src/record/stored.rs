@@ -10,9 +10,9 @@ use super::artifact::ArtifactRecord;
 pub struct StoredRecord {
     /// The record, without its tags and signatures, which are in `tags`.
     pub artifact: ArtifactRecord,
-    /// How the keys of its mirror begin.
+    /// The prefix of the mirror's cache keys.
     pub root: String,
-    /// Why the node has this record. A later command can only strengthen the reason.
+    /// Why the node has this record. Later commands can only raise the reason, in the order `Kept < Chosen < Imported`.
     pub reason: RecordReason,
     /// Whether its version is kept.
     pub is_kept: bool,
@@ -37,7 +37,7 @@ pub enum RecordReason {
 pub struct TagTarget {
     /// The commit, digest or version.
     pub version: String,
-    /// When the target was recorded, in milliseconds since the Unix epoch. It rises with each later target of the tag, also if a clock was
+    /// When the tag was set, in milliseconds since the Unix epoch. The value increases with every move of the tag, even if a clock was
     /// wrong.
     pub since_ms: u64,
 }

@@ -15,21 +15,22 @@ pub const XET_FROM: u64 = 50_000_000_000;
 pub const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
 const HASH: &str = "x-xet-hash";
 
-/// One version of a file.
+/// One version of a file that the node serves over the Xet protocol.
 #[derive(Debug, Clone)]
 pub struct XetFile {
-    /// The path and query below the mirror's that stay with its commit.
+    /// The file's mirror-relative path and query, pinned to its commit.
     pub target: String,
     /// The file's `ETag`.
     pub tag: String,
-    /// How the file is cut into terms.
+    /// How the file is split into Xet terms, the ranges that a client downloads separately.
     pub layout: TermLayout,
-    /// The hub's Xet hash, or else the digits of the tag.
+    /// The hub's Xet hash for the file, or else the hex digest from the `ETag`.
     hash: String,
 }
 
 impl XetFile {
-    /// Reads the head of the file with this path. `None`: it has no hash, or a length that Xet is not offered for.
+    /// Builds the value from the response headers of the file at `path`. Returns `None` if the headers have no hash, or the file's size is
+    /// unsupported.
     pub fn of(path: &str, head: &HeaderMap) -> Option<Self> {
         let layout = TermLayout::of(length(head)?)?;
         let tag = header(head, ETAG.as_str()).filter(|tag| tag.starts_with('"'))?;
@@ -47,7 +48,8 @@ impl XetFile {
     }
 }
 
-/// Replaces the hub's offer of Xet, with which a client would fetch past the node. A file above `from` bytes gets the node's own.
+/// Removes the hub's Xet headers, which would make the client bypass the node. For a file larger than `from` bytes, advertises the node's
+/// Xet endpoint instead.
 pub fn announce_xet(client: &Client<'_>, head: &mut Response<()>, from: u64) {
     if revision_of_file(client.path).is_none() {
         return;

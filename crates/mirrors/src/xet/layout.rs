@@ -5,15 +5,17 @@ use std::ops::Range;
 /// The longest chunk that clients take.
 pub const XET_CHUNK_BYTES: u64 = 128 << 10;
 const HEADER_BYTES: u64 = 8;
-/// Longest term in bytes. A client holds each term in memory. The hub's own have at most this length.
+/// Maximum size in bytes of a Xet term (a separately downloaded range). Clients hold a whole term in memory, and the hub uses the same
+/// limit.
 const MAX_TERM_BYTES: u64 = 64 << 20;
 const MIN_TERM_BYTES: u64 = 2 << 20;
-/// Terms grow so that a file has about this many.
+/// The target number of Xet terms (separately downloaded ranges) per file. The term size is scaled to approximate it.
 const WANTED_TERMS: u64 = 256;
-/// Longest file in bytes, which is eight times the hub's limit. It bounds the list of terms.
+/// Maximum length of a file in bytes, which is eight times the hub's limit. It bounds the list of terms.
 const MAX_FILE_BYTES: u64 = 4 << 40;
 
-/// The terms of a file. Each is a xorb of its own, with chunks that are not compressed.
+/// How a file is split into Xet terms, the ranges that a client downloads separately. Each term is served as one xorb (Xet's chunk
+/// container) of uncompressed chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TermLayout {
     file_bytes: u64,
@@ -38,7 +40,7 @@ impl TermLayout {
         self.file_bytes.div_ceil(self.term_bytes)
     }
 
-    /// The bytes of the file that a term holds. Empty if there is no such term.
+    /// Returns the byte range of the file that the Xet term number `term` covers. Empty if there is no such term.
     pub fn bytes(self, term: u64) -> Range<u64> {
         let at = |term: u64| term.saturating_mul(self.term_bytes).min(self.file_bytes);
         at(term)..at(term.saturating_add(1))
@@ -50,7 +52,7 @@ impl TermLayout {
         len + chunks * HEADER_BYTES
     }
 
-    /// The pieces of the JSON that lists the terms with these bytes of the file.
+    /// Generates, piece by piece, the Xet reconstruction JSON, which lists the terms that cover the range `bytes`.
     ///
     /// `series` is part of each term's hash, under which a client may cache it. `url` has to be safe in a JSON string.
     pub fn reconstruction(

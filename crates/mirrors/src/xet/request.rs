@@ -6,29 +6,30 @@ use crate::hub::HubRepository;
 use crate::hub_path::{bound, in_api, is_name, revision_of_file};
 use crate::preset::is_hex;
 
-/// The path below the mirror's at which the node stands in for Xet's servers.
+/// The mirror-relative path of the node's Xet endpoints.
 pub const XET_FOLDER: &str = "-/xet";
-/// Begins the query that asks for the token of one file. Its value is the commit.
+/// The query prefix that requests a Xet token for one file. The commit hash follows it.
 pub(super) const TOKEN_QUERY: &str = "xet-read-token=";
-/// What the hub's client escapes in the path of a file.
+/// The characters that the official hub client percent-encodes in a file path.
 const IN_PATH: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_').remove(b'~');
 
 /// A `GET` that the node answers itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum XetRequest<'a> {
-    /// Asks for the token of the file with this target below the mirror's.
+    /// Requests a Xet token for the file with this mirror-relative path and query.
     FileToken(String),
-    /// Asks for the token of all files of a revision, by a client that has a hash from their list.
+    /// Requests a Xet token for all files of a revision. Sent by clients that got a Xet hash from the file listing.
     RevisionToken(XetRevision),
-    /// Asks for the terms of the file with this hash. `None`: in a later version of the protocol, which a client gives up after a 404.
+    /// Requests the list of terms (download ranges) for the file with this hash. `None` for protocol version 2, from which clients fall
+    /// back after a 404.
     Reconstruction(Option<&'a str>),
-    /// Asks for the term with this number, and the token in its URL.
+    /// Requests one term (download range) of a file. Holds the term's number and the token from the URL.
     Term(u64, &'a str),
 }
 
 impl<'a> XetRequest<'a> {
-    /// Reads a path below the mirror's, and its query.
+    /// Parses a mirror-relative path and query. Returns `None` if this is not a Xet request.
     pub fn of(path: &'a str, query: Option<&'a str>) -> Option<Self> {
         if let Some(rest) = path.strip_prefix(XET_FOLDER) {
             return match rest.rsplit_once('/')? {
@@ -55,7 +56,7 @@ impl<'a> XetRequest<'a> {
         XetRevision::of(path).map(Self::RevisionToken)
     }
 
-    /// The target below the mirror's for [`Self::Term`].
+    /// Builds the mirror-relative path and query for a [`Self::Term`] request.
     pub fn term_target(term: u64, token: &str) -> String {
         format!("{XET_FOLDER}/terms/{term}?token={token}")
     }
@@ -85,7 +86,7 @@ struct LargeFile {
 }
 
 impl XetRevision {
-    /// Reads the path at which the hub hands out tokens for reading.
+    /// Parses the hub's token endpoint path, `api/KIND/REPOSITORY/xet-read-token/REVISION`.
     pub fn of(path: &str) -> Option<Self> {
         let (may_lack_owner, rest) = in_api(path)?;
         let [repository @ .., "xet-read-token", name] = &rest[..] else { return None };
@@ -97,7 +98,8 @@ impl XetRevision {
         (is_repository && !name.is_empty()).then(|| Self { repository, name: (*name).to_owned() })
     }
 
-    /// The path and the SHA-256 of the large file with this hash on a page of its list, or of the first one.
+    /// Finds the LFS file with `hash` on a listing `page`, or the first LFS file if `hash` is `None`. Returns the file's download path and
+    /// SHA-256.
     pub fn find(&self, page: &[u8], hash: Option<&str>) -> Option<(String, String)> {
         serde_json::from_slice::<Vec<ListedFile>>(page).ok()?.into_iter().find_map(|file| {
             let oid = file.lfs?.oid;

@@ -30,22 +30,21 @@ pub enum PurgeScope {
     Prefix,
 }
 
-/// A call from the proxy of one member to that of another. Arguments and answers are the JSON of the layer that makes the call.
+/// An RPC between the proxies of two cluster members. Arguments and results are JSON values whose format the caller's layer defines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProxyCall {
-    /// Asks whether the member takes slices of striped bodies, and how many.
+    /// Asks whether the member accepts slices of large bodies that are spread across the cluster, and how much space it has for them.
     Stripes,
-    /// Asks for the certificate of the member's data listener, which the program knows. The answer is a list of the
-    /// bytes of its DER.
+    /// Requests the TLS certificate of the member's data listener. The server program answers with the DER bytes as a JSON array.
     Certificate,
-    /// Makes the member drop the kept responses of a login that has lost its access.
+    /// Makes the member drop the responses kept for credentials that have lost access.
     Revoke(Value),
-    /// Tells the member of an index that a client has got.
+    /// Notifies the member that a package index was served to a client.
     Index(Value),
-    /// Exchanges the checksums of the terms of a Xet file.
+    /// Exchanges the checksums of a Xet file's terms (download ranges).
     XetLedger(Value),
-    /// Reads or sets the commit that a branch stays at for one reader.
+    /// Reads or sets the commit to which a branch is pinned for one client.
     CommitPin(Value),
     /// Tells the member the checksums of unverified ranges that clients have got.
     RangeSums(Value),
@@ -55,17 +54,19 @@ pub enum ProxyCall {
 pub trait Membership: std::fmt::Debug + Send + Sync {
     /// The index of the last entry of the log that this member has applied.
     fn applied(&self) -> u64;
-    /// Whether this member holds a serve lease, and so has applied every purge that was answered.
+    /// Whether this member may serve from its cache. True while it holds a serve lease, which guarantees that it has applied every
+    /// acknowledged purge.
     fn may_serve(&self) -> bool;
     /// Waits until [`Self::may_serve`] holds. `false`: the timeout has passed, or the member is known to be cut off.
     fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool>;
-    /// Whether this member is cut off, and its operator has it serve kept responses although it may miss their purges.
+    /// Whether this member has lost contact with the majority but is configured to serve kept responses anyway, at the risk of missing
+    /// purges.
     fn serves_without_majority(&self) -> bool {
         false
     }
-    /// The member that owns the responses with this key. `None`: this one does.
+    /// Returns the member that owns the cache key `key`, or `None` if the local member owns it.
     fn keeper(&self, key: &str) -> Option<PeerMember>;
-    /// The other members that answer.
+    /// Returns the other members that are currently reachable.
     fn others(&self) -> Vec<PeerMember> {
         Vec::new()
     }
@@ -73,7 +74,7 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn is_lasting(&self, _member: u64) -> bool {
         true
     }
-    /// Whether the slices of a body have owners that have set room aside for them, because it is kept or leased.
+    /// Whether members have reserved space for the slices of the body with this cache key prefix, because the body is kept or leased.
     fn has_room_for_slices(&self, _stem: &str) -> bool {
         false
     }
@@ -81,15 +82,16 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn is_in_ledger(&self, _key: &str) -> bool {
         false
     }
-    /// The voters, and the outgoing ones of a joint configuration, whether they answer or not. `None` stands for this one.
+    /// Returns the Raft voters as `[current, outgoing]`, including unreachable members. The outgoing set is empty outside a joint
+    /// configuration. `None` stands for the local member.
     fn voter_sets(&self) -> [Vec<Option<u64>>; 2] {
         [self.others().iter().map(|member| Some(member.id)).chain([None]).collect(), Vec::new()]
     }
-    /// Whether any member does not answer.
+    /// Whether any cluster member is unreachable.
     fn lacks_member(&self) -> bool {
         false
     }
-    /// The other members that answer, in the order in which they would own the key.
+    /// Returns the other reachable members, in the order in which they would take over ownership of the key.
     fn ranking(&self, _key: &str) -> Vec<PeerMember> {
         Vec::new()
     }
@@ -102,7 +104,7 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     ) -> BoxFuture<'_, Option<Value>> {
         Box::pin(std::future::ready(None))
     }
-    /// The text by which another member recognises this one. `None`: they are not connected.
+    /// Returns the token that authenticates the local member to `member`, or `None` if the two are not connected.
     fn proof_for(&self, member: u64) -> Option<String>;
     /// Whether another member may have a response with this key.
     fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool>;

@@ -4,11 +4,11 @@ use std::time::Duration;
 use crate::route::{OriginAddress, RouteSettings, Routes};
 use crate::upstream::counters::OriginStats;
 
-/// How long the failure of a server counts that may never be asked again: the target of a link or a redirect, or a backup behind an
-/// origin that works.
+/// How long an outage is reported for a server that may never be contacted again, such as a redirect target or the backup of a healthy
+/// origin.
 const ASIDE_OUTAGE: Duration = Duration::from_mins(5);
 
-/// Drops the outages of servers that the routes no longer ask, and marks those that leave a route without an origin.
+/// Clears the outages of servers that no route uses any longer, and flags the outages that leave a route without a working origin.
 pub(crate) fn judge(routes: &Routes, servers: &mut [OriginStats]) {
     let failing = servers.iter().filter(|server| server.outage.is_some());
     let failing: Vec<String> = failing.map(|server| server.origin.clone()).collect();

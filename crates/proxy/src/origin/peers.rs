@@ -25,25 +25,28 @@ use crate::request::stripe::OPTIONAL;
 use crate::route::{OriginAddress, Route, RouteSettings};
 use crate::upstream::{MemberIdentity, OriginBody, OriginClient, RequestBody};
 
-/// Marks a request of another member, which is not sent to a third one. The value proves that the sender is a member.
+/// The header that marks a request from another cluster member, so that it is not forwarded to a third member. Its value authenticates the
+/// sender.
 pub const FROM_MEMBER: HeaderName = HeaderName::from_static("straightway-member");
-/// The header with the log index up to which a member had applied purges before it looked for the response.
+/// The response header with the Raft log index that a member had applied before its cache lookup. The receiver uses it to detect missed
+/// purges.
 const APPLIED: HeaderName = HeaderName::from_static("straightway-applied");
-/// Additional time for a member, which itself waits for the origin.
+/// Extra response timeout for a request to another member, which may itself be waiting for the origin.
 const MARGIN: Duration = Duration::from_secs(5);
-/// How often a request to another member checks that this member can still be reached.
+/// The interval at which a pending request to another member checks whether that member still owns the key.
 const OWNER_CHECK: Duration = Duration::from_millis(500);
-/// How long a member without a serve lease waits for confirmation by a majority.
+/// How long to wait for a majority to confirm that this member is up to date and may serve from its cache.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the first requests to a member wait for the cluster's connection to it, and how often they look.
+/// How long the first requests to a member wait for the cluster connection to that member.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECTION_CHECK: Duration = Duration::from_millis(20);
 
-/// How long a client waits until the others have removed a response. Longer than the serve lease of a member that is cut off.
+/// How long a client's request waits for the other members to remove a response. It exceeds the time for which a partitioned member may
+/// keep serving.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of removals that continue after their requests were answered, each of one key. The cluster itself
-/// limits how many are proposed at a time.
+/// Maximum number of purges running in the background after their requests were answered. The cluster separately limits how many are
+/// proposed at once.
 const MAX_REMOVALS: usize = 16 * 1024;
 /// Pause between two attempts to remove a response.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(5);
@@ -54,24 +57,24 @@ const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a member may take to answer [`ProxyCall::Certificate`]. Two calls fit into the time limit of one connection.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a client waits while a member answers a question from its memory.
+/// Timeout for a call that another member answers from memory while a client is waiting.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Maximum number of members that are asked for a response that one of them may have owned.
+/// Maximum number of a key's previous owners that are queried on a cache miss.
 const MAX_FORMER_OWNERS: usize = 3;
-/// Former owners are no longer asked for each miss after they lacked this many responses in a row. The responses have
-/// then moved, or the members have not changed.
+/// After this many consecutive cache misses that no previous owner of the key could serve, previous owners are no longer queried on every
+/// miss. By then, either the responses have migrated or the membership never changed.
 const MAX_ASKED_IN_VAIN: u64 = 256;
-/// After [`MAX_ASKED_IN_VAIN`], former owners are still asked for one in this many misses, because they may have stood
-/// in while this member was cut off without knowing it.
+/// After [`MAX_ASKED_IN_VAIN`] is reached, previous owners are still queried on one in this many misses. They may have taken over keys
+/// during a partition that this member did not notice.
 const ASKED_ONE_IN: u64 = 64;
 
-/// The answer to [`ProxyCall::Stripes`].
+/// The response to [`ProxyCall::Stripes`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StripeOffer {
     /// The length of the member's slices.
     pub(crate) slice_len: u64,
-    /// The most bytes that the member's share of one body may take.
+    /// The maximum number of bytes of one body that the member can store.
     pub(crate) room_bytes: u64,
 }
 
@@ -84,9 +87,9 @@ pub(crate) struct Peers {
     /// When the last purge was applied, in milliseconds since the Unix epoch.
     purged_at_ms: AtomicU64,
     removals: Arc<Semaphore>,
-    /// Misses since a former owner last had a response.
+    /// The number of cache misses since a key's previous owner last supplied a response.
     misses_in_vain: AtomicU64,
-    /// The members for whose connection no request waits any more.
+    /// The members whose first connection has been established or has timed out, so that requests no longer wait for it.
     met: BoundedTable<(), 1024>,
 }
 
@@ -109,7 +112,7 @@ impl Peers {
         self.is_surely_current() || self.cluster.ready(MAJORITY_TIMEOUT).await
     }
 
-    /// As [`Self::is_current`], without waiting for the other members.
+    /// Like [`Self::is_current`], without waiting for the other members.
     pub(crate) fn is_surely_current(&self) -> bool {
         self.cluster.may_serve()
     }
@@ -124,13 +127,13 @@ impl Peers {
         self.cluster.serves_without_majority()
     }
 
-    /// The member that owns the responses with this key, and a route to it; `None`: this one does.
+    /// Returns the ID of the member that owns `key`, and a route to that member. Returns `None` if the local member owns the key.
     pub(crate) fn owner(&self, key: &str, route: &RouteSettings) -> Option<(u64, Route)> {
         way_to(&self.cluster.keeper(key)?, route)
     }
 
-    /// Whether these members may decide for the cluster. `None` stands for this one. They need most voters of both sets of a joint
-    /// configuration, unless the operator has this member serve without a majority.
+    /// Whether `members` form a majority of the Raft voters, in both sets of a joint configuration. `None` stands for the local member.
+    /// Always true while this member is serving without a majority by configuration.
     pub(crate) fn is_quorum(&self, members: impl Iterator<Item = Option<u64>>) -> bool {
         let members: Vec<_> = members.collect();
         let has_most = |voters: &[Option<u64>]| {
@@ -141,17 +144,17 @@ impl Peers {
             || self.serves_without_majority()
     }
 
-    /// Whether any member does not answer.
+    /// Whether any cluster member is unreachable.
     pub(crate) fn lacks_member(&self) -> bool {
         self.cluster.lacks_member()
     }
 
-    /// The other members that answer, and a route to each.
+    /// Returns the ID of each other reachable member, with a route to it.
     pub(crate) fn others(&self, route: &RouteSettings) -> Vec<(u64, Route)> {
         self.cluster.others().iter().filter_map(|member| way_to(member, route)).collect()
     }
 
-    /// The other members that answer.
+    /// Returns the IDs of the other reachable members.
     pub(crate) fn other_ids(&self) -> Vec<u64> {
         self.cluster.others().iter().map(|member| member.id).collect()
     }
@@ -162,7 +165,8 @@ impl Peers {
         self.cluster.ask(member, call, QUESTION_TIMEOUT).await
     }
 
-    /// The members that may have owned a key before this one, the latest first. Empty if it is not worth asking them.
+    /// Returns the members that may have owned `key` before the local member, most recent first. Usually empty once such queries have
+    /// stopped finding responses.
     pub(crate) fn former_owners(&self, key: &str, route: &RouteSettings) -> Vec<(u64, Route)> {
         let misses = self.misses_in_vain.fetch_add(1, Ordering::Relaxed);
         if misses >= MAX_ASKED_IN_VAIN && !misses.is_multiple_of(ASKED_ONE_IN) {
@@ -196,13 +200,13 @@ impl Peers {
         .await;
     }
 
-    /// Notes that a former owner has had a response, so that it is asked for further ones.
+    /// Records that a key's previous owner supplied a response, so that previous owners are queried on later misses too.
     pub(crate) fn note_taken_over(&self) {
         self.misses_in_vain.store(0, Ordering::Relaxed);
     }
 
-    /// The number of members that answer, and the least room that another one has for its share of a body. `None`: this member is
-    /// alone, or one of them does not take slices of this length.
+    /// Returns the number of reachable members, and the smallest space in bytes that any other member offers for one body. Returns `None`
+    /// if there are no other members, or if any does not accept slices of `slice_len` bytes.
     pub(crate) async fn room(&self, slice_len: u64) -> Option<(u64, u64)> {
         let offers = self.offers().await;
         let members = offers.len() as u64 + 1;
@@ -214,7 +218,7 @@ impl Peers {
         Some((members, least))
     }
 
-    /// The offer of each other member that answers. `None`: it has made none in time.
+    /// Asks every other reachable member for its [`StripeOffer`]. An element is `None` if that member made no offer in time.
     pub(crate) async fn offers(&self) -> Vec<Option<StripeOffer>> {
         let others = self.cluster.others();
         let asked = others
@@ -224,17 +228,17 @@ impl Peers {
         answers.into_iter().map(|answer| serde_json::from_value(answer?).ok()).collect()
     }
 
-    /// The name of the member that owns the responses with this key; `None`: this one does.
+    /// Returns the name of the member that owns `key`, or `None` if the local member owns it.
     pub(crate) fn owner_name(&self, key: &str) -> Option<String> {
         self.cluster.keeper(key).map(|owner| owner.name)
     }
 
-    /// As [`Self::owner_name`], for its ID.
+    /// Like [`Self::owner_name`], but returns the member's ID.
     pub(crate) fn owner_id(&self, key: &str) -> Option<u64> {
         self.cluster.keeper(key).map(|owner| owner.id)
     }
 
-    /// The name of another member that answers, and a route to it.
+    /// Returns the name of the member `id` and a route to it, or `None` if that member is unreachable.
     pub(crate) fn name_and_way(&self, id: u64, route: &RouteSettings) -> Option<(String, Route)> {
         let member = self.cluster.others().into_iter().find(|member| member.id == id)?;
         let (_, way) = way_to(&member, route)?;
@@ -255,8 +259,8 @@ impl Peers {
         self.cluster.keeper(key).is_some()
     }
 
-    /// Returns once another member is responsible for the key. A frozen member, or one without power, closes no connection, so a request
-    /// to it would otherwise wait as long as one to a slow origin.
+    /// Waits until `owner` no longer owns `key`. This lets a request to a frozen or powered-off member, which never closes its connections,
+    /// be abandoned before the origin timeout.
     pub(crate) async fn owner_replaced(&self, key: &str, owner: u64) {
         loop {
             // Before the check, so that a former owner can finish a transfer as long as it keeps sending.
@@ -267,7 +271,8 @@ impl Peers {
         }
     }
 
-    /// Waits for the first connection to a member. Its heartbeats may come earlier, and [`Self::mark`] would then have no proof.
+    /// Waits for the first cluster connection to `member`. Heartbeats can arrive before the connection exists, but [`Self::mark`] needs the
+    /// connection to authenticate a request.
     pub(crate) async fn meet(&self, member: u64) {
         if self.met.get(member).is_none() {
             let connected = async {
@@ -280,7 +285,8 @@ impl Peers {
         }
     }
 
-    /// Marks a request to the member `owner` as that of a member. Returns the client to send it with, which authenticates `owner`.
+    /// Adds the header that authenticates this node to the member `owner`. Returns the HTTP client to use, which verifies the identity of
+    /// `owner`.
     ///
     /// Without a valid proof, `owner` treats this node as a client. Its response then lacks [`APPLIED`], and is not used.
     #[must_use]
@@ -308,15 +314,15 @@ impl Peers {
         }
     }
 
-    /// Whether another member may not have applied the last purge yet. Unlike its responses, its lists do not tell.
+    /// Whether the last purge is so recent that another member may not have applied it yet. This is needed for members' listings, which,
+    /// unlike their responses, carry no applied log index.
     pub(crate) fn is_purge_spreading(&self) -> bool {
         let elapsed_ms = now_ms().abs_diff(self.purged_at_ms.load(Ordering::Acquire));
         Duration::from_millis(elapsed_ms) < REMOVAL_TIMEOUT
     }
 
-    /// Removes the responses with a key that other members keep, by a purge of the cluster. If they keep none, that is one
-    /// query to each of them. Without a majority, the purge continues after the request was answered. Meanwhile, members
-    /// validate responses before they serve them.
+    /// Purges `key` across the cluster if another member may have it cached. Otherwise this costs one query per member. Without a majority,
+    /// the purge continues in the background, and members revalidate responses before serving them.
     pub(crate) async fn invalidate(&self, key: &str) {
         if self.cluster.others_may_keep(key).await {
             self.remove(PurgeScope::Key, key).await;
@@ -348,12 +354,13 @@ impl Peers {
         timeout(REMOVAL_TIMEOUT, self.cluster.purge_softly(prefix)).await.unwrap_or(false)
     }
 
-    /// The header for a response to another member. Must be called before the response is looked up.
+    /// Returns the [`APPLIED`] header for a response to another member. Must be called before the cache lookup.
     pub(crate) fn applied(&self) -> (HeaderName, HeaderValue) {
         (APPLIED, self.cluster.applied().into())
     }
 
-    /// Removes the headers for members from a member's response. Returns whether the response may have been purged since.
+    /// Removes the [`APPLIED`] header from another member's response. Returns true if that member may have missed a purge that was applied
+    /// locally.
     pub(crate) fn may_be_purged(&self, headers: &mut HeaderMap) -> bool {
         let applied = headers.remove(APPLIED);
         let applied = applied.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
@@ -410,8 +417,7 @@ fn way_to(member: &PeerMember, route: &RouteSettings) -> Option<(u64, Route)> {
     Some((member.id, Route::new(settings)))
 }
 
-/// Where a member serves. If it listens on all its addresses, or behind a proxy on its own machine, that of its cluster listener is
-/// tried.
+/// Returns the address of the member's data listener. A wildcard or loopback IP is replaced with the IP of the member's cluster listener.
 fn address_of(member: &PeerMember) -> Option<OriginAddress> {
     let uri: Uri = member.http.parse().ok()?;
     let scheme: Scheme = uri.scheme()?.clone();

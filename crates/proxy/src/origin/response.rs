@@ -17,11 +17,11 @@ use crate::request::stripe::{STRIPED, StripeLayout};
 use crate::store::responses::now;
 use crate::upstream::{OriginBody, SignedIn};
 
-/// The extension of a response to a request with a body, which cannot be sent again.
+/// A response extension that marks that the request had a body, and so cannot be retried.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HadBody;
 
-/// A response of an origin, after the route's changes and without the fields of its connection.
+/// An origin's response, with the route's header changes applied and hop-by-hop headers removed.
 #[derive(Debug)]
 pub(crate) struct OriginResponse {
     pub(crate) head: response::Parts,
@@ -29,9 +29,9 @@ pub(crate) struct OriginResponse {
     pub(crate) times: Times,
     /// The ID of the member that sent the response. `None` for an origin.
     pub(crate) owner: Option<u64>,
-    /// Set if a member has sent only the head, because the body is striped.
+    /// Set if another member sent only the headers, because the body is split into slices across the cluster.
     pub(crate) stripes: Option<StripeLayout>,
-    /// The checksums of the bytes, if a member that has verified them sends them.
+    /// Checksums of the body, if it comes from a member that has verified it.
     pub(crate) sums: Option<Box<RightSums>>,
 }
 
@@ -76,7 +76,7 @@ impl OriginResponse {
             .any(|detail| detail == Reason::TooLarge.name().as_bytes())
     }
 
-    /// The effect of this response on the one that is stored for the request.
+    /// Decides how this response affects the cached response for `request`.
     pub(crate) fn verdict(&self, request: &ProxyRequest) -> AnswerVerdict {
         AnswerVerdict::of(request, Ok((self.head.status, &self.head.extensions)))
     }
@@ -87,7 +87,7 @@ impl OriginResponse {
         (part, part.map_or(self.body.size_hint().exact(), |part| Some(part.complete_len())))
     }
 
-    /// A stored head as this 304 or 206 updates it.
+    /// Returns a cached response's headers, updated with the headers of this 304 or 206.
     pub(crate) fn update(&self, request: &ProxyRequest, head: &Stored) -> Stored {
         head.updated(
             request.policy(),
@@ -98,7 +98,7 @@ impl OriginResponse {
         )
     }
 
-    /// Whether this 304 or 206 may add to a stored response: only if it could be stored as a whole response to this request.
+    /// Whether this 304 or 206 may update a cached response. True only if the updated response would be cacheable for `request`.
     pub(crate) fn may_extend(&self, request: &ProxyRequest, head: &Stored) -> bool {
         !self.is_signed_in() && request.may_store(&self.update(request, head))
     }

@@ -39,9 +39,9 @@ pub(crate) struct OriginService {
 /// Where a request goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FirstHop {
-    /// To the member of the cluster that owns the response, if that is another one.
+    /// To the cluster member that owns the cache key, unless that is the local member.
     Owner,
-    /// To the owner, which sends only the head of a striped body.
+    /// Like `Owner`, but the owner sends only the headers if the body is split across members.
     OwnerOfHead,
     Origin,
 }
@@ -91,7 +91,7 @@ impl OriginService {
         Ok(OriginResponse::new(request, response, requested, None))
     }
 
-    /// Asks the origin of a route with `follow_redirects`, `immutable` or `unkeyed_query`.
+    /// Sends a request to the origin, and applies the route's `follow_redirects`, `immutable` and `unkeyed_query` settings to the response.
     async fn send_and_change(
         &self,
         request: &ProxyRequest,
@@ -123,8 +123,8 @@ impl OriginService {
         Ok(response)
     }
 
-    /// Sends a copy of `outgoing` to the member that owns the response. `None`: this node has to ask the origin. `takes_head`: the
-    /// caller reads a striped body by itself.
+    /// Sends a copy of `outgoing` to the member that owns the cache key. Returns `None` if this node must ask the origin itself. With
+    /// `takes_head`, a body split across members is left for the caller to fetch.
     pub(crate) fn send_to_owner<'a>(
         &'a self,
         request: &'a ProxyRequest,
@@ -144,7 +144,8 @@ impl OriginService {
         }
     }
 
-    /// The stored response of any other member, for a request with these fields. It may have any age, unless they limit that.
+    /// Asks the other members for a cached response to a request with the headers `fields`. A response of any age is accepted, unless those
+    /// headers limit the age.
     pub(crate) async fn ask_holders(
         &self,
         request: &ProxyRequest,
@@ -162,7 +163,8 @@ impl OriginService {
         self.first_stored(request, asked, directive.unwrap_or(ANY_STORED)).await
     }
 
-    /// The fresh response of a member that has owned it before this one joined or returned. `outgoing` makes the request for the origin.
+    /// Asks the key's previous owners, from before this member joined or returned, for a fresh cached response. `outgoing` builds the
+    /// request as it would be sent to the origin.
     pub(crate) fn ask_former_owners<'a, F: Fn() -> Request<RequestBody>>(
         &'a self,
         request: &'a ProxyRequest,
@@ -208,7 +210,7 @@ impl OriginService {
         None
     }
 
-    /// The cluster, if this request may go to another member of it.
+    /// Returns the cluster peers if `request` may be forwarded to another member.
     pub(crate) fn members_for(&self, request: &ProxyRequest) -> Option<&Peers> {
         self.members.as_ref().filter(|_| !request.client.is_member && !request.signs_in())
     }
@@ -227,7 +229,8 @@ impl OriginService {
         &self.clients[request.client.worker % self.clients.len()]
     }
 
-    /// Awaits the next bytes of a body. Fails if the member `owner` sends none, and another one has taken its place.
+    /// Awaits `read`, which reads body bytes from the member `owner`. Fails with a timeout if another member takes over the key while the
+    /// read is stalled.
     pub(crate) async fn while_owner<T>(
         &self,
         request: &ProxyRequest,
@@ -262,7 +265,8 @@ fn to_member(
     copy
 }
 
-/// The response of the member that owns it, and that member's number. `None`: this node has to ask the origin.
+/// Forwards the request to the member that owns its cache key, and returns the response and that member's ID. Returns `None` if this node
+/// must ask the origin itself.
 async fn ask_owner(
     members: &Peers,
     client: &OriginClient,

@@ -5,13 +5,13 @@ use straightway_caching::Failure;
 use crate::request::{ProxyRequest, looks_signed};
 use crate::upstream::{FromBackup, OriginError, StatusClass};
 
-/// The effect on the stored response of an origin's answer that does not confirm it. It is the same for a client, a
-/// revalidation in the background and a slice.
+/// What happens to a cached response when the origin's reply does not validate it. The same rules apply to client requests, background
+/// revalidation and slice fetches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AnswerVerdict {
-    /// The stored response stays, and stands in as far as the rules of caching allow.
+    /// The origin is failing. The cached response stays, and is served stale where caching rules allow.
     Outage(Failure),
-    /// The readers of the stored response have lost their access. It is removed at once, so that no outage restores it.
+    /// Access to the content was withdrawn. The cached response is removed at once, so that it cannot be served during a later outage.
     Refusal,
     /// The origin sends something else now. The stored response is removed even if the new one cannot be stored.
     Successor,
@@ -64,8 +64,8 @@ impl AnswerVerdict {
     }
 }
 
-/// Whether a status says that the origin has removed or closed the content itself. For a kept response, that counts as an outage. The
-/// refusal of a client's own login or signature is about that client, and still ends its access.
+/// Whether `status` means that the origin has deleted the content or blocked it for everyone. A kept response survives this like an outage.
+/// False if only this client's credentials or signature were rejected, which still ends that client's access.
 pub(crate) fn is_withdrawal(request: &ProxyRequest, status: StatusCode) -> bool {
     match StatusClass::of(status) {
         StatusClass::Missing => true,
@@ -79,7 +79,8 @@ pub(crate) fn is_withdrawal(request: &ProxyRequest, status: StatusCode) -> bool 
     }
 }
 
-/// Whether the origin may refuse a signature that is not in the key, and so tells nothing about other clients.
+/// Whether `status` may be a rejection of a URL signature that `unkeyed_query` excludes from the cache key. Such a response says nothing
+/// about other clients.
 pub(crate) fn may_be_about_signature(request: &ProxyRequest, status: StatusCode) -> bool {
     !request.route.settings.unkeyed_query.is_empty()
         && !status.is_success()

@@ -1,6 +1,7 @@
 //! Keys that can only give wrong signatures.
 
-/// Why no bucket would accept a key, as the rest of a sentence about it. Stores other than AWS allow nearly any secret.
+/// Checks an S3 access key for obvious mistakes. Returns a fragment of an error message, such as `lacks its ID or its secret`. The check is
+/// lenient, because stores other than AWS allow almost any secret.
 pub fn key_flaw(id: &str, secret: &str, has_session_token: bool) -> Option<&'static str> {
     let is_stray = |char: char| !char.is_ascii_graphic() || "\"',;".contains(char);
     if id.is_empty() || secret.is_empty() {

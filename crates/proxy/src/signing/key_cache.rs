@@ -10,18 +10,18 @@ use tokio::time::{Instant, timeout};
 
 /// How long the loading of a key may take, and so how long a request waits for one.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Least time between the end of one attempt and the next one.
+/// Minimum delay between two attempts to load the access key.
 const PAUSE: Duration = Duration::from_secs(2);
-/// How long a key without an end is used before its source is read again. Other programs replace the keys in profiles.
+/// How often an access key without an expiry time is reloaded, because other programs may rotate the keys in AWS profiles.
 const REREAD_AFTER: Duration = Duration::from_mins(1);
-/// How long a key that the bucket refuses is used before its source is read again.
+/// Minimum time after loading an access key before a rejection by the bucket triggers a reload.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
-/// A key is renewed after half of its time, and at least this long before its end.
+/// An access key is refreshed halfway through its lifetime, but at least this long before it expires.
 const RENEW_BEFORE: Duration = Duration::from_mins(5);
-/// A key that ends sooner is not used.
+/// The minimum remaining lifetime that an access key needs in order to be used.
 const MIN_LIFE: Duration = Duration::from_secs(15);
 
-/// Keeps a key, and has one task at a time load the next one.
+/// Caches an S3 access key, and ensures that only one task at a time refreshes it.
 #[derive(Debug, Default)]
 pub(crate) struct KeyCache(watch::Sender<KeyState>);
 
@@ -38,8 +38,8 @@ struct KeyState {
 }
 
 impl KeyCache {
-    /// The key to sign with. `load` is called if a new one is due. A key that expires stays in use while it is renewed, and while that
-    /// fails. `None`: there is no key, and the log says why.
+    /// Returns the access key to sign with, calling `load` if a refresh is due. An expiring key stays in use while its refresh is running
+    /// or failing. Returns `None` if no key is available, in which case the reason is logged.
     pub(crate) async fn current<F>(&self, load: impl FnOnce() -> F) -> Option<Arc<Credential>>
     where
         F: Future<Output = Result<Credential, String>> + Send + 'static,
@@ -72,7 +72,7 @@ impl KeyCache {
         state.usable().cloned()
     }
 
-    /// Brings the next attempt forward, because the bucket refuses the key and the source may have a new one.
+    /// Schedules an earlier reload after the bucket has rejected the access key, because the key may have been rotated.
     pub(crate) fn note_refusal(&self) {
         self.0.send_modify(|state| {
             if !state.is_loading
@@ -83,7 +83,7 @@ impl KeyCache {
         });
     }
 
-    /// Logs a problem with the key, unless it is the last one again.
+    /// Logs a warning about the access key, unless it repeats the previous warning.
     pub(crate) fn warn(&self, problem: &str) {
         self.0.send_modify(|state| state.warn(problem));
     }

@@ -11,12 +11,13 @@ use tokio::io::AsyncReadExt as _;
 use super::flaws::key_flaw;
 use crate::encoding;
 
-/// Maximum number of bytes of a profile's or a token's file that are read.
+/// Maximum number of bytes read from an AWS profile file or token file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// Maximum number of characters of an error of the token service that are repeated.
+/// Maximum number of characters logged from a credential source's error message.
 const MAX_MESSAGE_CHARS: usize = 300;
 
-/// The key of the first source that is set up, or a message for the log. `sts` sends the request for a web identity.
+/// Loads an access key from the first configured AWS credential source. The error is a message for the log. `sts` is the HTTP client for
+/// web identity requests.
 pub(crate) async fn key_of_environment(
     region: String,
     sts: impl HttpSend,
@@ -72,8 +73,8 @@ fn variables() -> StaticEnv {
     StaticEnv { home_dir: std::env::home_dir(), envs }
 }
 
-/// The log message for a source that gave no key. Of the causes, only those of [`Files`] and of the sender are named.
-/// A parser's error may quote a secret.
+/// Formats the log message for a failed credential source. Only causes from [`Files`] and the HTTP client are included, because a parser's
+/// error could quote a secret.
 fn failure(source_gives: &str, error: &Error) -> String {
     let mut causes =
         std::iter::successors(std::error::Error::source(error), |cause| cause.source());

@@ -48,7 +48,8 @@ pub(super) struct ServerBody {
     stall: StallTimer,
     /// The bytes that are still to come, if only `Content-Range` states a length.
     pub(super) owed: Option<u64>,
-    /// The last bytes of such a range. They are held back until the body has ended, because readers stop after them.
+    /// The final chunk of a body whose length is known only from `Content-Range`. It is held back until the body really ends, because
+    /// readers stop after this chunk and would miss an error.
     withheld: Option<Bytes>,
 }
 
@@ -56,7 +57,7 @@ pub(super) struct ServerBody {
 pub(super) struct UnframedBody {
     /// The bytes that hyper has read from the socket after the head.
     pub(super) read: VecDeque<Bytes>,
-    /// The length of the body, these bytes included.
+    /// The total body length, including the bytes in `read`.
     pub(super) len: u64,
     pub(super) socket: TakenSocket,
     pub(super) lease: ConnectionLease,
@@ -64,13 +65,13 @@ pub(super) struct UnframedBody {
     pub(super) counter: Arc<OriginCounter>,
 }
 
-/// The limit on the time in which an origin sends nothing.
+/// The idle timeout for reading a body from an origin.
 #[derive(Debug)]
 pub(super) struct StallTimer {
     limit: Duration,
     /// The timer, made when the body is awaited for the first time.
     timer: Option<Pin<Box<Sleep>>>,
-    /// Whether the timer runs for the piece that is awaited.
+    /// Whether the timer has been started for the chunk currently awaited.
     is_running: bool,
 }
 
@@ -84,7 +85,7 @@ impl OriginBody {
         Self::new(BodySource::Empty, Arc::default())
     }
 
-    /// The same body after a filter. The origin's counter counts the bytes before it.
+    /// Wraps the body in `filter`. The origin's statistics count the unfiltered bytes.
     pub(crate) fn filtered(self, filter: DocumentFilter) -> Self {
         Self::new(BodySource::Filtered(Box::new(FilteredBody::new(self, filter))), Arc::default())
     }
@@ -98,8 +99,8 @@ impl OriginBody {
         }
     }
 
-    /// Takes the socket from hyper if the length of the body is known and at least `min_len`. The body is useless afterwards. With
-    /// `None`, it is unchanged.
+    /// Takes the socket from hyper for direct reading, if the body length is known and at least `min_len`. After `Some`, this body must not
+    /// be used. After `None`, it is unchanged.
     pub(super) fn take_socket(&mut self, min_len: u64) -> Option<UnframedBody> {
         let BodySource::Server(body) = &mut self.source else { return None };
         let len = body.incoming.size_hint().exact().filter(|len| *len >= min_len)?;
@@ -141,14 +142,14 @@ impl ServerBody {
         body
     }
 
-    /// Gives the connection to the next request.
+    /// Returns the connection to the pool.
     fn release(&mut self) {
         if let Some(lease) = self.lease.take() {
             lease.give_back();
         }
     }
 
-    /// As [`Self::poll_frame`], and fails unless the body has the length of its range.
+    /// Like [`Self::poll_frame`], but fails if the body length does not match `Content-Range`.
     fn poll_checked(
         &mut self,
         cx: &mut Context<'_>,
@@ -221,7 +222,7 @@ impl StallTimer {
         self.is_running = false;
     }
 
-    /// Whether the awaited piece is late. Nothing is late while the body is not awaited.
+    /// Returns `Ready` once the wait for the next chunk has timed out. The timer starts only when the chunk is first awaited.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.limit)));
         if !self.is_running {

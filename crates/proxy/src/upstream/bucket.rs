@@ -28,10 +28,10 @@ use crate::route::{
 };
 use crate::signing::{RequestSignature, key_of_environment};
 
-/// Longest error of a bucket or answer of the token service, and how long it may take after its head.
+/// Maximum body size in bytes of a bucket's error response or a token service's response.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest page of a list. It has up to 1,000 names of up to 1 KiB, which XML may make longer.
+/// Maximum size in bytes of a bucket listing page. A page has up to 1,000 keys of up to 1 KiB each, which XML escaping may expand.
 const MAX_PAGE_BYTES: usize = 8 << 20;
 const MAX_CODE_BYTES: usize = 64;
 
@@ -85,7 +85,7 @@ struct TokenService {
 }
 
 impl OriginClient {
-    /// Signs and sends a request to the origin with this index, if it reads an object below the route.
+    /// Signs and sends a request to the route's origin number `index`. Fails unless the request reads an object under the route's path.
     pub(super) async fn ask_for_object(
         &self,
         outgoing: &mut OutgoingRequest,
@@ -141,7 +141,8 @@ impl OriginClient {
         Err(ServerFailure::early(OriginError::Bucket(why)))
     }
 
-    /// One page of the objects that `query` asks the first origin for. `folder` is the client's path that it was made from.
+    /// Fetches one page of a bucket listing from the route's first origin. `folder` is the client's request path, from which `query` was
+    /// derived.
     pub(crate) async fn list_bucket(
         &self,
         route: &Route,
@@ -235,7 +236,7 @@ impl HttpSend for TokenService {
     }
 }
 
-/// Sends a signed request. An error comes with its code, and without its body.
+/// Sends a signed request. For an error response, moves the S3 error code into a header and drops the body.
 async fn ask_with_code(
     outgoing: &mut OutgoingRequest,
     server: &Arc<PooledServer>,
@@ -254,7 +255,8 @@ async fn ask_with_code(
     Ok(if matches!(second.status().as_u16(), 0..=399 | 416) { response } else { second })
 }
 
-/// Replaces the body of an error by its code. S3 repeats the key's ID, the signature and the session token in it.
+/// Drops the body of an error response and puts its S3 error code in a header. The body must not reach clients, because S3 echoes the key
+/// ID, signature and session token in it.
 async fn without_body(
     response: Response<BodySource>,
     server: &PooledServer,
@@ -294,7 +296,8 @@ async fn read(
     Ok(body.map_err(OriginError::Broken)?.to_bytes())
 }
 
-/// Reads a page, and puts `folder` in the place of `prefix`. `None`: it is no page, or does not say how the list goes on.
+/// Parses a page of an S3 listing, replacing `prefix` with `folder` in each key. Returns `None` if the XML is invalid, or if a truncated
+/// listing has no continuation token.
 fn page(xml: &[u8], prefix: &str, folder: &str) -> Option<BucketPage> {
     let listed: ListBucketResult = quick_xml::de::from_reader(xml).ok()?;
     let next = listed.next_continuation_token.filter(|next| !next.is_empty());

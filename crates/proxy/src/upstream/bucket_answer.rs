@@ -23,7 +23,7 @@ const OF_THE_KEY: [&str; 10] = [
     "SignatureDoesNotMatch",
     "TokenRefreshRequired",
 ];
-/// The fields that stores name in `Vary`, and that the node does not pass on from a client.
+/// Request headers that object stores list in `Vary` but that the node never forwards from clients, so they cannot affect the response.
 const SAME_FOR_ALL: [&str; 4] = [
     "accept-encoding",
     "access-control-request-headers",
@@ -34,11 +34,11 @@ const SAME_FOR_ALL: [&str; 4] = [
 /// What the answer to a signed request means.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BucketAnswer {
-    /// The object or list, a part of it, its confirmation, or the way to it.
+    /// A successful response: full or partial content, a 304, or a redirect.
     Object,
-    /// The bucket lacks the object, has closed it, or rejects the client's range or condition.
+    /// The object is missing or forbidden, or the client's range or precondition was rejected.
     Refusal,
-    /// The answer says nothing about the object, so a stored one stays.
+    /// The failure is unrelated to the object, so a cached copy is retained.
     Outage(BucketOutage),
 }
 
@@ -49,13 +49,13 @@ pub(super) enum BucketOutage {
     Passing(StatusCode),
     /// The bucket does not accept the signature. Holds the message.
     Key(String),
-    /// The bucket is elsewhere. Holds the message.
+    /// The bucket is in another region or at another endpoint. Holds the error message.
     Endpoint(String),
 }
 
 impl BucketAnswer {
-    /// Classifies a bucket's answer. `fields` have the code of an error in [`ERROR_CODE`]. `own_region` is the one that
-    /// the signature names.
+    /// Classifies a bucket's response. For an error, `fields` must have the S3 error code in [`ERROR_CODE`]. `own_region` is the region
+    /// that the request was signed for.
     pub(super) fn of(status: StatusCode, fields: &HeaderMap, own_region: &str) -> Self {
         let text = |name: HeaderName| fields.get(name).and_then(|value| value.to_str().ok());
         let number = status.as_u16();
@@ -91,12 +91,13 @@ impl BucketAnswer {
     }
 }
 
-/// Whether only the code tells a refusal with this status from an outage.
+/// Whether `status` is ambiguous, so that the S3 error code is needed to tell a rejected object from a problem with the node's key or
+/// settings.
 pub(super) fn depends_on_code(status: StatusCode) -> bool {
     matches!(status, StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN)
 }
 
-/// Removes the fields of an object that hold only between the bucket and the node.
+/// Removes the response headers that apply only between the bucket and the node, so that the object can be cached for all clients.
 pub(super) fn fit_for_all_clients(status: StatusCode, fields: &mut HeaderMap) {
     if listed(fields, &VARY).iter().all(|name| SAME_FOR_ALL.contains(&name.as_str())) {
         fields.remove(VARY);
@@ -112,7 +113,7 @@ pub(super) fn fit_for_all_clients(status: StatusCode, fields: &mut HeaderMap) {
     }
 }
 
-/// The members of a field, sorted and in lower case.
+/// Returns the comma-separated values of the header `name`, sorted and in lower case.
 fn listed(fields: &HeaderMap, name: &HeaderName) -> Vec<String> {
     let all = fields.get_all(name).iter().flat_map(|line| members(line.as_bytes()));
     let mut all: Vec<_> = all.map(|name| String::from_utf8_lossy(name).to_lowercase()).collect();

@@ -24,7 +24,8 @@ use super::member_pin::{MemberPin, PIN_LIFETIME, pinned};
 use super::tunnel;
 use crate::route::{OutgoingProxy, RouteSettings, ServerTrust, is_public};
 
-/// How long the node tries to resolve a name that the outgoing proxy resolves anyway. Behind one, no name server may answer.
+/// Timeout for the DNS lookup that checks whether a host is public when an outgoing proxy is used. It is short, because DNS may be
+/// unavailable behind a proxy.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before the next address is tried in parallel with the current one (RFC 8305 §5).
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -45,7 +46,7 @@ pub(super) struct ServerAddress {
 }
 
 impl ServerAddress {
-    /// The server as this route reaches it. `tls` is for routes without TLS settings of their own.
+    /// Builds a server's address with the route's proxy and TLS settings. `tls` is the default for routes without TLS settings.
     pub(super) fn new(
         scheme: &Scheme,
         authority: &Authority,
@@ -77,7 +78,7 @@ impl ServerAddress {
         self.tls.is_some()
     }
 
-    /// The outgoing proxy, if it reads the requests. With TLS it only carries their bytes.
+    /// Returns the outgoing proxy if it forwards plain HTTP requests. Returns `None` with TLS, where the proxy only provides a tunnel.
     pub(super) fn forwarding_proxy(&self) -> Option<&OutgoingProxy> {
         self.proxy.as_deref().filter(|_| !self.is_encrypted())
     }
@@ -129,8 +130,8 @@ impl ServerAddress {
         TlsConnector::from(tls).connect(name.map_err(io::Error::other)?, stream).await
     }
 
-    /// Tries the member's known certificate, then a renewed one, and then the authorities of `tls`. These are for a member of an
-    /// earlier version, or behind a proxy with a certificate of its own.
+    /// Performs the TLS handshake with a cluster member. Tries the pinned certificate, then a freshly requested certificate, and finally
+    /// the CAs in `tls`. The CAs cover members that run an older release or sit behind a TLS proxy.
     async fn encrypt_to_member(
         &self,
         stream: TcpStream,
@@ -158,7 +159,7 @@ impl ServerAddress {
         result.map_err(OriginError::unreachable)
     }
 
-    /// The addresses that may be connected to: those of the proxy, or else of the server.
+    /// Resolves the outgoing proxy, or the server if there is no proxy, to the addresses that the node may connect to.
     async fn resolve(&self) -> Result<Vec<SocketAddr>, OriginError> {
         let forbidden = || OriginError::Forbidden(format!("https://{}", self.authority));
         if let Some(proxy) = &self.proxy {
@@ -179,7 +180,8 @@ impl ServerAddress {
         Ok(found)
     }
 
-    /// Whether nothing says that the host is private. The proxy chooses the address, so one private address is too many.
+    /// Returns false if the host has a local name or resolves to any private address, since the proxy could pick that address. A failed
+    /// lookup counts as public.
     async fn seems_public(&self) -> bool {
         if is_local_name(&self.host) {
             return false;

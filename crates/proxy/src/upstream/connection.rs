@@ -51,7 +51,7 @@ impl Connection {
     }
 }
 
-/// Requests on one open connection, one after the other.
+/// Sends requests sequentially over one open connection.
 #[derive(Debug)]
 pub(super) struct RequestSender {
     requests: SendRequest<UploadBody>,
@@ -106,27 +106,27 @@ impl RequestSender {
     }
 }
 
-/// Whether the side of a connection that sends is to be closed.
+/// The shared signal that asks the socket to shut down its write half.
 #[derive(Debug, Default)]
 struct Ending {
     wanted: AtomicBool,
     reader: AtomicWaker,
 }
 
-/// A socket that does two things which hyper does not: it closes its sending side while a response is being read, and it reads on after
-/// the server has stopped taking the request. The server may have answered before that.
+/// A socket wrapper that adds two things hyper lacks. It can shut down the write half while a response is being read. It also keeps reading
+/// after a write error, because the server may already have responded.
 struct Socket {
     io: Box<dyn TransportStream>,
     ending: Arc<Ending>,
     is_closed: bool,
     /// Whether the system has accepted all bytes that hyper has tried to write.
     is_flushed: bool,
-    /// Why the server takes no more. Reading ends with this error, since the system reports a reset only once.
+    /// The saved write error. It is returned when reading ends, because the OS reports a connection reset only once.
     refused: Option<io::Error>,
 }
 
 impl Socket {
-    /// Holds an error back while sending.
+    /// Saves a write error instead of returning it, so that hyper can still read the response.
     fn hold_back<R>(
         &mut self,
         result: Poll<io::Result<R>>,
@@ -199,7 +199,8 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// Speaks HTTP on a connection. It lives in a task on the current event loop until its sender is dropped or the server closes it.
+/// Starts an HTTP/1 client on `io`. The connection runs in a task on the current event loop until the returned sender is dropped or the
+/// server closes it.
 pub(super) fn speak(
     io: Box<dyn TransportStream>,
     opened: Instant,

@@ -11,7 +11,7 @@ use crate::bump::bump;
 use crate::upstream::fault::{FailureStage, FailureStreak, OriginFault, Outage};
 use crate::upstream::status::StatusClass;
 
-/// Origins that one network thread tells apart. All others are counted together.
+/// Maximum number of origins with separate counters on each network thread. Any further origins share one counter.
 const MAX_ORIGINS: usize = 32;
 /// The name under which further origins are counted.
 const OTHERS: &str = "other";
@@ -22,13 +22,13 @@ pub const ORIGIN_BOUNDS_US: [u64; 14] = [
     5_000_000, 10_000_000, 30_000_000,
 ];
 
-/// The origins that one network thread has asked.
+/// One network thread's counters for all origins that it has contacted.
 #[derive(Debug, Default)]
 pub struct OriginCounters {
     known: Mutex<Vec<Arc<OriginCounter>>>,
     /// The recent failures of each origin, shared by all threads.
     streaks: Arc<Mutex<HashMap<String, Arc<FailureStreak>>>>,
-    /// Whether the servers are members of the cluster, whose errors are often answers.
+    /// True if the servers are cluster members, whose error statuses often are normal replies rather than signs of an outage.
     is_of_members: bool,
 }
 
@@ -41,7 +41,7 @@ pub struct OriginCounter {
     faults: [AtomicU64; OriginFault::ALL.len()],
     latency: [AtomicU64; ORIGIN_BOUNDS_US.len() + 1],
     latency_sum_ns: AtomicU64,
-    /// The server's recent failures. `None`: the counter is not that of one server.
+    /// The server's recent failures. `None` if this counter does not belong to a single server.
     streak: Option<Arc<FailureStreak>>,
     is_linked: AtomicBool,
 }
@@ -65,7 +65,8 @@ impl OriginCounters {
         self.among(MAX_ORIGINS, origin)
     }
 
-    /// As [`Self::of`], for a server that no route names. Such servers leave half of the counters to origins.
+    /// Like [`Self::of`], but for a server reached through a link or redirect. Such servers may use only half of the counters, so that the
+    /// rest remain for configured origins.
     pub(super) fn of_other(&self, server: &str) -> Arc<OriginCounter> {
         let counter = self.among(MAX_ORIGINS / 2, server);
         counter.is_linked.store(true, Ordering::Relaxed);
@@ -93,7 +94,7 @@ impl OriginCounters {
         counter
     }
 
-    /// Adds the numbers to those of other threads, in the order of the origins' names.
+    /// Adds this thread's counters to `totals`, which stays sorted by origin name.
     pub fn add_to(&self, totals: &mut Vec<OriginStats>) {
         for counter in self.known.lock().iter() {
             let at = match totals.binary_search_by(|total| total.origin.cmp(&counter.origin)) {
@@ -164,7 +165,7 @@ impl OriginCounter {
         bump(&self.received_bytes, bytes as u64);
     }
 
-    /// Counts that a body did not come to its end. Its request is counted by [`Self::answered`].
+    /// Counts a response body that was cut short. The request itself is counted by [`Self::answered`].
     pub fn broke_off(&self, fault: OriginFault) {
         self.count_fault(fault, FailureStage::Body);
     }
@@ -196,7 +197,7 @@ pub struct OriginStats {
     pub received_bytes: u64,
     /// Errors, by [`OriginFault`].
     pub faults: [u64; OriginFault::ALL.len()],
-    /// Responses by the time until their head, one bucket for each of [`ORIGIN_BOUNDS_US`] and one for slower ones.
+    /// A histogram of the time to response headers, with one bucket per bound in [`ORIGIN_BOUNDS_US`] and an overflow bucket.
     pub latency: [u64; ORIGIN_BOUNDS_US.len() + 1],
     /// Sum of the times until a response's head, in nanoseconds.
     pub latency_sum_ns: u64,

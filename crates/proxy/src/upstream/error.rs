@@ -14,16 +14,16 @@ pub enum OriginError {
     /// No connection, or one that ended before the response began.
     #[error("no origin can be reached")]
     Unreachable(#[source] ErrorCause),
-    /// No connection in time, or the response did not begin or go on in time.
+    /// Connecting, waiting for the response, or reading the body timed out.
     #[error("the origin did not answer in time")]
     TimedOut,
-    /// All connections that the node may have to the origin stayed in use.
+    /// The origin's connection limit was reached, and no connection became free in time.
     #[error("all connections to the origin are in use")]
     Crowded,
     /// The response broke off or is malformed.
     #[error("the response of the origin broke off")]
     Broken(#[source] ErrorCause),
-    /// A part of a response was asked for, and the origin has another version of it now.
+    /// A range was requested, but the resource has since changed at the origin.
     #[error("the origin has another version now")]
     Replaced,
     /// The body of the request broke off, so the origin did not get all of it.
@@ -42,17 +42,17 @@ pub enum OriginError {
         "this is not stored, and the service is never asked for an own model; import it again, or remove the model with rm"
     )]
     OwnModel,
-    /// The origin names this server, which the route may not ask.
+    /// The origin links or redirects to this server, which the route is not allowed to contact.
     #[error(
         "the origin leads to {0}, which is not a public https server; add it to allow_hosts if the node may ask it"
     )]
     Forbidden(String),
-    /// The client names this host, which the mirror does not ask for this path. The answer to it is 404.
+    /// The client requested a path on this host that the origin's index does not link to. The client gets a 404.
     #[error(
         "the origin's index does not link to this file on {0}; add the host to allow_hosts if the node may ask it"
     )]
     NotLinked(String),
-    /// The body is not the one that the origin has promised.
+    /// The body does not match the digest that the origin declared.
     #[error("the file does not have the digest that the origin promises")]
     WrongDigest,
     /// The response is beyond a limit, or makes no sense.
@@ -85,7 +85,8 @@ impl OriginError {
         Self::Unreachable(cause.into())
     }
 
-    /// The error for a URL that the route may not ask. It names the server alone, because the rest may be signed.
+    /// Creates the error for a URL that the route may not contact. Only the scheme and host are included, because the rest may contain a
+    /// signature.
     pub(super) fn forbidden(url: &Uri) -> Self {
         let host = url.authority().and_then(|host| host.as_str().rsplit('@').next());
         Self::Forbidden(format!(
@@ -95,7 +96,7 @@ impl OriginError {
         ))
     }
 
-    /// Whether another request would end in the same way.
+    /// Whether the error is permanent, so that a retry would fail in the same way.
     pub(crate) fn is_final(&self) -> bool {
         matches!(
             self,

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// After this many bad responses in a row, an origin is failing. One request without any response is enough too.
+/// The number of consecutive bad responses after which an origin counts as failing. A single request with no response at all has the same
+/// effect.
 const BAD_RESPONSES: u64 = 3;
 /// Maximum number of outages of one origin that are logged in [`LOG_PERIOD`]. One that fails every other request would
 /// flood the log.
@@ -40,7 +41,7 @@ impl OriginFault {
     }
 }
 
-/// The latest requests to a failing origin.
+/// A summary of an origin's current run of failed requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outage {
     /// The error of the last request.
@@ -49,7 +50,7 @@ pub struct Outage {
     pub requests: u64,
     /// The time since the last failure.
     pub age: Duration,
-    /// Whether a route has no origin left that is not failing. Mirrors do not count, because they go on with what they have stored.
+    /// True if all origins of some route are failing. Mirror routes are excluded, because they keep serving cached content.
     pub stops_route: bool,
     /// Whether the server is an origin of a mirror.
     pub is_mirrored: bool,
@@ -58,7 +59,7 @@ pub struct Outage {
 /// The failures of an origin since its last good response. All network threads share it.
 #[derive(Debug, Default)]
 pub(super) struct FailureStreak {
-    /// Whether there are failures. A good response after another one only reads this.
+    /// Whether any failure is recorded. This lets consecutive successes avoid taking the lock.
     has_failures: AtomicBool,
     failures: Mutex<Failures>,
     /// The origin's name in the log. `None`: its outages are not logged.
@@ -70,14 +71,15 @@ struct Failures {
     count: u64,
     /// The kind, stage and time of the last failure. `None`: a good response has begun since.
     last: Option<(OriginFault, FailureStage, Instant)>,
-    /// When the log has said that this outage began.
+    /// When the start of the current outage was logged.
     logged: Option<Instant>,
-    /// The start of a period, and the outages that were logged in it.
+    /// The start of the current log rate-limiting period, and the number of outages logged in it.
     period: Option<(Instant, u32)>,
 }
 
 impl Failures {
-    /// Whether the log has to say now that an outage has begun.
+    /// Returns true if the outage should be logged now, and marks it as logged. False if it was already logged or the log rate limit is
+    /// reached.
     fn is_news(&mut self, now: Instant) -> bool {
         let period = self.period.filter(|(start, _)| now.duration_since(*start) < LOG_PERIOD);
         let (start, count) = period.unwrap_or((now, 0));
@@ -129,7 +131,7 @@ impl FailureStreak {
         }
     }
 
-    /// Notes the head of a good response.
+    /// Records that the headers of a good response have arrived.
     #[inline]
     pub(super) fn answered(&self) {
         if self.has_failures.load(Ordering::Relaxed) {

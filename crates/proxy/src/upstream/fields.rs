@@ -15,9 +15,9 @@ const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
-/// How the names of the fields of object stores begin.
+/// The header name prefixes used by object stores.
 const OF_OBJECT_STORES: [&str; 4] = ["x-amz-", "x-goog-", "x-ms-", "x-oss-"];
-/// With these headers, a client could make the origin answer another request than the one that the response is stored for.
+/// Headers that override a request's method or URL. They are stripped, because a client could use them to poison the cache.
 const OVERRIDES: [&str; 5] = [
     "x-http-method-override",
     "x-http-method",
@@ -44,9 +44,9 @@ pub(super) fn own_via() -> HeaderValue {
         .unwrap_or_else(|_| HeaderValue::from_static("1.1 straightway"))
 }
 
-/// Removes the fields that an origin must not believe, because any client can send them: where a request comes from, and overrides of its
-/// method and target. Names with `_` are removed too, since some servers take them for names with `-`. A signed request
-/// keeps those of its object store, such as `x-amz-meta-git_sha`, because the signature covers them.
+/// Removes client headers that the origin must not trust: forwarding information, and method or URL overrides. Names containing `_` are
+/// removed too, because some servers treat `_` as `-`. If `is_signed`, object store headers such as `x-amz-meta-git_sha` stay, because the
+/// signature covers them.
 pub(crate) fn remove_unreliable(headers: &mut HeaderMap, is_signed: bool) {
     // hyper sends the body without waiting for the origin's consent, and `Proxy-Authorization` is for this node.
     let is_unreliable = |name: &&HeaderName| {
@@ -63,8 +63,8 @@ pub(crate) fn remove_unreliable(headers: &mut HeaderMap, is_signed: bool) {
     }
 }
 
-/// Whether the response to this host may be stored for others: its key holds the host, or the route is for this one only. A page may
-/// contain links to the host that was sent to the origin, and a client can ask for any.
+/// Whether a response generated for `host` can safely be cached: the host is part of the cache key, or the route serves only this host.
+/// Otherwise a client could poison cached links by sending an arbitrary host.
 pub(crate) fn is_host_in_key(host: &HeaderValue, settings: &RouteSettings) -> bool {
     settings.host_header == HostHeader::Client
         || matches!(&settings.host, Some(HostPattern::Exact(only)) if host.as_bytes().eq_ignore_ascii_case(only.as_bytes()))
@@ -89,8 +89,8 @@ pub(super) fn add_via(headers: &mut HeaderMap, own_via: &HeaderValue) -> Result<
     Ok(())
 }
 
-/// Applies a route's `request_headers`, and then its credentials to a request that has none and only reads. Mirrors add theirs
-/// themselves.
+/// Applies the route's `request_headers`. Also adds the route's credentials to a read-only request without `Authorization`, except for
+/// mirrors, which add credentials themselves.
 pub(super) fn change_request(method: &Method, headers: &mut HeaderMap, settings: &RouteSettings) {
     settings.request_headers.apply(headers);
     if let Some(credentials) = &settings.credentials
@@ -106,7 +106,7 @@ pub(crate) fn only_reads(method: &Method, headers: &HeaderMap) -> bool {
     matches!(*method, Method::GET | Method::HEAD) && !headers.contains_key(UPGRADE)
 }
 
-/// Removes the directives by which a client would have a response fetched again, or not stored.
+/// Removes the client's `Pragma` and `Cache-Control` directives, except `only-if-cached`, so that the client cannot bypass the cache.
 pub(crate) fn remove_directives(headers: &mut HeaderMap) {
     headers.remove(PRAGMA);
     if RequestDirectives::of(headers).only_if_cached {
@@ -116,7 +116,7 @@ pub(crate) fn remove_directives(headers: &mut HeaderMap) {
     }
 }
 
-/// Applies a route's `response_headers`. A lifetime among them is for successes and redirects, not for an error of the moment.
+/// Applies the route's `response_headers`. Headers that set a cache lifetime are skipped for error responses, which may be temporary.
 pub(crate) fn change_response(status: StatusCode, headers: &mut HeaderMap, changes: &FieldChanges) {
     if status.as_u16() < 400 || changes.set.is_empty() {
         return changes.apply(headers);
@@ -132,7 +132,7 @@ pub(crate) fn change_response(status: StatusCode, headers: &mut HeaderMap, chang
     FieldChanges { remove: changes.remove.clone(), set }.apply(headers);
 }
 
-/// Tells the origin about the client, after [`remove_unreliable`].
+/// Adds the `Forwarded` and `X-Forwarded-*` headers. Call this after [`remove_unreliable`].
 pub(crate) fn forward(headers: &mut HeaderMap, from: &ForwardedFor) {
     // The other fields are slices of `Forwarded`, so that all of them take one allocation.
     let mut all = String::with_capacity(128);

@@ -22,7 +22,7 @@ impl<B: Body<Data = Bytes, Error = OriginError> + Unpin> FilteredBody<B> {
         Self { body, filter: Some(filter), unread: Bytes::new() }
     }
 
-    /// The next bytes. They are few, however much the input grows.
+    /// Polls for the next filtered chunk. Chunks stay small however much the input expands.
     pub(super) fn poll_next(
         &mut self,
         cx: &mut Context<'_>,

@@ -17,10 +17,10 @@ use crate::extent::may_be_range;
 use crate::route::{HostHeader, OriginAddress, Route, RouteSettings, ServerTrust};
 
 const MAX_REDIRECTS: usize = 10;
-/// The body of a redirect is read so that its connection can be used again, unless it is longer or slower than this.
+/// Maximum number of bytes read from a redirect's body in order to reuse the connection.
 const MAX_DRAINED_BYTES: usize = 16 * 1024;
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
-/// The only fields that follow a redirect to another server.
+/// The only request headers that are forwarded when a redirect leads to another server.
 const SENT_ELSEWHERE: [&str; 11] = [
     "accept",
     "accept-encoding",
@@ -35,7 +35,7 @@ const SENT_ELSEWHERE: [&str; 11] = [
     "via",
 ];
 
-/// The extension of a response with the URL that was asked for. Only routes that follow redirects have it.
+/// A response extension that holds the requested URL. It is set only on routes that follow redirects.
 #[derive(Debug, Clone)]
 pub(crate) struct AskedUrl(pub(crate) Uri);
 
@@ -45,13 +45,13 @@ pub(crate) struct FollowedResponse {
     pub(crate) response: Response<OriginBody>,
     /// The response's URL. After a redirect it lacks the query, which may be a signature.
     pub(crate) url: Uri,
-    /// The fields of the first server's redirects, in their order.
+    /// The headers of each redirect from the first server, in order.
     pub(crate) redirects: Vec<HeaderMap>,
-    /// The fields of the redirects of other servers.
+    /// The headers of each redirect received after leaving the first server.
     later_redirects: Vec<HeaderMap>,
     /// Whether a redirect has led to another server.
     pub(crate) has_left: bool,
-    /// The last request, for further ranges. Set if redirects have led a `GET` to a body.
+    /// The final request of the redirect chain, which later range requests can reuse. Set if a redirected `GET` returned a body.
     pub(super) target: Option<Arc<RedirectTarget>>,
 }
 
@@ -67,17 +67,18 @@ pub(super) struct RedirectTarget {
 /// The fields and credentials that the requests in a chain of redirects may carry.
 #[derive(Clone, Copy)]
 pub(crate) enum RedirectRights<'a> {
-    /// Only the fields of the first request.
+    /// Send only the headers of the original request.
     Given,
-    /// At the origin, also the route's own fields.
+    /// Also send the route's configured headers, but only to the origin.
     Route,
-    /// Also a token for each server that asks for one.
+    /// Also obtain and send a token for each server that demands authentication.
     Login(&'a dyn ChallengeHandler),
 }
 
-/// Answers the challenges of servers. `elsewhere` is the URL of a server that gets no credentials.
+/// Handles HTTP authentication challenges. In each method, `elsewhere` is set to the server's URL if that server must not receive the
+/// origin's credentials.
 pub(crate) trait ChallengeHandler: Sync {
-    /// The `Authorization` with which a request begins.
+    /// Returns the `Authorization` value to send on the first attempt, before any challenge.
     fn known(&self, elsewhere: Option<&Uri>) -> Option<HeaderValue>;
 
     /// Tries to log in after a 401 with the fields `challenge`. `sent` is the `Authorization` of the refused request.
@@ -90,17 +91,17 @@ pub(crate) trait ChallengeHandler: Sync {
     ) -> BoxFuture<'a, Result<LoginOutcome, OriginError>>;
 }
 
-/// The end of an attempt to log in.
+/// The result of an authentication attempt.
 pub(crate) enum LoginOutcome {
     /// The request is sent again with this `Authorization`.
     Repeat(HeaderValue),
-    /// The 401 stands.
+    /// Authentication is not possible, so the original 401 is returned.
     Denied,
-    /// The token service has refused or failed with this head.
+    /// The token service rejected the request or failed. Holds its response status and headers.
     NoToken(Response<()>),
 }
 
-/// The extension of a response that stands for the refusal of a token service.
+/// A response extension that marks an error as coming from the token service.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NoToken;
 
@@ -111,7 +112,7 @@ impl std::fmt::Debug for RedirectTarget {
 }
 
 impl RedirectTarget {
-    /// A further response of the target, as if the same redirects had led to it.
+    /// Wraps a `response` fetched directly from this target, as if it had been reached through the original redirects.
     pub(super) fn followed(&self, response: Response<OriginBody>) -> FollowedResponse {
         let url = without_query(&self.url);
         let redirects = self.redirects.clone();
@@ -122,18 +123,18 @@ impl RedirectTarget {
 }
 
 impl FollowedResponse {
-    /// The fields of all messages of the first server.
+    /// Returns the headers of each response from the first server, including redirects.
     pub(crate) fn own_fields(&self) -> impl Iterator<Item = &HeaderMap> {
         self.redirects.iter().chain((!self.has_left).then(|| self.response.headers()))
     }
 
-    /// The fields of all messages of other servers.
+    /// Returns the headers of each response received after leaving the first server.
     pub(crate) fn other_fields(&self) -> impl Iterator<Item = &HeaderMap> {
         self.later_redirects.iter().chain(self.has_left.then(|| self.response.headers()))
     }
 }
 
-/// Copies the values, which are slices of a connection's read buffer and would keep all of it.
+/// Copies the header values into new allocations, so that they do not keep the connection's whole read buffer alive.
 fn detached(mut fields: HeaderMap) -> HeaderMap {
     for value in fields.values_mut() {
         if let Ok(mut copy) = HeaderValue::from_bytes(value.as_bytes()) {
@@ -145,8 +146,8 @@ fn detached(mut fields: HeaderMap) -> HeaderMap {
 }
 
 impl OriginClient {
-    /// Sends a `GET` or `HEAD` to a URL, if the route may ask its server. `is_for_origin`: an origin gets the route's own fields and
-    /// credentials with it.
+    /// Sends a `GET` or `HEAD` to `url`, or fails if the route may not contact that server. If `is_for_origin` is true and the server is an
+    /// origin, adds the route's headers and credentials.
     pub(crate) async fn send_to(
         &self,
         route: &Route,
@@ -298,7 +299,8 @@ impl OriginClient {
         Err(OriginError::Refused(format!("it redirects more than {MAX_REDIRECTS} times").into()))
     }
 
-    /// Sends a request with `fields` by `send`, and once more if that answers a challenge. They keep the `Authorization` that was sent last.
+    /// Sends a request through `send`, and retries once if `login` can answer a 401 challenge. Afterwards, `fields` holds the last
+    /// `Authorization` sent.
     pub(crate) async fn send_with_login<F>(
         &self,
         route: &Route,
@@ -357,14 +359,15 @@ impl OriginClient {
     }
 }
 
-/// Whether the route shows its origin a certificate, with which no other server may have a request sent.
+/// Whether the route presents a TLS client certificate to its origin. Other servers must not be able to trigger requests that use this
+/// certificate.
 pub(super) fn has_identity(route: &Route) -> bool {
     route.settings.tls.as_ref().is_some_and(|tls| tls.identity.is_some())
 }
 
 const FIRST_BYTE: HeaderValue = HeaderValue::from_static("bytes=0-0");
 
-/// Whether the response to [`ask_for_first_byte`] may be about the range.
+/// Whether the server may have rejected or mishandled the `Range` header set by [`ask_for_first_byte`].
 pub(crate) fn refuses_first_byte(response: &Response<OriginBody>) -> bool {
     match response.status().as_u16() {
         200 => may_be_range(&FIRST_BYTE, response.status(), response.headers()),
@@ -373,13 +376,13 @@ pub(crate) fn refuses_first_byte(response: &Response<OriginBody>) -> bool {
     }
 }
 
-/// Makes the fields of a `GET` that stands in for a `HEAD`.
+/// Sets `Range` to the first byte only, so that a `GET` can substitute for a `HEAD`.
 pub(crate) fn ask_for_first_byte(headers: &mut HeaderMap) {
     headers.remove(IF_RANGE);
     headers.insert(RANGE, FIRST_BYTE);
 }
 
-/// Turns the response to [`ask_for_first_byte`] into that to a `HEAD`.
+/// Converts the response to a one-byte `GET` (see [`ask_for_first_byte`]) into a `HEAD` response.
 pub(crate) async fn as_head(response: Response<OriginBody>) -> Response<OriginBody> {
     let (mut head, body) = response.into_parts();
     // An empty file has no first byte.
@@ -396,14 +399,14 @@ pub(crate) async fn as_head(response: Response<OriginBody>) -> Response<OriginBo
     Response::from_parts(head, OriginBody::empty())
 }
 
-/// Reads a body that is of no use, if that keeps its connection at little cost.
+/// Reads and discards a body so that the connection can be reused. Gives up if the body is large or slow.
 pub(crate) async fn drain(body: OriginBody) {
     drop(
         tokio::time::timeout(DRAIN_TIMEOUT, Limited::new(body, MAX_DRAINED_BYTES).collect()).await,
     );
 }
 
-/// The `Host` that origins are sent, unless it is that of their URL.
+/// Returns the `Host` header sent to origins, or `None` if the origin's own host is used.
 fn sent_host<'a>(settings: &'a RouteSettings, headers: &'a HeaderMap) -> Option<&'a HeaderValue> {
     match &settings.host_header {
         HostHeader::Origin => None,
@@ -412,7 +415,8 @@ fn sent_host<'a>(settings: &'a RouteSettings, headers: &'a HeaderMap) -> Option<
     }
 }
 
-/// The authority of the origin that a URL names. The pool knows an origin by this spelling alone.
+/// Finds the origin that `url` points to, and returns its authority as spelled in the settings. The connection pool is keyed by that
+/// spelling.
 fn as_in_settings<'a>(settings: &'a RouteSettings, url: &Uri) -> Option<&'a Authority> {
     let scheme = url.scheme()?;
     let named = url.authority()?;
@@ -422,7 +426,8 @@ fn as_in_settings<'a>(settings: &'a RouteSettings, url: &Uri) -> Option<&'a Auth
     }
 }
 
-/// The URL at the origin that was asked for `url`, if its redirect names the `Host` that it was sent.
+/// If the redirect target `next` uses the overridden `Host` that was sent to the origin, rewrites `next` to the origin's real address,
+/// taken from `url`.
 fn at_origin(settings: &RouteSettings, headers: &HeaderMap, url: &Uri, next: &Uri) -> Option<Uri> {
     let host = sent_host(settings, headers)?.to_str().ok()?;
     let scheme = next.scheme_str()?;

@@ -5,7 +5,7 @@ use straightway_caching::structured::members;
 
 use super::error::OriginError;
 
-/// Codings whose bytes are not those of the content. None was asked for, and hyper does not undo them.
+/// Transfer codings that compress the body. They are rejected, because the node never requests them and hyper does not decode them.
 const CODED: [&str; 5] = ["gzip", "x-gzip", "deflate", "compress", "x-compress"];
 
 /// Whether a response uses chunked transfer coding.
@@ -17,8 +17,8 @@ pub(super) enum ChunkedCoding {
     Unused,
 }
 
-/// Reads the transfer codings of a response with a body. One that changes the bytes is an error, an unknown one is removed. So is a
-/// length beside them, which does not count.
+/// Parses a response's `Transfer-Encoding`. Fails on a compressing coding, and removes unknown codings. Also removes any `Content-Length`,
+/// which a transfer coding overrides.
 pub(super) fn chunks(headers: &mut HeaderMap) -> Result<ChunkedCoding, OriginError> {
     let mut chunked = 0;
     let mut others = 0;

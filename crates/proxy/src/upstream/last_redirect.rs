@@ -11,7 +11,7 @@ use super::lifetime::RedirectChain;
 use super::{OriginBody, OriginClient, OriginError, RequestBody, SignedIn, fields};
 use crate::route::{FieldChanges, Route};
 
-/// The end of the redirects of one request. The URL may be a signature, so it is only kept in memory.
+/// Remembers where a request's redirects ended, for later range requests. The URL may be signed, so it is held only in memory.
 #[derive(Default)]
 pub(crate) struct LastRedirect(Mutex<RedirectState>);
 
@@ -19,7 +19,7 @@ pub(crate) struct LastRedirect(Mutex<RedirectState>);
 enum RedirectState {
     #[default]
     Unknown,
-    /// The origin has answered itself, or has failed.
+    /// The origin responded without a redirect, or failed.
     Origin,
     Target(Arc<RedirectTarget>),
 }
@@ -31,8 +31,8 @@ impl std::fmt::Debug for LastRedirect {
 }
 
 impl LastRedirect {
-    /// The response to a request with these fields: from the last target if they ask for a range, and otherwise by `ask`, which begins at
-    /// the origin. If the target refuses, one request asks the origin for a new one while the others wait.
+    /// Sends a range request directly to the remembered redirect target, and any other request through `ask`, which starts at the origin.
+    /// If the target rejects the request, one caller gets a new target from the origin while the others wait.
     pub(crate) async fn send(
         &self,
         client: &OriginClient,
@@ -74,8 +74,8 @@ impl LastRedirect {
 }
 
 impl OriginClient {
-    /// As [`Self::send`] for a `GET` or `HEAD` without a body, and follows redirects. The result has the fields with which it may be
-    /// stored under the first URL. `had_credentials`: the origin gets credentials of the client.
+    /// Like [`Self::send`], but follows redirects. The request must be a `GET` or `HEAD` without a body. The response headers are adjusted
+    /// for caching under the original URL. `had_credentials` is true if the client's credentials are sent to the origin.
     pub(crate) async fn send_and_follow(
         &self,
         route: &Route,

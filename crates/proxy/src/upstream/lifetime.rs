@@ -13,21 +13,23 @@ use straightway_caching::{
 /// The lifetime of an immutable response: ten years.
 pub(crate) const FOREVER: Duration = Duration::from_hours(10 * 365 * 24);
 
-/// The lifetime of a redirect that states none. With that of its result, `/latest` would stay the same for a year.
+/// The default cache lifetime of a redirect that specifies none. Using the target's lifetime instead could freeze a URL like `/latest` for
+/// a year.
 const UNSTATED: Duration = Duration::from_mins(1);
 
 /// The redirects of an origin that have led to a response.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RedirectChain<'a> {
     pub(super) fields: &'a [HeaderMap],
-    /// Whether the response is that of another server.
+    /// True if the final response came from a server other than the origin.
     pub(super) has_left: bool,
     /// Whether the origin got credentials of the client.
     pub(super) had_credentials: bool,
 }
 
 impl RedirectChain<'_> {
-    /// Makes the fields of the last response fit for the first URL: it is shared no wider and no longer than the redirects allow.
+    /// Adjusts the final response's headers for caching under the original URL, so that it is cached no longer and shared no more widely
+    /// than the redirects allow.
     pub(super) fn limit(
         self,
         policy: &Policy,
@@ -99,7 +101,8 @@ impl RedirectChain<'_> {
     }
 }
 
-/// How long a URL may be taken to lead to the same content. `no-cache` and `no-store` are about the signed URL, which is not stored.
+/// Returns how long a redirect may be assumed to lead to the same content. With `no-cache` or `no-store`, the route's default lifetime
+/// still applies, because those directives concern the signed target URL, which is not stored.
 fn lifetime_of_redirect(
     policy: &Policy,
     fields: &HeaderMap,
@@ -120,7 +123,8 @@ fn states_lifetime(fields: &HeaderMap, directives: &ResponseDirectives) -> bool 
         || !directives.targeted && fields.contains_key(EXPIRES)
 }
 
-/// Gives a success a lifetime without end, unless it is for one client. `request` must be a `GET`, also for the response to a `HEAD`.
+/// Makes a successful response cacheable indefinitely, unless it is private to one client. `request` must be a `GET`, even if the response
+/// is to a `HEAD`.
 pub(crate) fn make_immutable(
     policy: &Policy,
     request: &RequestHead<'_>,
@@ -148,7 +152,7 @@ pub(crate) fn make_immutable(
     });
 }
 
-/// Whether the response would answer other clients without the origin being asked for each of them.
+/// Whether the response could be served from the cache to other clients without revalidation.
 fn is_for_all(
     policy: &Policy,
     request: &RequestHead<'_>,
@@ -162,7 +166,7 @@ fn is_for_all(
         && matches!(stored, Ok(Storable::Whole(stored)) if !stored.is_never_fresh())
 }
 
-/// Keeps a response from all other clients, unless it is a success. It may be about a signature that is not in the key.
+/// Marks an unsuccessful response as private, because it may be caused by a URL signature that is not part of the cache key.
 pub(crate) fn keep_refusal_private(policy: &Policy, status: StatusCode, fields: &mut HeaderMap) {
     if !is_success(status) {
         make_private(policy, fields);
@@ -190,7 +194,7 @@ fn time_left(freshness: &Freshness, now: Timestamp) -> Duration {
     freshness.lifetime().saturating_sub(freshness.age(now))
 }
 
-/// Changes the directives in `Cache-Control`, and in each field that replaces it for the node.
+/// Applies `change` to the directives in `Cache-Control`, and in each targeted header that overrides it, such as `CDN-Cache-Control`.
 fn edit(policy: &Policy, fields: &mut HeaderMap, change: impl Fn(&mut ResponseDirectives)) {
     let targeted = policy.targeted.iter().filter_map(|name| {
         let directives = ResponseDirectives::of(fields, std::slice::from_ref(name));

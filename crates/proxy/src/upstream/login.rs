@@ -24,7 +24,7 @@ struct Challenged {
 }
 
 impl LoginHandshake {
-    /// Keeps a connection to this server, and closes an earlier one.
+    /// Saves the connection to `server` for the next step of the authentication handshake, closing any previously saved connection.
     pub(super) fn keep(&self, server: String, sender: RequestSender) {
         *self.0.lock() = Some(Challenged { server, sender });
     }
@@ -36,7 +36,7 @@ impl LoginHandshake {
     }
 }
 
-/// Whether an origin may sign in the connection that carries a request with these fields.
+/// Whether `headers` use an authentication scheme that applies to the whole connection: NTLM, Negotiate or Kerberos.
 pub(crate) fn signs_in(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(AUTHORIZATION).into_iter();
     let mut values = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));

@@ -16,7 +16,8 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// How long a pin is used without asking the member again. It limits the use of a key that was replaced because it leaked.
+/// How long a member's pinned certificate is trusted before it is requested again. This limits how long a leaked key works after being
+/// replaced.
 pub(super) const PIN_LIFETIME: Duration = Duration::from_mins(1);
 
 /// Another member, as the cluster has authenticated it.
@@ -32,7 +33,7 @@ pub(crate) trait MemberIdentity: Debug + Send + Sync {
 #[derive(Debug)]
 pub(super) struct MemberPin {
     member: Arc<dyn MemberIdentity>,
-    /// The member's last answer. Locked during a question, so that a burst of connections shares the answer.
+    /// The last certificate received from the member. The lock is held during a refresh, so that concurrent connections share one request.
     last: Mutex<LastAnswer>,
 }
 
@@ -47,7 +48,7 @@ impl MemberPin {
         Self { member, last: Mutex::default() }
     }
 
-    /// The member's certificate. The member is asked unless that has happened within `max_age` before this call.
+    /// Returns the member's certificate, requesting it again if the last request is older than `max_age`.
     pub(super) async fn certificate(&self, max_age: Duration) -> Option<Bytes> {
         let called = Instant::now();
         let mut last = self.last.lock().await;

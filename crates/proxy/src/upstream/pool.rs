@@ -20,21 +20,21 @@ use super::member_pin::{MemberIdentity, MemberPin};
 use crate::route::{OriginAddress, RouteSettings, ServerTrust};
 use crate::upstream::counters::{OriginCounter, OriginCounters};
 
-/// Connections to one server that are in use at the same time. Further requests wait. A test has fewer, because a process may open
-/// few files on some systems.
+/// Maximum number of connections in use per server. Further requests wait. Tests use a lower value, because some systems have a low limit
+/// on open files.
 pub(super) const MAX_CONNECTIONS: usize = if cfg!(test) { 24 } else { 4096 };
-/// Requests that one server gets at the same time, so that a burst of misses does not flood it. Further requests wait. A request
-/// counts until the head of its response arrives, so streams do not count.
+/// Maximum number of requests per server that are waiting for response headers, so that a burst of misses does not flood the server.
+/// Further requests wait. Streaming bodies do not count.
 pub(super) const MAX_STARTING: usize = if cfg!(test) { 8 } else { 256 };
-/// How long a request that was sent counts towards [`MAX_STARTING`] at most. It may be a long poll or a long upload.
+/// Maximum time for which a request counts towards [`MAX_STARTING`], so that long polls and uploads do not block other requests.
 const START: Duration = Duration::from_secs(1);
-/// Connections to one server that are kept for later requests.
+/// Maximum number of idle connections per server.
 const MAX_IDLE: usize = 32;
 /// How long a connection is kept without a request.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
-/// Greatest age at which a connection gets another request. A busy one would otherwise never follow a change in DNS.
+/// Maximum age at which a connection is reused. Without it, a busy connection would never pick up a DNS change.
 const MAX_AGE: Duration = Duration::from_mins(5);
-/// Servers in [`ServerPool::others`], unless more are in use.
+/// Maximum number of servers in [`ServerPool::others`]. It can be exceeded while all of them are in use.
 const MAX_OTHERS: usize = 128;
 /// How long a connection counts as surely open after its last response. No common server closes one earlier.
 const SURELY_OPEN: Duration = Duration::from_secs(1);
@@ -52,7 +52,8 @@ pub(super) struct ServerPool {
     /// The node's entry in `Via`.
     pub(super) via: HeaderValue,
     pub(super) counters: OriginCounters,
-    /// Origins that are reached directly and with the TLS settings of the node. Without TLS and with it, by the text of the authority, because `Authority` is hashed byte by byte.
+    /// The origins that use no proxy and the default TLS settings, as `[HTTP, HTTPS]` maps. The keys are authority strings, because
+    /// `Authority` is slow to hash.
     servers: Mutex<[HashMap<String, Arc<PooledServer>>; 2]>,
     /// All other servers by [`PooledServer::key`], each with the time of its last request.
     others: Mutex<HashMap<String, (Arc<PooledServer>, Instant)>>,
@@ -64,7 +65,7 @@ pub(super) struct ServerPool {
 #[derive(Debug)]
 pub(super) struct PooledServer {
     pub(super) address: ServerAddress,
-    /// The address and all else that decides who may use a connection: why it may be asked, the TLS settings and the proxy.
+    /// The pool key: the server's address, trust level, TLS settings and proxy. Only requests with the same key share connections.
     key: String,
     pub(super) counter: Arc<OriginCounter>,
     slots: Arc<Semaphore>,
@@ -81,7 +82,7 @@ pub(super) struct PooledServer {
 struct Idle {
     /// The idle connections, the most recently used last.
     connections: Vec<IdleConnection>,
-    /// Whether a task closes the connections that get old.
+    /// Whether the background task that closes expired idle connections is running.
     is_watched: bool,
 }
 
@@ -91,7 +92,7 @@ struct IdleConnection {
     since: Instant,
 }
 
-/// A connection that answers one request. It is kept for the next one if it is given back.
+/// A connection checked out of the pool for one request. It is reused only if it is explicitly given back.
 #[derive(Debug)]
 pub(super) struct ConnectionLease {
     pub(super) sender: RequestSender,
@@ -111,9 +112,9 @@ pub(super) struct ConnectionLease {
 pub(super) enum NextUser {
     /// Any request.
     Any,
-    /// The client that is in the middle of a login on it.
+    /// Only the client that is partway through an NTLM or Negotiate handshake on the connection.
     Client(LoginHandshake),
-    /// No request, because the origin may have signed it in.
+    /// The connection must not be reused, because it may be authenticated as one user.
     None,
 }
 
@@ -130,12 +131,12 @@ pub(super) struct StartPermit<'a> {
     _permit: SemaphorePermit<'a>,
 }
 
-/// Which kept connections a request may use.
+/// Which idle connections a request may reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConnectionReuse {
     /// Any kept connection, because the request can be sent again if the connection turns out to be closed.
     Any,
-    /// Only a connection that is surely open.
+    /// Only a connection that was used so recently that the server is unlikely to have closed it.
     SurelyOpen,
     /// No kept connection, so a new one is opened.
     Never,
@@ -151,7 +152,7 @@ impl ServerPool {
         Self { counters: self.counters.another(), ..self.for_members() }
     }
 
-    /// As [`Self::another`], for servers whose failures are not those of origins.
+    /// Like [`Self::another`], but for connections to cluster members, whose failures are not counted as origin failures.
     pub(super) fn for_members(&self) -> Self {
         let pool = Self::with(self.tls.lock().clone(), self.via.clone());
         Self { counters: OriginCounters::of_members(), ..pool }
@@ -185,7 +186,7 @@ impl ServerPool {
         self.others.lock().clear();
     }
 
-    /// The server as this route reaches it.
+    /// Returns the pool entry for a server with the route's TLS and proxy settings, creating the entry if needed.
     pub(super) fn server(
         &self,
         scheme: &Scheme,
@@ -207,7 +208,7 @@ impl ServerPool {
         server
     }
 
-    /// An origin of the route, or the data listener of `member`.
+    /// Returns the pool entry for one of the route's origins, or for the data listener of `member` if given.
     pub(super) fn origin(
         &self,
         scheme: &Scheme,
@@ -282,8 +283,8 @@ impl PooledServer {
         })
     }
 
-    /// Whether the server could not be reached a moment ago. Once the pause is over, one request finds out whether the server is
-    /// back, and the others skip it for as long.
+    /// Whether to skip this server because it was recently unreachable. When the backoff expires, one request is let through as a probe,
+    /// and the backoff restarts for all other requests.
     pub(super) fn is_skipped(&self) -> bool {
         let mut skipped_until = self.skipped_until.lock();
         let now = Instant::now();
@@ -302,7 +303,7 @@ impl PooledServer {
         *self.skipped_until.lock() = None;
     }
 
-    /// Waits until there is room below [`MAX_CONNECTIONS`] and [`MAX_STARTING`], for as long as `limit`.
+    /// Acquires permits under [`MAX_CONNECTIONS`] and [`MAX_STARTING`], waiting at most `limit`.
     pub(super) async fn slot(
         self: &Arc<Self>,
         limit: Duration,
@@ -351,7 +352,7 @@ impl PooledServer {
         }
     }
 
-    /// Closes the connections that got old. Returns since when the oldest of the others has been idle.
+    /// Closes expired idle connections. Returns the time at which the oldest remaining connection became idle.
     fn close_old(&self) -> Option<Instant> {
         let mut idle = self.idle.lock();
         idle.connections
@@ -363,7 +364,7 @@ impl PooledServer {
 }
 
 impl StartPermit<'_> {
-    /// Waits for the head of a response. The turn ends with it, or after [`START`].
+    /// Awaits the response headers. Releases this permit when they arrive or after [`START`], whichever comes first.
     pub(super) async fn until<F: Future>(self, mut head: Pin<&mut F>) -> F::Output {
         if let Ok(head) = tokio::time::timeout(START, head.as_mut()).await {
             return head;
@@ -374,7 +375,8 @@ impl StartPermit<'_> {
 }
 
 impl ConnectionPermit {
-    /// The connection of a login that is under way, a kept one, or a new one.
+    /// Gets a connection. Prefers the connection of an ongoing authentication `handshake`, then an idle connection, and otherwise opens a
+    /// new one.
     pub(super) async fn connect(
         self,
         reuse: ConnectionReuse,
@@ -440,7 +442,7 @@ impl ConnectionLease {
         &self.slot.server.address
     }
 
-    /// As [`Self::give_back`], for a socket that was taken from hyper.
+    /// Like [`Self::give_back`], for a socket that was taken from hyper.
     pub(super) fn give_back_taken(self, socket: TakenSocket) {
         if !self.is_last
             && socket.is_flushed

@@ -20,10 +20,11 @@ use super::error::OriginError;
 use super::pool::ConnectionLease;
 use crate::upstream::counters::OriginCounter;
 
-/// Shortest body that is read from the socket. Copying a shorter one costs less than giving the socket back to hyper.
+/// Minimum body size for reading directly from the socket, bypassing hyper. For smaller bodies, copying is cheaper than handing the socket
+/// back to hyper.
 const MIN_DIRECT_BYTES: u64 = 64 * 1024;
-/// Maximum number of bytes in a chunk that is read from the socket. A relay costs a sixth less than in chunks of 256
-/// KiB, of which hyper holds three.
+/// Maximum size in bytes of a chunk read directly from the socket. It equals the three 256 KiB chunks that hyper would buffer, but makes
+/// relaying a body a sixth cheaper.
 const CHUNK_BYTES: usize = 768 * 1024;
 
 /// The body of a response as a stream of bytes. Like [`OriginBody`], it ends with an error unless it is complete.
@@ -48,7 +49,7 @@ struct Direct {
     socket: TakenSocket,
     /// Bytes of the body that the socket has not delivered yet.
     left: u64,
-    /// The memory of the next chunks, which is used again once the earlier ones are dropped.
+    /// The buffer from which chunks are split off. Its memory is reused once earlier chunks have been dropped.
     chunks: BytesMut,
     lease: ConnectionLease,
     stall: StallTimer,
@@ -79,12 +80,12 @@ impl BodyReader {
         reader
     }
 
-    /// Leaves the socket to hyper, for a caller that takes [chunks](Self::poll_chunk).
+    /// Creates a reader that reads through hyper rather than directly from the socket, for callers that use [`Self::poll_chunk`].
     pub(crate) fn framed(body: OriginBody) -> Self {
         Self { unread: VecDeque::new(), rest: Rest::Frames(body) }
     }
 
-    /// Whether the body is known to have no more bytes. If not, it may still end without any.
+    /// Whether the body is known to be fully read. `false` does not guarantee that more bytes follow.
     pub(crate) fn is_at_end(&self) -> bool {
         self.unread.is_empty()
             && match &self.rest {

@@ -23,9 +23,9 @@ use crate::signing::RequestSignature;
 #[derive(Debug)]
 pub(super) struct OutgoingRequest {
     pub(super) head: request::Parts,
-    /// The request's body. `None` once a server may have seen the request, unless it may see it twice.
+    /// The request body. Becomes `None` once a request that is not safe to retry may have reached a server.
     body: Option<UploadBody>,
-    /// Whether a server may see the request twice: it changes nothing there, and it has no body.
+    /// Whether the request is safe to retry, because it has a safe method and no body.
     pub(super) is_repeatable: bool,
     /// The signature for a bucket. It is added to each copy that is sent, and never to `head`, which may go to another
     /// server.
@@ -66,7 +66,7 @@ impl OutgoingRequest {
         self.head.headers.insert(HOST, host);
     }
 
-    /// Sends the request, and again if a kept connection turns out to be closed.
+    /// Sends the request to `server`, and retries if a reused connection turns out to be closed.
     pub(super) async fn ask(
         &mut self,
         server: &Arc<PooledServer>,
@@ -180,7 +180,7 @@ impl ServerFailure {
     }
 }
 
-/// Signs a request's head. The head is boxed, because the state of every other request would have room for it too.
+/// Signs the request head. The result is boxed, so that it does not enlarge the futures of unsigned requests.
 async fn signed(
     signature: &RequestSignature,
     mut head: request::Parts,
@@ -190,7 +190,7 @@ async fn signed(
     Ok(Box::new(head))
 }
 
-/// Checks the head of a response and puts its body together with the connection that it comes from.
+/// Validates the response headers, and ties the body to its pooled connection.
 fn receive(
     asked: &request::Parts,
     response: Response<Incoming>,

@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, StatusCode};
 /// The meaning of a status for a cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StatusClass {
-    /// Content, a redirect or a confirmation: any status below 400.
+    /// Any status below 400: a success, a redirect or a 304.
     Found,
     Missing,
     /// This client may not read the resource. A bucket also says so if it lacks the file.
@@ -28,16 +28,16 @@ impl StatusClass {
     }
 }
 
-/// The extension of a response of one origin, while another one that may have the file has failed.
+/// A response extension that marks a response from a backup origin, after another origin that may have the file has failed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FromBackup;
 
-/// Whether a field says how many further requests the origin will take.
+/// Whether `name` is a rate limit header.
 pub(crate) fn is_rate_limit(name: &HeaderName) -> bool {
     name.as_str().contains("ratelimit")
 }
 
-/// The fields that tell a client what to do.
+/// Returns the `Retry-After`, `Warning` and rate limit headers from `fields`.
 pub(crate) fn advice_in(fields: &HeaderMap) -> HeaderMap {
     let is_advice = |name| is_rate_limit(name) || name == RETRY_AFTER || name == WARNING;
     let advice = fields.iter().filter(|(name, _)| is_advice(name));

@@ -56,7 +56,8 @@ pub fn tls_config(
     Ok(Arc::new(builder.with_no_client_auth()))
 }
 
-/// The TLS settings of a route: further trusted certificates, and for its origins a client certificate and a name.
+/// Builds a route's TLS settings. `authorities` are additional trusted CAs. The client certificate `identity` and the server `name` apply
+/// only to the route's origins.
 ///
 /// # Errors
 /// A message for the operator.

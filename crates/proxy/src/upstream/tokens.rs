@@ -24,16 +24,17 @@ pub(crate) const OWN_AGENT: HeaderValue =
     HeaderValue::from_static(concat!("straightway/", env!("CARGO_PKG_VERSION")));
 /// Maximum number of tokens that are kept.
 const MAX_TOKENS: usize = 1024;
-/// Longest answer of a token service, in bytes.
+/// Maximum size in bytes of a token service's response.
 const MAX_ANSWER_BYTES: usize = 32 * 1024;
-/// The lifetime of a token that states none, and the longest that one is used. A token may outlast the rights of its user.
+/// The lifetime assumed for a token without `expires_in`. All lifetimes are capped at `MAX_LIFETIME`, because a token may outlive its
+/// user's permissions.
 const DEFAULT_LIFETIME: Duration = Duration::from_mins(1);
 const MAX_LIFETIME: Duration = Duration::from_mins(5);
 
 /// Maximum number of challenges that are answered for one response.
 const MAX_LOGINS: usize = 4;
 
-/// The logins for one response, at all servers on the way to it.
+/// Handles registry token authentication for one request, at every server in its redirect chain.
 pub(crate) struct TokenLogin<'a> {
     tokens: &'a TokenCache,
     registry: Cow<'a, str>,
@@ -43,15 +44,15 @@ pub(crate) struct TokenLogin<'a> {
     granted: Mutex<Vec<GrantedToken>>,
 }
 
-/// The answer to a challenge.
+/// The `Authorization` value obtained for an authentication challenge, with its key in the token cache.
 struct GrantedToken {
     key: [u8; 32],
     service: Option<Uri>,
     value: HeaderValue,
 }
 
-/// The values of `Authorization` that registries have accepted or given out, with their lifetimes. Each has the SHA-256 of its
-/// purpose, so that a collision in the table gives no client the token of another.
+/// Caches the `Authorization` values that registries have issued or accepted, with their lifetimes. Each entry stores its full SHA-256 key,
+/// so that a table collision cannot give one client another client's token.
 #[derive(Debug, Default)]
 pub(crate) struct TokenCache(BoundedTable<([u8; 32], HeaderValue, Duration), MAX_TOKENS>);
 

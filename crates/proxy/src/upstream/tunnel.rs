@@ -9,7 +9,7 @@ use crate::route::OutgoingProxy;
 /// Largest head of the proxy's answer in bytes.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 
-/// Turns a connection to the proxy into one to `server`, which is a host with its port.
+/// Opens a `CONNECT` tunnel to `server` (`host:port`) over `stream`, a connection to the proxy.
 pub(super) async fn open(
     stream: &mut TcpStream,
     proxy: &OutgoingProxy,

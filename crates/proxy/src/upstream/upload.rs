@@ -33,7 +33,7 @@ struct Sending {
 /// The progress of an upload. The response timeout does not expire while the origin is still receiving the body.
 #[derive(Debug)]
 pub(super) struct UploadProgress {
-    /// When the last piece was taken. `None` while the client has not sent the next one.
+    /// When the last body chunk was handed to the origin connection. `None` while waiting for the client's next chunk.
     taken: Mutex<Option<Instant>>,
 }
 
@@ -52,7 +52,7 @@ impl UploadBody {
 }
 
 impl UploadProgress {
-    /// Returns once the origin has neither taken a piece of the body nor waited for the client for as long as `limit`.
+    /// Completes once the origin has accepted no body data for `limit`. Time spent waiting for the client does not count.
     pub(super) async fn stalled(&self, limit: Duration) {
         let sent = Instant::now();
         while let Some(left) = self.left(sent, Instant::now(), limit) {
@@ -64,7 +64,7 @@ impl UploadProgress {
         Self { taken: Mutex::new(Some(now)) }
     }
 
-    /// How long the origin may still take nothing of a request that was `sent` to it. `None`: the time is over.
+    /// Returns the time remaining until an upload that started at `sent` counts as stalled, or `None` if it has stalled already.
     fn left(&self, sent: Instant, now: Instant, limit: Duration) -> Option<Duration> {
         let since = self.taken.lock().map_or(now, |taken| taken.max(sent));
         let left = limit.saturating_sub(now.saturating_duration_since(since));

@@ -90,7 +90,8 @@ impl ServerCertVerifier for ListedVerifier {
     }
 }
 
-/// Checks the dates and the host name of a listed certificate. `false`: it needs a trusted issuer.
+/// Checks the validity period and host name of an explicitly trusted certificate. Returns `false` if the certificate still needs a trusted
+/// issuer.
 fn holds_alone(
     certificate: &CertificateDer<'_>,
     server: ServerKind,

@@ -1,7 +1,7 @@
 //! The value of a header as it is signed.
 use http::HeaderMap;
 
-/// All lines of a header, trimmed and joined by commas. `None`: there is none, or one is not ASCII.
+/// Returns all values of the header `name`, trimmed and joined by commas. Returns `None` if the header is missing or not ASCII.
 pub(super) fn joined(headers: &HeaderMap, name: &str) -> Option<String> {
     let lines = headers.get_all(name).iter().map(|line| line.to_str().ok().map(str::trim));
     let lines: Vec<&str> = lines.collect::<Option<_>>()?;

@@ -25,7 +25,7 @@ enum Version {
 }
 
 impl<'a> Signature<'a> {
-    /// Reads the signature of a request as it has arrived, and hashes nothing. `None`: the request is anonymous.
+    /// Parses the signature from an unmodified request, without verifying it. Returns `None` for an anonymous request.
     pub fn of(request: &'a Parts) -> Result<Option<Self>, S3Error> {
         let query = Query::of(&request.uri)?;
         let lines = request.headers.get_all(AUTHORIZATION).iter().count();

@@ -12,7 +12,8 @@ use crate::query::Query;
 
 /// The parameter with the signature.
 pub(super) const PARAMETER: &str = "Signature";
-/// The signed parameters among those that the node answers, besides `response-*`. As in S3, the prefix of a listing is not signed.
+/// The supported query parameters that a version 2 signature covers, in addition to `response-*`. As in S3, a listing's `prefix` is not
+/// signed.
 const SIGNED: [&str; 5] = ["location", "object-lock", "partNumber", "versionId", "versioning"];
 
 /// The parsed fields of a signature of version 2, not yet verified.

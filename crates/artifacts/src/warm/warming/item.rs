@@ -9,7 +9,7 @@ use crate::warm::requests::CacheOutcome;
 pub(super) struct WarmItem {
     pub(super) wanted: WantedResponse,
     pub(super) targets: Vec<usize>,
-    /// The longest body that its route stores.
+    /// The maximum body size in bytes that the item's route will cache.
     pub(super) max_object: u64,
     pub(super) is_kept: bool,
     /// Whether each request so far has found the response in the cache.
@@ -43,7 +43,7 @@ impl WarmItem {
         })
     }
 
-    /// Whether another request could have the response stored.
+    /// Whether fetching the response again might succeed in caching it.
     pub(super) fn may_be_stored(&self) -> bool {
         self.reason().is_none_or(|reason| {
             use Reason::{CannotStore, NoRoom, OtherMember, Superseded, Unusable, Unverified};

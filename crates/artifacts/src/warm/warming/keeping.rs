@@ -20,10 +20,10 @@ use crate::warm::target::WarmTarget;
 
 /// How long the end of a run waits for the release of its lease.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most keeps that a message names.
+/// Maximum number of keeps listed in an error message.
 const MAX_NAMED: usize = 5;
 
-/// Protects the files of one run.
+/// A lease that protects the files of one `warm --keep` run from eviction while they are being fetched.
 pub(super) struct KeepLease<'a> {
     keeper: &'a dyn Keeper,
     /// The number of the lease. `None`: it has not begun.
@@ -31,7 +31,8 @@ pub(super) struct KeepLease<'a> {
 }
 
 impl Warming<'_> {
-    /// Warms and keeps all targets or keeps none, or releases them. `stop` is first polled when there is a lease to give up.
+    /// Runs `warm --keep`: fetches and keeps all targets atomically, or releases them if `time` says so. The `stop` future is not polled
+    /// until there is a lease to clean up.
     #[inline(never)]
     pub fn run_keeping<'a>(
         &'a mut self,
@@ -86,7 +87,7 @@ impl Warming<'_> {
         }
     }
 
-    /// Extends the lease, with the lengths and digests that are known by now. If the node has restarted, that begins another one.
+    /// Renews the lease with the file sizes and digests known so far. Starts a new lease if the node has restarted.
     pub(super) async fn renew(&self, lease: &KeepLease<'_>) -> Result<(), WarmError> {
         lease.renew(self.lease_request()).await
     }
@@ -148,7 +149,8 @@ impl Warming<'_> {
         Ok(())
     }
 
-    /// The keeps of the named targets. Each is followed by the keeps of its dependencies, which it owns.
+    /// Returns the keeps to create: each target that the user named, followed by its dependencies, with that target recorded as their
+    /// owner.
     fn with_owners(&self, keeps: &[WantedKeep]) -> Vec<WantedKeep> {
         let mut all = Vec::new();
         for (at, state) in self.targets.iter().enumerate().filter(|(_, state)| state.is_named) {
@@ -220,7 +222,8 @@ impl KeepLease<'_> {
 }
 
 impl WarmItem {
-    /// The response's paths before and after redirects. Only the last one of a request has the body.
+    /// Returns the paths to keep for this item: each request's original path and, if it was redirected, the final path. Only the final path
+    /// has a size and digest.
     fn files(&self) -> Vec<WantedFile> {
         let wanted = &self.wanted;
         let mut files = Vec::new();
@@ -254,7 +257,7 @@ fn keep_name(target: &WarmTarget) -> String {
     }
 }
 
-/// The error of a release that finds no keep. For a name, it lists the kept versions of the same repository.
+/// Builds the error for releasing a target that is not kept. For an artifact name, the message lists the repository's kept versions.
 fn not_kept(target: &WarmTarget, keeps: &[KeepSummary]) -> WarmError {
     // Advice to name a version would end the holds of other locks.
     if lock_of(target).is_some() {

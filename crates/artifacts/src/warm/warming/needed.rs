@@ -16,12 +16,12 @@ use crate::warm::target::WarmTarget;
 #[derive(Default)]
 struct Reading {
     needs: Vec<ModelDependency>,
-    /// The items that the node has fetched for this reading.
+    /// Indices of the configuration files that the node had to fetch from upstream.
     fetched: Vec<usize>,
 }
 
 impl Warming<'_> {
-    /// Lists the repositories that the targets need, then those that these need, and so on.
+    /// Adds the repositories that the targets depend on, transitively, and lists their files.
     pub(super) async fn list_needed(
         &mut self,
         mirrors: &HashMap<&'static str, String>,
@@ -54,7 +54,7 @@ impl Warming<'_> {
         Ok(())
     }
 
-    /// Warns of each need that this run has not met.
+    /// Warns about each model dependency that this run did not warm.
     pub(super) async fn warn_of_needs(&mut self) -> Result<(), WarmError> {
         if !self.options.with_needed {
             self.read_needs(0..self.targets.len()).await?;
@@ -70,7 +70,7 @@ impl Warming<'_> {
         Ok(())
     }
 
-    /// The other targets that one needs, directly or through others.
+    /// Returns the indices of the targets that the target `first` depends on, directly or transitively.
     pub(super) fn needed_by(&self, first: usize) -> BTreeSet<usize> {
         let mut needed = BTreeSet::new();
         let mut pending = vec![first];
@@ -106,7 +106,8 @@ impl Warming<'_> {
         Ok(())
     }
 
-    /// Reads the configurations of one model. For a mere warning, it reads only stored files and fails no target.
+    /// Reads a model's configuration files to find its dependencies. Without `--with-needed`, reads only cached files and never fails the
+    /// target.
     async fn read_model(&self, target: usize) -> Result<Reading, WarmError> {
         let WarmTarget::Model(model) = &self.targets[target].target else {
             return Ok(Reading::default());
@@ -131,7 +132,7 @@ impl Warming<'_> {
         Ok(Reading { needs: needs.finish(), fetched })
     }
 
-    /// The bytes of a configuration, and whether the node had it. `None`: it is too long.
+    /// Fetches a configuration file, and returns its content and whether it was a cache hit. Returns `None` if the file is too large.
     async fn read_configuration(
         &self,
         item: &WarmItem,
@@ -153,8 +154,8 @@ impl Warming<'_> {
     }
 }
 
-/// The owner of the holds on the repositories that a model needs. Under their names, a short keep for one adapter would end a longer
-/// one of its base. Ledgers store this text, so it must not change.
+/// Returns the owner name for the holds on a model's dependencies: `needed by MODEL@REVISION`. A separate owner prevents a short keep of an
+/// adapter from replacing a longer keep of its base model. Ledgers store this string, so it must not change.
 pub(super) fn owner_of_needed(target: &WarmTarget) -> Option<String> {
     let WarmTarget::Model(model) = target else { return None };
     Some(format!("needed by {}@{}", model.repository.to_ascii_lowercase(), revision(model)))

@@ -34,7 +34,8 @@ struct FileCursor {
 }
 
 impl FileBody {
-    /// These bytes of a file. Reads the first piece at once, because the caller's thread may block and most files have only one.
+    /// Creates a body for the range `bytes` of `file`. Reads the first chunk immediately, because the calling thread is allowed to block
+    /// and most files fit into one chunk.
     pub(super) fn new(mut file: File, version: FileVersion, bytes: Range<u64>) -> io::Result<Self> {
         file.seek(SeekFrom::Start(bytes.start))?;
         let source = FileCursor { file, version };
@@ -49,8 +50,8 @@ impl FileBody {
 }
 
 impl FileCursor {
-    /// Reads the next piece. The last one is an error if the file has changed since it was opened, because the pieces then belong to
-    /// different versions.
+    /// Reads the next chunk. The final read fails if the file has changed since it was opened, because the chunks could mix different
+    /// versions.
     fn read(&self, left: u64) -> io::Result<Bytes> {
         let len = left.min(PIECE_BYTES);
         let mut piece = Vec::with_capacity(usize::try_from(len).unwrap_or_default());

@@ -23,8 +23,8 @@ use open::{OpenedFile, open};
 
 /// Answers a request from the files of a folder. It fails only if the folder cannot be read.
 ///
-/// Files `may_change` at any time unless the operator has set a lifetime. Each use of a stored response is then validated, which costs
-/// little here.
+/// `may_change` is true unless the operator has set a cache lifetime. A cached response is then revalidated on every use, which is cheap
+/// for local files.
 pub(super) async fn answer(
     folder: &Path,
     head: &request::Parts,

@@ -44,7 +44,7 @@ pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<OpenedFile>> 
     }
 }
 
-/// The path below the folder that a request names. `None`: no file can have it, or it could lead elsewhere.
+/// Converts a request path into a relative file path. Returns `None` if the path is invalid or could escape the folder.
 fn relative(path: &str) -> Option<PathBuf> {
     // The whole path at once, because npm asks for `/@scope%2fname`.
     let path = percent_decode_str(path).decode_utf8().ok()?;
@@ -80,12 +80,14 @@ fn means_missing(error: &io::Error) -> bool {
         )
 }
 
-/// Opens a file by its path without symbolic links. If one has been put into the path meanwhile, there is no file.
+/// Opens `inside`, a symlink-free path relative to `folder`. If a symlink has since been inserted into the path, the file counts as
+/// missing.
 fn open_below(folder: &Path, inside: &Path) -> io::Result<File> {
     crate::sys::open_beneath(folder, inside)?.map_or_else(|| open_checked(folder, inside), Ok)
 }
 
-/// As [`open_below`], where the system cannot check the path while it opens the file: the path is looked up again afterwards.
+/// The fallback for [`open_below`] on systems that cannot check a path atomically. Opens the file, and then resolves the path again to
+/// detect symlinks.
 fn open_checked(folder: &Path, inside: &Path) -> io::Result<File> {
     let path = folder.join(inside);
     if !path.symlink_metadata()?.is_file() {

@@ -2,7 +2,7 @@
 use std::fs::Metadata;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// A file may change again without a new time until this long after its last change.
+/// The assumed resolution of file modification times. Two writes within this interval may get the same timestamp.
 const RESOLUTION: Duration = Duration::from_secs(2);
 
 /// The length and modification time that identify a version of a file.
@@ -19,7 +19,7 @@ impl FileVersion {
         Ok(Self { len: metadata.len(), modified })
     }
 
-    /// The file's `ETag`. It is weak while the file may still change without a new time.
+    /// Returns the file's `ETag`. It is weak if the file was modified so recently that another write could get the same timestamp.
     pub(super) fn etag(self, now: Duration) -> String {
         let mark = if now < self.modified + RESOLUTION { "W/" } else { "" };
         format!("{mark}\"{:x}-{:x}\"", self.len, self.modified.as_nanos())
