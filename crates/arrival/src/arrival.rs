@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-/// Bytes of a body that are kept in memory for its readers, until it is stored.
+/// Number of a body's most recent bytes that stay in memory for its readers until the body is stored.
 const RECENT_BYTES: u64 = 1 << 20;
 /// Number of bytes that a lagging reader reads from the store at a time.
 const COPY_BYTES: u64 = 64 * 1024;
@@ -30,7 +30,7 @@ pub trait Written: fmt::Debug + Send + Sync {
 /// The future of [`Written::copy`].
 pub type Copying = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 
-/// A body on its way from an upstream to a store.
+/// A body that is being downloaded into a store. Any number of readers can stream it during the download.
 #[derive(Debug, Default)]
 pub struct Arrival {
     progress: Mutex<Progress>,
@@ -48,9 +48,9 @@ struct Progress {
     end: Option<End>,
     /// Whether the store has the body.
     stored: bool,
-    /// Whether the store gave up on the body: it has fewer bytes than have arrived.
+    /// Whether the store stopped accepting the body before all of it was written.
     unstored: bool,
-    /// The bytes that the store has so far.
+    /// Read access to the part of the body that is already in the store.
     written: Option<Arc<dyn Written>>,
     readers: BTreeMap<u64, Waiting>,
     next_reader: u64,
@@ -63,7 +63,7 @@ struct Progress {
 enum End {
     Whole,
     Broken,
-    /// The readers get the remaining bytes elsewhere.
+    /// The transfer stopped early, so readers must get the remaining bytes from another source.
     Left,
 }
 
@@ -72,7 +72,7 @@ enum End {
 struct Waiting {
     at: u64,
     waker: Option<Waker>,
-    /// Whether the body goes on without waiting for this reader.
+    /// Whether the download no longer waits for this slow reader. Set by [`Reader::overtake`].
     is_overtaken: bool,
 }
 
@@ -90,13 +90,14 @@ impl Progress {
         (skipped < piece.len()).then(|| piece.slice(skipped..))
     }
 
-    /// The offset of the slowest reader. Overtaken readers count only if there are no others.
-    /// `None`: there are no readers.
+    /// The offset of the slowest reader, or `None` without readers. Readers left behind by [`Reader::overtake`] count only if there are no
+    /// others.
     fn slowest(&self) -> Option<u64> {
         self.readers.values().map(|reader| (reader.is_overtaken, reader.at)).min().map(|(_, at)| at)
     }
 
-    /// Whether a reader at offset `at` is so far behind that an unstored body must wait for it.
+    /// Whether a reader at offset `at` has at least `RECENT_BYTES` of unread bytes in memory. If the body is not being stored, the download
+    /// must then pause to bound its memory.
     fn waits_for(&self, at: u64) -> bool {
         self.arrived.saturating_sub(at.max(self.start())) >= RECENT_BYTES
     }
@@ -161,7 +162,7 @@ impl Arrival {
         self.progress.lock().outcome()
     }
 
-    /// Waits until it is known whether the store has the body.
+    /// Waits until storing the body has succeeded or failed. Returns `true` on success.
     pub async fn is_stored(&self) -> bool {
         loop {
             let settled = self.settled.notified();
@@ -218,8 +219,8 @@ impl Arrival {
         self.settled.notify_waiters();
     }
 
-    /// Waits until the readers have taken enough of a body that is not stored. Returns `false` if
-    /// there are no readers.
+    /// Applies backpressure to a body that is not being stored: waits until the slowest reader has caught up enough to buffer more bytes.
+    /// Returns `false` if there are no readers.
     pub(crate) async fn room(&self) -> bool {
         loop {
             let taken = self.taken.notified();
@@ -302,7 +303,7 @@ impl Publisher {
         &self.0
     }
 
-    /// Lets readers that fall behind read what the store has so far.
+    /// Sets the source from which lagging readers get bytes that are already in the store and no longer in memory.
     pub fn read_along(&self, written: Option<Arc<dyn Written>>) {
         self.0.progress.lock().written = written;
     }
@@ -331,7 +332,7 @@ pub enum Next {
     Elsewhere,
     /// The body, or the range of it, is complete.
     End,
-    /// The body broke off.
+    /// The transfer failed before the body was complete.
     Broken,
 }
 
@@ -369,7 +370,7 @@ impl Reader {
         self.at
     }
 
-    /// Whether this reader's next bytes have left memory, and the body will not be stored.
+    /// Whether this reader's next bytes are no longer in memory, and it is known that the body will not be stored.
     pub fn is_too_late(&self) -> bool {
         let progress = self.arrival.progress.lock();
         self.at < progress.start() && progress.outcome() == Some(false)
@@ -384,15 +385,15 @@ impl Reader {
         self.stays
     }
 
-    /// Whether the body is not stored and waits for a slower reader.
+    /// Whether the download is paused for a reader that is slower than this one. This happens only if the body is not being stored.
     pub fn is_held_back(&self) -> bool {
         let progress = self.arrival.progress.lock();
         progress.unstored
             && progress.slowest().is_some_and(|at| at < self.at && progress.waits_for(at))
     }
 
-    /// Lets the body go on without the readers that [hold it back](Self::is_held_back). They get [`Next::Elsewhere`] unless they catch
-    /// up before their bytes are gone.
+    /// Resumes the download without waiting for the slow readers that [hold it back](Self::is_held_back). A slow reader gets
+    /// [`Next::Elsewhere`] if its next bytes leave memory before it reads them.
     pub fn overtake(&self) {
         let mut progress = self.arrival.progress.lock();
         let mut readers = std::mem::take(&mut progress.readers);
@@ -405,7 +406,7 @@ impl Reader {
         self.arrival.taken.notify_one();
     }
 
-    /// The next bytes, or why there are none.
+    /// Polls for the next bytes of the body. The other variants of [`Next`] say why no more bytes follow.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
         if self.end == Some(self.at) {
             return Poll::Ready(Next::End);

@@ -10,8 +10,8 @@ pub trait Upstream<C = Bytes>: Send {
     /// Why the rest of the body is not available.
     type Error;
 
-    /// Whether the digest of the body is known. Then its last bytes are withheld until the digest is right, so that no reader gets a whole
-    /// body of wrong bytes. A body that the store refuses is not fetched any further, because its readers can get the same bytes from
+    /// Whether the digest of the body is known. If so, the last bytes are withheld until the digest is verified, so that no reader receives
+    /// a corrupt body in full. A body that the store refuses is not fetched any further, because its readers can get the same bytes from
     /// elsewhere. Without a digest, such a body is passed on at the pace of its slowest reader.
     const HAS_DIGEST: bool;
 

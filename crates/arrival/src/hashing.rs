@@ -6,11 +6,10 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// Bytes that another thread hashes at a time. Up to this length, two thread switches would take longer than the hash.
+/// Number of bytes that a background thread hashes in one batch. For shorter input, switching threads would cost more than hashing.
 const BATCH_BYTES: usize = 256 * 1024;
 const LONG_BATCH_BYTES: usize = 2 << 20;
-/// A chunk counts as at least this many bytes of a batch, because it may keep a whole read buffer
-/// alive.
+/// Minimum size that each chunk adds to its batch, because even a tiny chunk may keep a whole read buffer alive.
 const MIN_CHUNK_BYTES: usize = 8 * 1024;
 
 /// One permit for each batch that may be hashed at a time.
@@ -34,7 +33,7 @@ pub struct BackgroundHasher<S> {
 }
 
 impl<S: Send + 'static> BackgroundHasher<S> {
-    /// Starts with the hasher `state`. `add` feeds bytes into it.
+    /// Creates a hasher from the initial `state`. The function `add` feeds bytes into that state.
     pub fn new(state: S, add: fn(&mut S, &[u8])) -> Self {
         Self {
             state: Some(state),

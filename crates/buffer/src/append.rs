@@ -46,7 +46,7 @@ impl AppendBuffer {
         self.len() == 0
     }
 
-    /// The memory behind the filled bytes. It is initialised, but may hold bytes of an earlier use.
+    /// The memory after the filled bytes. It is initialised, but may hold bytes left from an earlier use.
     pub fn unfilled(&mut self) -> &mut [u8] {
         self.block.unfilled()
     }
@@ -64,7 +64,7 @@ impl AppendBuffer {
         }
     }
 
-    /// All bytes that are filled so far. Nothing is copied; the owner that [`Bytes`] boxes costs one small allocation.
+    /// Returns the bytes filled so far without copying them. Creating the [`Bytes`] handle costs one small allocation.
     pub fn filled(&self) -> Bytes {
         Bytes::from_owner(Filled { prefix: self.block.prefix(), start: self.start })
     }

@@ -3,7 +3,7 @@ use crate::error::BufferError;
 use crate::pooled::PooledBuffer;
 use crate::shared::SharedPacket;
 
-/// Builds a batch of packets in one buffer, one behind the other.
+/// Builds a batch of packets in one buffer, one after the other.
 ///
 /// ```
 /// use straightway_buffer::{Arena, BufferPool, PoolConfig};
@@ -29,13 +29,13 @@ pub struct Arena {
 }
 
 impl Arena {
-    /// An empty arena in a buffer.
+    /// Creates an empty arena that stores its packets in `buffer`.
     pub fn new(mut buffer: PooledBuffer) -> Self {
         buffer.clear();
         Self { buffer, ends: Vec::new() }
     }
 
-    /// Space for the next packet. Fill all of it, because it may hold bytes of an earlier use.
+    /// Reserves `len` bytes for the next packet. Fill all of it, because it may hold bytes left from an earlier use.
     ///
     /// # Errors
     /// [`BufferError::BeyondCapacity`]: the arena is full; finish it.
@@ -117,7 +117,7 @@ impl ArenaBatch {
         self.ends.is_empty()
     }
 
-    /// Returns the arena, empty, if none of its packets is in use any more.
+    /// Converts the batch back into an empty arena. Returns `Err(self)` if any of its packets is still in use.
     ///
     /// # Errors
     /// The batch itself otherwise.

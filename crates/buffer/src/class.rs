@@ -1,7 +1,7 @@
 //! Size classes.
 use crate::error::BufferError;
 
-/// The sizes of the buffers that a pool keeps, smallest first, and the memory that a block of each takes.
+/// A pool's size classes: the buffer sizes that it keeps, smallest first. Also computes the allocation size for a buffer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SizeClasses {
     sizes: Box<[usize]>,
@@ -11,7 +11,7 @@ pub(crate) struct SizeClasses {
 const LINE: usize = 64;
 /// Bytes that common allocators put before each block.
 const HEADER: usize = 16;
-/// Blocks of at least this many cache lines take an odd number of them.
+/// Blocks of at least this many cache lines are padded to an odd number of lines, to spread them over the CPU cache's sets.
 const SPREAD_LINES: usize = 8;
 
 impl SizeClasses {

@@ -28,7 +28,7 @@ pub use crate::shared::SharedPacket;
 pub use crate::stats::PoolStats;
 pub use crate::tiered::{BufferTier, LargeBufferPool};
 
-/// The pool of 256, 512 and 1500 bytes that each thread has.
+/// A thread-local pool of packet buffers of 256, 512 and 1500 bytes.
 pub mod buffer_pool {
     pub use crate::packet::{get_buffer, return_buffer};
 }

@@ -17,30 +17,29 @@ pub enum Exhaustion {
 /// Settings of a [`crate::BufferPool`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolConfig {
-    /// Name in statistics.
+    /// The pool's name, as shown in statistics.
     pub name: &'static str,
     /// Sizes of the buffers that are kept, in bytes.
     pub classes: Vec<usize>,
     /// Alignment of every buffer, a power of two: 4096 for O_DIRECT, 64 for packets.
     pub align: usize,
-    /// Bytes that may be idle, in the shared store and in the caches of all threads together. Buffers that return
-    /// beyond this limit are freed, so it is never exceeded.
+    /// Maximum total bytes of idle buffers, including those in per-thread caches. Buffers that are returned beyond this limit are freed, so
+    /// it is never exceeded.
     pub max_bytes_held: usize,
-    /// Bytes that may exist at once, in use and idle. Only [`Exhaustion::Allocate`] exceeds it.
+    /// Maximum total bytes of all buffers, in use and idle. Only [`Exhaustion::Allocate`] exceeds it.
     pub max_bytes: usize,
     /// The policy for when `max_bytes` is reached.
     pub exhaustion: Exhaustion,
-    /// Buffers of each class that a thread's cache may hold. The cache holds fewer large buffers: at most 256 KiB of
-    /// each class, but at least two buffers, and none above 256 KiB. A thread has a cache only if the caches of all
-    /// threads fit into half of `max_bytes_held`. Pools that may refuse a buffer have no caches, so that every thread
-    /// can use all idle buffers.
+    /// Maximum number of idle buffers per size class in each thread's cache. A class is also limited to 256 KiB or two buffers, whichever
+    /// is more. Buffers above 256 KiB are not cached. A thread has a cache only if the caches of all threads fit into half of
+    /// `max_bytes_held`. Pools that may refuse a buffer have no caches, so that every thread can use all idle buffers.
     pub thread_cache: usize,
-    /// Overwrite every buffer with zeros when it returns. For secrets; it costs a pass over the memory.
+    /// Whether each buffer is zeroed when it returns to the pool. Use this for sensitive data; it costs one write of the whole buffer.
     pub wipe: bool,
 }
 
 impl PoolConfig {
-    /// 4, 16 and 64 KiB, aligned for O_DIRECT.
+    /// Settings for buffers of 4, 16 and 64 KiB, aligned for O_DIRECT.
     pub fn tiered() -> Self {
         Self {
             name: "buffers",
@@ -54,7 +53,7 @@ impl PoolConfig {
         }
     }
 
-    /// 256, 512, 1500, 2048 and 9216 bytes and 64 KiB, the usual sizes for packets.
+    /// Settings for buffers of 256, 512, 1500, 2048 and 9216 bytes and 64 KiB, the usual sizes for packets.
     pub fn packets() -> Self {
         Self {
             name: "packets",

@@ -37,7 +37,7 @@ pub struct ZeroCopyBuffer {
 }
 
 impl ZeroCopyBuffer {
-    /// A cursor that may use all capacity of a buffer, which is emptied first.
+    /// Creates a cursor that may use all capacity of a buffer, which is emptied first.
     pub fn new(mut buffer: PooledBuffer) -> Self {
         buffer.clear();
         let size = buffer.capacity();
@@ -55,7 +55,7 @@ impl ZeroCopyBuffer {
         self.buffer.fill_from(fitting, Reason::Cursor)
     }
 
-    /// Appends everything, or nothing.
+    /// Appends all of `bytes`. If they do not fit, fails and appends nothing.
     ///
     /// # Errors
     /// [`BufferError::BeyondCapacity`].

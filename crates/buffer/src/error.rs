@@ -31,7 +31,7 @@ pub enum BufferError {
         /// The buffer's capacity.
         capacity: usize,
     },
-    /// A pool needs at least one class that is not empty.
+    /// The configuration has no size class larger than 0 bytes.
     #[error("a pool without size classes; name at least one size above 0")]
     NoClasses,
     /// The alignment is not a power of two.

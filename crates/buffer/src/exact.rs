@@ -15,8 +15,8 @@ pub struct MemoryPool {
 }
 
 impl MemoryPool {
-    /// An empty pool. It keeps idle buffers of up to `max_buffer` bytes, 16 MiB together as in [`PoolConfig::tiered`].
-    /// Larger buffers are freed after their use.
+    /// Creates an empty pool. It keeps idle buffers of up to `max_buffer` bytes each, and 16 MiB in total as in [`PoolConfig::tiered`].
+    /// Larger buffers are freed after use.
     pub fn new(max_buffer: usize) -> Self {
         let classes: Vec<usize> = std::iter::successors(Some(64usize), |size| {
             size.checked_mul(2).filter(|_| *size < max_buffer)
@@ -30,7 +30,7 @@ impl MemoryPool {
         }
     }
 
-    /// An empty buffer that holds exactly `size` bytes.
+    /// Acquires an empty buffer that holds exactly `size` bytes.
     ///
     /// # Errors
     /// [`BufferError::OutOfMemory`].

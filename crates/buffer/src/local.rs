@@ -39,8 +39,8 @@ struct Magazine {
     counts: Arc<ClassCounts>,
 }
 
-/// Takes an idle block for `len` bytes from this thread's cache, if it has one of the smallest class that holds them.
-/// Nearly all buffers are acquired here, so this is short and calls no other function.
+/// Takes an idle block from this thread's cache, in the smallest size class that fits `len` bytes. `None` if there is no such block. This
+/// is the hot path, so it is short and calls no other function.
 #[inline]
 pub(crate) fn take(pool: &Arc<BlockStore>, len: usize) -> Option<IdleBlock> {
     let taken = CACHES.try_with(|caches| {
@@ -101,7 +101,8 @@ pub(crate) fn put(block: IdleBlock) -> Result<(), IdleBlock> {
     block.map_or(Ok(()), Err)
 }
 
-/// As [`put`], but makes room if there is none. The block is wiped already if the pool asks for that.
+/// The slow path of [`put`]: if the thread's cache is full, first moves blocks to the shared store. The caller has already zeroed `block`
+/// if the pool requires that.
 #[cold]
 pub(crate) fn put_with_care(pool: &Arc<BlockStore>, block: IdleBlock) -> Result<(), IdleBlock> {
     let mut block = Some(block);
@@ -146,8 +147,7 @@ impl Drop for End {
 }
 
 impl Cache {
-    /// Creates this thread's cache for a pool. `None`: the caches of other threads take all bytes
-    /// that the pool allows for caches.
+    /// Creates this thread's cache for a pool. Returns `None` if other threads have used up the pool's budget for thread caches.
     fn new(pool: &Arc<BlockStore>) -> Option<Self> {
         if !pool.lease() {
             return None;

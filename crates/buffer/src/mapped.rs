@@ -63,7 +63,7 @@ enum Memory {
 const PAGE: usize = 4096;
 
 impl MappedBuffer {
-    /// Maps `len` zeros with the requested pages, or the next best kind that the system has.
+    /// Maps `len` zeroed bytes with the page kind in `pages`. Falls back to the next best kind if the system lacks it.
     ///
     /// # Errors
     /// [`BufferError::OutOfMemory`].
@@ -100,7 +100,7 @@ impl MappedBuffer {
         self.backing
     }
 
-    /// Touches every page on this thread, so that no later write waits for one. Contents stay.
+    /// Touches every page on this thread, so that later writes cause no page faults. The contents do not change.
     pub fn prefault(&mut self) {
         for page in self.chunks_mut(PAGE) {
             if let Some(first) = page.first_mut() {

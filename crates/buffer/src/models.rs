@@ -8,7 +8,7 @@ use loom::thread;
 
 use crate::{BufferError, BufferPool, Exhaustion, PoolConfig};
 
-/// Room for `count` buffers of one class.
+/// Creates a pool with one size class and room for `count` buffers.
 fn pool(count: usize) -> BufferPool {
     let config = PoolConfig {
         classes: vec![64],

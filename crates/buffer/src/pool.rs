@@ -41,7 +41,7 @@ pub struct BufferPool(Arc<Handle>);
 struct Handle(Arc<BlockStore>);
 
 impl BufferPool {
-    /// An empty pool.
+    /// Creates an empty pool.
     ///
     /// # Errors
     /// [`BufferError::NoClasses`], [`BufferError::BadAlignment`].
@@ -49,8 +49,8 @@ impl BufferPool {
         Ok(Self(Arc::new(Handle(Arc::new(BlockStore::new(config)?)))))
     }
 
-    /// A pool of buffers of `len` bytes, aligned for `O_DIRECT`. It keeps the first `count` of them, which lie in huge pages if the system
-    /// has some. Further ones are freed after use. [`Self::trim`] returns none of the kept memory to the system.
+    /// Creates a pool of buffers of `len` bytes, aligned for `O_DIRECT`. It keeps the first `count` of them, which lie in huge pages if the
+    /// system has some. Further ones are freed after use. [`Self::trim`] returns none of the kept memory to the system.
     #[doc(hidden)]
     pub fn in_huge_pages(
         name: &'static str,
@@ -72,9 +72,8 @@ impl BufferPool {
         Ok(Self(Arc::new(Handle(Arc::new(store)))))
     }
 
-    /// An empty buffer with room for `len` bytes, from the smallest class that holds them. Above the largest class, the
-    /// buffer is allocated for this call and freed afterwards. The memory is initialised, but may hold bytes of an
-    /// earlier use.
+    /// Acquires an empty buffer with room for `len` bytes, from the smallest class that holds them. Above the largest class, the buffer is
+    /// allocated for this call and freed afterwards. The memory is initialised, but may hold bytes left from an earlier use.
     ///
     /// # Errors
     /// [`BufferError::Exhausted`] if the pool's [`Exhaustion`](crate::Exhaustion) policy says so,
@@ -85,7 +84,8 @@ impl BufferPool {
         self.lend(len, AcquireMode::Acquire)
     }
 
-    /// As [`Self::acquire`], but fails where that would wait. It is for a caller that holds a buffer of this pool, and might wait for itself.
+    /// Like [`Self::acquire`], but fails instead of waiting. Use it while holding another buffer of this pool, because waiting could then
+    /// deadlock.
     ///
     /// # Errors
     /// As [`Self::acquire`].
@@ -95,8 +95,8 @@ impl BufferPool {
         self.lend(len, AcquireMode::TryAcquire)
     }
 
-    /// As [`Self::try_acquire`], for a buffer that is filled by [`PooledBuffer::append_reserved`]. Above the largest class,
-    /// it has memory for `slack` further bytes. That memory is not zeroed, and so its capacity is only what was appended.
+    /// Like [`Self::try_acquire`], for a buffer to be filled with [`PooledBuffer::append_reserved`]. If `len` exceeds the largest size
+    /// class, allocates `len + slack` uninitialised bytes. The buffer's capacity then starts at 0 and grows with each append.
     #[doc(hidden)]
     #[cfg_attr(debug_assertions, track_caller)]
     pub fn try_reserve(&self, len: usize, slack: usize) -> Result<PooledBuffer, BufferError> {
@@ -160,7 +160,7 @@ impl Drop for Handle {
     }
 }
 
-/// An idle block from the shared store, or a new one.
+/// Takes an idle block from the shared store, or allocates a new block.
 #[cold]
 fn find(
     store: &Arc<BlockStore>,
@@ -178,8 +178,8 @@ fn find(
     }
 }
 
-/// A returned block goes to the thread's cache, to the shared store, or to the system. Nearly all go to the cache, so the
-/// other ways share one call at the end.
+/// A returned block goes to the thread's cache, to the shared store, or to the system. The cache is the hot path, so the other two cases
+/// share one slow-path call.
 impl HomePool for BlockStore {
     fn give_back(block: IdleBlock) {
         if let Some(pool) = block.pool() {

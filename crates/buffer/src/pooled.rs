@@ -49,7 +49,7 @@ impl PooledBuffer {
         (self.block, self.start, self.len)
     }
 
-    /// Bytes that the buffer can hold behind the headroom.
+    /// The buffer's capacity in bytes, excluding the headroom (space reserved in front for headers).
     pub fn capacity(&self) -> usize {
         self.block.capacity() - self.start
     }
@@ -59,7 +59,7 @@ impl PooledBuffer {
         self.capacity() - self.len
     }
 
-    /// Sets how many bytes count as filled. The memory is always initialised, but may hold bytes of an earlier use.
+    /// Sets how many bytes count as filled. The memory is always initialised, but may hold bytes left from an earlier use.
     ///
     /// # Errors
     /// [`BufferError::BeyondCapacity`].
@@ -102,7 +102,7 @@ impl PooledBuffer {
         Ok(&mut self[..len])
     }
 
-    /// All memory behind the headroom, filled or not.
+    /// All memory after the headroom, filled or not.
     #[inline]
     pub fn as_mut_capacity(&mut self) -> &mut [u8] {
         let start = self.start;
@@ -117,7 +117,7 @@ impl PooledBuffer {
         taken
     }
 
-    /// Appends all of `src` or nothing, and returns whether it fitted. It also uses the memory of
+    /// Appends all of `src` or nothing, and returns whether it fitted. It can grow into the uninitialised memory reserved by
     /// [`BufferPool::try_reserve`](crate::BufferPool::try_reserve). The caller counts the copy.
     #[doc(hidden)]
     pub fn append_reserved(&mut self, src: &[u8]) -> bool {
@@ -130,8 +130,8 @@ impl PooledBuffer {
         true
     }
 
-    /// Shares the filled bytes as [`Bytes`] without copying them, at the cost of one small allocation for the owner
-    /// that [`Bytes`] boxes. The buffer returns to its pool when the last clone or slice is dropped.
+    /// Shares the filled bytes as [`Bytes`] without copying them, at the cost of one small allocation for the handle. The buffer returns to
+    /// its pool when the last clone or slice is dropped.
     pub fn freeze(self) -> Bytes {
         if self.is_empty() { Bytes::new() } else { Bytes::from_owner(self) }
     }

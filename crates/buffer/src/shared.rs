@@ -48,7 +48,7 @@ impl SharedPacket {
         Self { memory: Memory::Block(block), start, len }
     }
 
-    /// A part of the packet, which shares its memory.
+    /// Returns a part of the packet, which shares its memory.
     ///
     /// # Panics
     /// If the range ends before it starts, or beyond the packet. [`Self::get`] returns `None` instead.
@@ -61,7 +61,7 @@ impl SharedPacket {
         }
     }
 
-    /// A part of the packet, which shares its memory. `None`: the range is not within the packet.
+    /// Returns a part of the packet, which shares its memory. `None`: the range is not within the packet.
     pub fn get(&self, range: impl RangeBounds<usize>) -> Option<Self> {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
@@ -86,8 +86,7 @@ impl SharedPacket {
         }
     }
 
-    /// Makes the buffer writable again if this is its only reader. The bytes before the slice become headroom, those
-    /// behind it free space.
+    /// Makes the buffer writable again if this is its only reader. The bytes before the slice become headroom, those after it free space.
     ///
     /// # Errors
     /// The packet itself if it has other readers or no memory, or was made from an `Arc<[u8]>`.
@@ -99,7 +98,7 @@ impl SharedPacket {
         }
     }
 
-    /// The same bytes as [`Bytes`]. Nothing is copied; the owner that [`Bytes`] boxes costs one small allocation.
+    /// Converts the packet to [`Bytes`] without copying. Creating the handle costs one small allocation.
     pub fn into_bytes(self) -> Bytes {
         if self.is_empty() { Bytes::new() } else { Bytes::from_owner(self) }
     }

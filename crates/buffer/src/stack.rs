@@ -5,7 +5,7 @@ use crate::error::BufferError;
 use crate::raw::buf_mut::{FixedBuffer, fixed_buf_mut};
 use crate::write::fixed_write;
 
-/// Up to `N` bytes (256 by default) without any allocation.
+/// An inline buffer of up to `N` bytes (256 by default) that never allocates.
 ///
 /// ```
 /// use straightway_buffer::StackBuffer;
@@ -23,12 +23,12 @@ pub struct StackBuffer<const N: usize = 256> {
 }
 
 impl<const N: usize> StackBuffer<N> {
-    /// An empty buffer.
+    /// Creates an empty buffer.
     pub const fn new() -> Self {
         Self { bytes: [0; N], len: 0 }
     }
 
-    /// Appends everything, or nothing.
+    /// Appends all of `bytes`. If they do not fit, fails and appends nothing.
     ///
     /// # Errors
     /// [`BufferError::BeyondCapacity`].

@@ -22,7 +22,7 @@ pub struct PoolStats {
     pub outstanding: u64,
     /// Bytes in idle buffers.
     pub bytes_held: u64,
-    /// The most bytes that existed at once, in use and idle.
+    /// Peak total bytes of all buffers, in use and idle.
     pub high_water_bytes: u64,
 }
 
@@ -57,11 +57,11 @@ pub(crate) struct SharedCounts {
     pub(crate) oversize: AtomicU64,
 }
 
-/// Counts of one class in one thread's cache, which only that thread writes. The number of blocks in the cache follows
-/// from them, so acquiring or returning a block changes only one counter.
+/// Counters for one size class in one thread's cache. Only that thread writes them. The number of cached blocks is derived from the
+/// counters, so acquiring or returning a block updates only one.
 #[derive(Debug, Default)]
 pub(crate) struct ClassCounts {
-    /// Bytes of memory behind each block of the class.
+    /// Allocation size of each block of the class, in bytes.
     bytes: u64,
     pub(crate) hits: AtomicU64,
     /// Blocks that returned, whether they were kept or not.
@@ -97,7 +97,7 @@ impl SharedCounts {
 }
 
 impl ClassCounts {
-    /// Counts for blocks of this many bytes, all 0.
+    /// Creates zeroed counters for a size class whose blocks are `bytes` long.
     pub(crate) fn of_blocks(bytes: usize) -> Self {
         Self { bytes: bytes as u64, ..Self::default() }
     }

@@ -20,21 +20,20 @@ pub(crate) type UniqueBlock = block::UniqueBlock<BlockStore>;
 /// A block with any number of readers.
 pub(crate) type SharedBlock = block::SharedBlock<BlockStore>;
 
-/// Bytes of one class that a thread may keep.
+/// Maximum idle bytes per size class in one thread's cache.
 const CACHED_CLASS_BYTES: usize = 256 << 10;
 
-/// The method of the pool that asks for a block.
+/// Which `BufferPool` method requested a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AcquireMode {
     /// `acquire`, which may wait for a block to return.
     Acquire,
     TryAcquire,
-    /// `try_reserve`. A block without a class starts with no capacity, so that its memory needs no
-    /// zeros.
+    /// The request came from `try_reserve`. A block outside the size classes starts with capacity 0, so its memory need not be zeroed.
     TryReserve,
 }
 
-/// Idle blocks by class, limits and counts. The pool, its buffers and the threads' caches share it.
+/// The shared state of a pool: idle blocks by size class, limits and counters. The pool, its buffers and the thread caches refer to it.
 #[derive(Debug)]
 pub(crate) struct BlockStore {
     pub(crate) config: PoolConfig,
@@ -45,7 +44,7 @@ pub(crate) struct BlockStore {
     idle: Box<[Mutex<Vec<IdleBlock>>]>,
     /// Bytes in `idle`.
     held: AtomicU64,
-    /// Bytes that the threads' caches may hold. They are subtracted from what `idle` may hold.
+    /// Bytes of the idle-memory budget that are reserved for thread caches. The limit for `idle` is lowered by this amount.
     leased: AtomicU64,
     /// Bytes that one thread's cache may hold; 0 if threads have no caches.
     cache_bytes: u64,
@@ -60,14 +59,14 @@ pub(crate) struct BlockStore {
     /// Counts of each class in each thread's cache.
     pub(crate) threads: Mutex<Vec<Arc<ClassCounts>>>,
     closed: AtomicBool,
-    /// Whether returned blocks need more than a place in a cache, because they must be wiped or the pool is closed.
+    /// Whether returned blocks must take the slow path, because they must be zeroed or the pool is closed.
     careful: AtomicBool,
     waiting: WaitQueue,
     pub(crate) watch: LeakTracker,
 }
 
 impl BlockStore {
-    /// An empty store.
+    /// Creates an empty store.
     ///
     /// # Errors
     /// [`BufferError::NoClasses`], [`BufferError::BadAlignment`].
@@ -162,7 +161,7 @@ impl BlockStore {
         taken
     }
 
-    /// A new block, if the limit or the policy allows it.
+    /// Allocates a new block, if the pool's byte limit or its exhaustion policy allows it.
     pub(crate) fn create(
         store: &Arc<Self>,
         capacity: usize,
@@ -219,8 +218,8 @@ impl BlockStore {
         Ok(block)
     }
 
-    /// Counts bytes that are about to be allocated, if the limit allows them. Otherwise it first frees the idle blocks
-    /// of all classes. Returns whether the bytes are admitted, and whether anything was freed.
+    /// Reserves `bytes` under the pool's `max_bytes` limit before an allocation. If there is no room, frees the store's idle blocks and
+    /// retries. Returns `(reserved, freed_any)`.
     fn admit(&self, bytes: u64) -> (bool, bool) {
         let limit = self.config.max_bytes as u64;
         let fits = || {
@@ -259,7 +258,7 @@ impl BlockStore {
         self.waiting.wake();
     }
 
-    /// Keeps a block in the store. `false`: it was freed, because it has no class or the store holds enough.
+    /// Adds an idle block to the store. Frees it and returns `false` if it has no size class or the store is full.
     pub(crate) fn keep(&self, block: IdleBlock) -> bool {
         let bytes = block.bytes() as u64;
         // Counted before it is kept, so that the limit holds at every moment.
@@ -277,7 +276,7 @@ impl BlockStore {
         true
     }
 
-    /// As [`Self::keep`], for a block that is counted as held already.
+    /// Like [`Self::keep`], for a block whose size [`Self::hold`] has already added to the idle total.
     pub(crate) fn keep_counted(&self, block: IdleBlock) -> bool {
         let over = self.held.load(Ordering::SeqCst) > self.store_limit();
         if over || self.is_closed() || self.idle.get(block.class()).is_none() {
@@ -289,7 +288,7 @@ impl BlockStore {
         true
     }
 
-    /// Counts bytes as held before they are in the store.
+    /// Adds `bytes` to the idle total, for blocks that are about to enter the store.
     pub(crate) fn hold(&self, bytes: u64) {
         self.held.fetch_add(bytes, Ordering::SeqCst);
     }
@@ -341,7 +340,8 @@ impl BlockStore {
         self.closed.load(Ordering::SeqCst)
     }
 
-    /// Reserves bytes for a thread's cache. `false`: the caches of other threads already take half of what may be idle.
+    /// Reserves part of the idle-memory budget for one thread's cache. Returns `false` if all thread caches together would exceed
+    /// `max_bytes_held / 2`.
     pub(crate) fn lease(&self) -> bool {
         let half = self.config.max_bytes_held as u64 / 2;
         let fit = |leased: u64| Some(leased + self.cache_bytes).filter(|sum| *sum <= half);

@@ -60,12 +60,12 @@ pub struct LargeBufferPool {
 }
 
 impl LargeBufferPool {
-    /// An empty pool with the tiers of [`BufferTier`]. It overwrites `classes` and `align` of the configuration.
+    /// Creates an empty pool with the tiers of [`BufferTier`]. It overwrites `classes` and `align` of the configuration.
     pub fn new(config: PoolConfig) -> Self {
         Self::with_tiers(config, BufferTier::ALL.map(BufferTier::size))
     }
 
-    /// An empty pool with tiers of other sizes, each rounded up to 4 KiB.
+    /// Creates an empty pool with tiers of other sizes, each rounded up to 4 KiB.
     pub fn with_tiers(mut config: PoolConfig, tiers: [usize; 3]) -> Self {
         let tiers = tiers.map(|size| size.clamp(1, usize::MAX / 2).next_multiple_of(4096));
         config.classes = tiers.to_vec();
@@ -76,7 +76,7 @@ impl LargeBufferPool {
         }
     }
 
-    /// A buffer of a tier; see [`BufferPool::acquire`].
+    /// Acquires a buffer of a tier; see [`BufferPool::acquire`].
     ///
     /// # Errors
     /// As [`BufferPool::acquire`].

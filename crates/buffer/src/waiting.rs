@@ -13,8 +13,8 @@ pub(crate) struct WaitQueue {
 }
 
 impl WaitQueue {
-    /// Calls `attempt` until it succeeds or the timeout expires. Each returned buffer wakes all threads, because a
-    /// large one may serve several of them, and one that is too small for the first thread may serve the second.
+    /// Calls `attempt` until it succeeds or the timeout expires. Each returned buffer wakes all waiting threads, because they need
+    /// different sizes and a large buffer may make room for several of them.
     pub(crate) fn until<T>(
         &self,
         at_most: Duration,

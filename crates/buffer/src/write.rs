@@ -12,7 +12,7 @@ pub(crate) fn write(buffer: &mut impl FixedBuffer, bytes: &[u8]) -> usize {
     written
 }
 
-/// Appends everything, or nothing.
+/// Appends all of `bytes`. If they do not fit, fails and appends nothing.
 pub(crate) fn write_all(buffer: &mut impl FixedBuffer, bytes: &[u8]) -> io::Result<()> {
     let capacity = buffer.spare_len();
     if bytes.len() > capacity {
@@ -26,8 +26,8 @@ pub(crate) fn write_all(buffer: &mut impl FixedBuffer, bytes: &[u8]) -> io::Resu
 /// Implements `io::Write` for a type that is [`FixedBuffer`].
 macro_rules! fixed_write {
     ($buffer:ty $(, const $size:ident)?) => {
-        /// Appends behind the filled bytes, and counts the copy under [`Reason::Cursor`](crate::Reason::Cursor). The buffer never
-        /// grows: `write` takes as much as fits, and `write_all` fails with `WriteZero` and changes nothing unless everything fits.
+        /// Appends after the filled bytes, and counts the copy under [`Reason::Cursor`](crate::Reason::Cursor). The buffer never grows:
+        /// `write` takes as much as fits, and `write_all` fails with `WriteZero` and changes nothing unless everything fits.
         impl$(<const $size: usize>)? std::io::Write for $buffer {
             fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
                 Ok($crate::write::write(self, bytes))

@@ -21,7 +21,7 @@ pub trait Codec<T> {
     /// [`CodecError::Full`] when it does not fit. The buffer is then unchanged, but the call may take as long as a successful one.
     fn encode_into(&self, value: &T, into: &mut PooledBuffer) -> Result<usize, CodecError>;
 
-    /// Decodes a value that owns its parts.
+    /// Decodes an owned value, which does not borrow from `bytes`.
     fn decode(&self, bytes: &[u8]) -> Result<T, CodecError>;
 
     /// Validates the bytes and reads the value in place, if the encoding allows that.
@@ -29,7 +29,7 @@ pub trait Codec<T> {
     where
         T: 'a;
 
-    /// Encodes into a buffer from the pool, which may have no room left behind the message.
+    /// Encodes into a buffer from the pool, which may have no room left after the message.
     ///
     /// The codecs of this crate serialise the value once. Bytes that outgrow the first buffer pass through memory of the
     /// thread, which keeps about 4 MiB at most and is never wiped. For secrets, use [`Self::encode_into`].

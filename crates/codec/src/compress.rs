@@ -16,13 +16,13 @@ pub static EVENTS: LazyLock<Dictionary> =
 
 const LEVEL: i32 = 1;
 
-/// The uncompressed length that a compressed message claims, if it does. [`Dictionary::decompress`] checks the claim.
+/// The uncompressed length that a compressed message declares, if any. It is unverified until [`Dictionary::decompress`] checks it.
 pub fn plain_len(packed: &[u8]) -> Option<usize> {
     let len = zstd::zstd_safe::get_frame_content_size(packed).ok().flatten()?;
     usize::try_from(len).ok()
 }
 
-/// A dictionary, ready for use. Only one thread compresses at a time, which is enough because each event is compressed once.
+/// A prepared zstd dictionary. Only one thread compresses at a time, which is enough because each event is compressed once.
 pub struct Dictionary {
     number: u32,
     compressor: Mutex<Option<Compressor<'static>>>,
@@ -36,7 +36,7 @@ impl std::fmt::Debug for Dictionary {
 }
 
 impl Dictionary {
-    /// A dictionary from its bytes. If zstd rejects them, every use of the dictionary returns an error.
+    /// Creates a dictionary from its bytes. If zstd rejects them, every use of the dictionary returns an error.
     pub fn new(number: u32, bytes: &[u8]) -> Self {
         let compressor = Compressor::with_dictionary(LEVEL, bytes).ok();
         let decompressor = Decompressor::with_dictionary(bytes).ok();

@@ -3,7 +3,7 @@ use std::num::NonZeroUsize;
 
 use rkyv::validation::archive::ArchiveValidator;
 
-/// Most levels of an archive. Deeper input fails validation, so that it cannot overflow the stack.
+/// Maximum nesting depth of an archive. Deeper input fails validation, so that it cannot overflow the stack.
 ///
 /// The root is one level. Each pointer below it adds one: a `Box`, a `Vec`, a map, a text of more than eight bytes.
 ///
@@ -16,11 +16,11 @@ use rkyv::validation::archive::ArchiveValidator;
 pub const MAX_DEPTH: usize = 256;
 
 const MIN_DEPTH: usize = 16;
-/// Budget in bytes for the values on the path from the root to the deepest level. A debug build has
-/// about ten copies of each on the stack.
+/// Stack budget that limits nesting: `depth * size of the root type` should not exceed this many bytes. A debug build keeps about ten
+/// copies of each level's value on the stack.
 const PATH_BYTES: usize = 64 << 10;
 
-/// Most levels of an archive whose root has the archived type `A`.
+/// Maximum nesting depth of an archive whose root has the archived type `A`.
 pub(crate) const fn max_depth<A>() -> usize {
     match PATH_BYTES.checked_div(size_of::<A>()) {
         Some(..MIN_DEPTH) => MIN_DEPTH,
@@ -29,7 +29,7 @@ pub(crate) const fn max_depth<A>() -> usize {
     }
 }
 
-/// A validator that accepts at most this number of levels.
+/// Creates an archive validator with a maximum nesting depth of `levels`.
 #[inline]
 pub(crate) fn validator(bytes: &[u8], levels: usize) -> ArchiveValidator<'_> {
     // rkyv refuses the level at which its count would reach zero.

@@ -20,7 +20,7 @@ use crate::sink::Sink;
 
 /// Free bytes in front of a message. They fit the longest WebSocket frame header, rounded up to keep the archive aligned.
 pub const HEADROOM: usize = 16;
-/// Most encoded forms that are kept at the same time.
+/// Maximum number of encoded messages in the encoder's cache.
 const MAX_CACHED: usize = 64;
 /// Longest time that an encoded form is cached. The limit exists because adding a very long time to
 /// an `Instant` panics.
@@ -31,7 +31,7 @@ const MAX_KEPT: Duration = Duration::from_hours(24);
 pub struct Stamp {
     /// The urgency of the message, as in [`Header`]. Higher values are sent first.
     pub priority: Priority,
-    /// Lifetime in milliseconds; 0 for none.
+    /// Time to live in milliseconds. 0 means that the message never expires.
     pub ttl_ms: u32,
     /// Offset in the stream.
     pub offset: u64,
@@ -57,7 +57,7 @@ struct Kept {
 }
 
 impl Encoder {
-    /// An encoder whose pool holds at most `max_bytes_held` idle bytes.
+    /// Creates an encoder whose pool holds at most `max_bytes_held` idle bytes.
     ///
     /// # Errors
     /// [`CodecError::Buffer`] when the pool cannot be made.
@@ -106,7 +106,7 @@ impl Encoder {
         &self.pool
     }
 
-    /// The optimizer whose plans the encoder follows.
+    /// The optimizer that chooses buffer sizes, compression and caching for this encoder.
     pub fn optimizer(&self) -> &SerializationOptimizer {
         &self.optimizer
     }
@@ -116,8 +116,8 @@ impl Encoder {
         self.encode_as::<T, T>(stamp, 0, value)
     }
 
-    /// As [`Self::encode`], from a borrowed form of the value. `hint` is the length of the archive. If it is 0, the size of
-    /// the buffer follows from the type's plan.
+    /// Like [`Self::encode`], but takes a borrowed type with the same archived form as `T`. `hint` is the expected archive length, or 0 to
+    /// let the optimizer choose the buffer size.
     pub fn encode_as<T: WireType, V>(
         &self,
         stamp: Stamp,
@@ -165,8 +165,8 @@ impl Encoder {
         Ok(message)
     }
 
-    /// The encoded form of a value that is requested many times in a short time. `encode` makes it if no fresh one is kept.
-    /// It stays fresh for as long as the type's plan says, but not longer than `at_most`.
+    /// Returns the cached message for `key`, or calls `encode` and caches the result. Use it for values that are requested many times in
+    /// quick succession. The optimizer chooses how long the entry is valid, up to `at_most`.
     pub fn cached<T: WireType>(
         &self,
         key: u64,
@@ -194,8 +194,8 @@ impl Encoder {
         Ok(message)
     }
 
-    /// The compressed form of a message: the same header, and the payload as a zstd frame. `None` if the plan advises
-    /// against compression, or the result is not smaller.
+    /// Compresses a message's payload into a zstd frame, keeping the header. Returns `None` if the optimizer advises against compressing
+    /// this type, or if the result is not smaller.
     #[cfg(feature = "zstd")]
     pub fn compress<T: WireType>(
         &self,

@@ -25,7 +25,7 @@ use crate::sink::Sink;
 pub struct MessageMetadata {
     /// The encoding of the payload.
     pub content_type: Encoding,
-    /// The compression of the payload, if that makes it smaller.
+    /// The compression to apply to the payload. It is skipped if the payload would not shrink.
     pub compression: Option<Compression>,
     /// Urgency: higher goes first.
     pub priority: Priority,
@@ -80,7 +80,7 @@ pub struct Received<'a, T: WireType> {
 }
 
 impl<T: WireType> Envelope<T> {
-    /// An envelope with the current time, the version of the value's type, and no metadata.
+    /// Creates an envelope with the current time, the version of the value's type, and no metadata.
     pub fn new(id: impl Into<String>, payload: T) -> Self {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let timestamp = now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX));
@@ -141,7 +141,8 @@ impl<T: WireType> Envelope<T> {
         }
     }
 
-    /// Writes header and extension, and lets `write_rest` continue. The first buffer has `spare_bytes` for the payload.
+    /// Writes the header and its extension (id, source, destination), then calls `write_rest` for the payload. The initial buffer reserves
+    /// `spare_bytes` for the payload.
     fn encode_with(
         &self,
         pool: &BufferPool,
@@ -287,8 +288,8 @@ fn encoding_of(extension: Option<&ArchivedExtension>) -> Encoding {
 }
 
 impl<T: WireType> Received<'_, T> {
-    /// An envelope that owns its parts. Its lifetime is at most 49 days, and its version is that of the type.
-    /// [`Envelope::open`] and [`Terms::read`] return both as they were sent.
+    /// Copies the message into an owned [`Envelope`]. The TTL and version come from the header, so the TTL is capped at 49 days and the
+    /// version is the payload type's. Use [`Envelope::open`] or [`Terms::read`] for the sender's exact values.
     pub fn to_envelope(&self) -> Result<Envelope<T>, CodecError> {
         Ok(Envelope {
             id: self.id.to_owned(),

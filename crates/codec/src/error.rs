@@ -2,7 +2,7 @@
 use straightway_buffer::BufferError;
 use thiserror::Error;
 
-/// Why a message could not be encoded or decoded. Each text says what failed and what to do about it.
+/// Why a message could not be encoded or decoded. Each error message says what failed and what to do about it.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum CodecError {
@@ -67,7 +67,7 @@ pub enum CodecError {
     /// The payload cannot be read in place, but may be valid.
     #[error("the payload is {what}, which cannot be read in place; open the envelope instead")]
     NotInPlace {
-        /// The kind of data.
+        /// A name for the data concerned, used in the error message.
         what: &'static str,
     },
     /// The text is not valid JSON of the type.
@@ -101,7 +101,7 @@ pub enum CodecError {
     /// Compression or decompression failed.
     #[error("the {what} could not be {act}; it was damaged, or made with another dictionary")]
     Compression {
-        /// The kind of data.
+        /// A name for the data concerned, used in the error message.
         what: &'static str,
         /// The operation that failed.
         act: &'static str,

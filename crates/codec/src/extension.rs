@@ -19,7 +19,7 @@ use crate::output::MAX_MESSAGE_BYTES;
 use crate::sink::Sink;
 
 const TERMS_BYTES: usize = 12;
-/// Most bytes of a header and an extension, without the texts.
+/// Maximum length in bytes of a header plus its extension, excluding the id, source and destination strings.
 pub(crate) const FIXED_BYTES: usize =
     HEADER_BYTES + 4 + TERMS_BYTES + size_of::<ArchivedExtension>();
 
@@ -53,8 +53,8 @@ impl WireType for Extension {
     }
 }
 
-/// Lifetime and version of a message as its sender gave them. A [`Header`] holds at most 49 days, and the version of the
-/// type.
+/// A message's exact TTL and version, as set by its sender. A [`Header`] alone caps the TTL at 49 days, and holds only the payload type's
+/// version.
 ///
 /// ```
 /// use straightway_buffer::{BufferPool, PoolConfig};
@@ -72,7 +72,7 @@ impl WireType for Extension {
 pub struct Terms {
     /// Lifetime in seconds.
     pub ttl: Option<u64>,
-    /// The envelope's version; that of the type for other messages.
+    /// The envelope's version, or the payload type's version if the message has no envelope.
     pub version: u32,
     /// When the lifetime ends, in milliseconds since the Unix epoch.
     pub expires_ms: Option<u64>,
@@ -129,7 +129,7 @@ pub(crate) fn set_extension_len(message: &mut [u8], len: usize) -> Result<(), Co
     Ok(())
 }
 
-/// Splits the bytes behind a header into the extension, if there is one, and the payload.
+/// Splits the bytes after a header into the extension, if there is one, and the payload.
 pub(crate) fn split_extension<'a>(
     header: &Header,
     rest: &'a [u8],
@@ -141,7 +141,7 @@ pub(crate) fn split_extension<'a>(
     Ok((Some(view::<Extension>(extension)?), payload))
 }
 
-/// The bytes of an extension, without their length, and the payload.
+/// Splits the bytes after the header into `(extension, payload)`, dropping the extension's length prefix.
 fn split(rest: &[u8]) -> Result<(&[u8], &[u8]), CodecError> {
     let truncated = |needed| CodecError::Truncated { needed, found: HEADER_BYTES + rest.len() };
     let (len, rest) = rest.split_first_chunk::<4>().ok_or_else(|| truncated(HEADER_BYTES + 4))?;

@@ -33,7 +33,7 @@ pub struct FallbackStats {
     pub peer_lacks_rkyv: u64,
     /// Uses of JSON because of [`FallbackReason::InvalidPayload`].
     pub invalid_payload: u64,
-    /// Peers that returned to rkyv.
+    /// Number of times that a peer switched back to rkyv after a fallback to JSON.
     pub recovered: u64,
 }
 
@@ -74,7 +74,7 @@ pub struct Agreed {
 }
 
 impl FallbackManager {
-    /// A manager that knows these subprotocols, in order of preference.
+    /// Creates a manager that knows these subprotocols, in order of preference.
     ///
     /// ```
     /// use straightway_codec::{Agreed, Encoding, FallbackManager};
@@ -103,7 +103,7 @@ impl FallbackManager {
         self.negotiate_among(&self.known, offers)
     }
 
-    /// As [`Self::negotiate`], with a list for this call only, also in order of preference.
+    /// Like [`Self::negotiate`], with a list for this call only, also in order of preference.
     pub fn negotiate_among<'a>(
         &self,
         known: &[Agreed],
@@ -159,7 +159,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// A peer with which this encoding was agreed on.
+    /// Creates a peer with which this encoding was agreed on.
     pub fn new(agreed: Encoding) -> Self {
         Self { agreed, fallen: false }
     }

@@ -32,7 +32,7 @@ impl Flags {
     pub const EXTENDED: Self = Self(4);
     /// The extension begins with lifetime and version, which the header has no room for: see [`crate::Terms`].
     pub const TERMS: Self = Self(8);
-    /// The message overtook others, so its offset does not say which events the reader has seen.
+    /// The message was sent ahead of earlier ones, so the reader cannot assume that it has seen all events before this offset.
     pub const URGENT: Self = Self(16);
 
     /// The union of both sets of flags.
@@ -58,7 +58,7 @@ pub struct Header {
     pub version: u16,
     /// The urgency of the message. Higher values are sent first.
     pub priority: Priority,
-    /// Lifetime in milliseconds from `time_us`; 0: none.
+    /// Time to live in milliseconds, counted from `time_us`. 0 means that the message never expires.
     pub ttl_ms: u32,
     /// Offset in the sender's stream.
     pub offset: u64,

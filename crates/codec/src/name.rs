@@ -1,6 +1,6 @@
 //! The number that stands for the name of a type.
 
-/// The id that stands for a type's name in headers: FNV-1a, 32 bits. The registry refuses two names of one id.
+/// Hashes a type name to the id used in message headers (32-bit FNV-1a). The registry rejects names whose ids collide.
 pub const fn type_id(name: &str) -> u32 {
     let bytes = name.as_bytes();
     let mut hash = 0x811c_9dc5_u32;

@@ -99,7 +99,7 @@ fn acquire(pool: &BufferPool, headroom: usize, len: usize) -> Result<PooledBuffe
     Ok(buffer)
 }
 
-/// As [`acquire`], but it neither waits nor fills new memory with zeros.
+/// Like [`acquire`], but it neither waits nor fills new memory with zeros.
 fn reserve(pool: &BufferPool, headroom: usize, len: usize, slack: usize) -> Option<PooledBuffer> {
     let mut buffer = pool.try_reserve(headroom + len, slack).ok()?;
     for _ in 0..headroom {

@@ -33,7 +33,7 @@ impl ReservedBuffer for PooledBuffer {
     }
 }
 
-/// Foresees the length of a thread's next long message from the ones before it.
+/// Predicts the length of a thread's next long message from its previous long messages.
 #[derive(Debug, Default)]
 pub(crate) struct LengthForecast {
     last_len: usize,
@@ -60,7 +60,7 @@ impl LengthForecast {
     }
 }
 
-/// The bytes by which a message may exceed its forecast.
+/// Extra bytes to reserve in case a message exceeds its predicted length, `len`.
 fn slack(len: usize) -> usize {
     (len / 16).max(256)
 }
@@ -72,7 +72,7 @@ fn with_slack(len: usize) -> usize {
 /// A thread's reusable state for long messages: a spill buffer and the forecast of their length.
 #[derive(Debug, Default)]
 pub(crate) struct SpillBacklog {
-    /// The bytes of a message whose length was not foreseen.
+    /// The spill buffer, which holds a message whose length could not be predicted.
     pub(crate) bytes: Vec<u8>,
     forecast: LengthForecast,
 }
@@ -87,17 +87,17 @@ pub(crate) struct OverflowCollector<'a, B, R> {
 }
 
 enum State<B> {
-    /// The bytes are in the backlog until there is a forecast.
+    /// The message's length cannot be predicted yet, so its bytes go to the thread's spill buffer.
     Undecided,
     Foreseen {
         buffer: B,
         len: usize,
     },
-    /// The forecast was too short, or no buffer was free for it.
+    /// The message stays in the spill buffer, because the predicted length was too short or no buffer of that length was free.
     InBacklog,
 }
 
-/// A complete message, in its reserved buffer or in the thread's backlog.
+/// A complete message, in its reserved buffer or in the thread's spill buffer.
 pub(crate) enum CollectedMessage<'a, B> {
     InBuffer(B),
     InBacklog(&'a [u8]),
@@ -136,8 +136,8 @@ impl<'a, B: ReservedBuffer, R: FnMut(usize, usize) -> Option<B>> OverflowCollect
         }
     }
 
-    /// Returns the complete message. It stays in its buffer only if it has at least half of the
-    /// foreseen length.
+    /// Returns the complete message. A message shorter than half of its predicted length moves to the spill buffer, so that it does not
+    /// occupy an oversized buffer.
     pub(crate) fn finish(self) -> CollectedMessage<'a, B> {
         let SpillBacklog { bytes: backlog, forecast } = self.backlog;
         if let State::Foreseen { buffer, len } = self.state {

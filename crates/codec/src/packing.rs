@@ -11,7 +11,7 @@ pub(crate) fn pack(plain: &[u8], into: &mut PooledBuffer) -> Result<bool, CodecE
     Ok(EVENTS.compress(plain, into)?.is_some())
 }
 
-/// The uncompressed form, which may have at most `limit` bytes.
+/// Decompresses a payload. Fails if the result would exceed `limit` bytes.
 #[cfg(feature = "zstd")]
 pub(crate) fn unpack(
     packed: &[u8],

@@ -213,7 +213,7 @@ impl TypeRegistry {
         self.types.values().map(|known| &known.current)
     }
 
-    /// The current version of a type, by its name or an alias.
+    /// Returns the current version of a type, by its name or an alias.
     pub fn get_type_info(&self, name: &str) -> Option<&TypeInfo> {
         self.names.get(name).and_then(|id| self.types.get(id)).map(|known| &known.current)
     }
@@ -259,7 +259,7 @@ impl TypeRegistry {
         }
     }
 
-    /// [`Self::check`] and [`Checked::view`] with one validation.
+    /// Combines [`Self::check`] and [`Checked::view`], validating the payload only once.
     pub(crate) fn view<'a, T: WireType>(
         &self,
         header: &Header,
@@ -365,7 +365,7 @@ impl TypeRegistry {
 }
 
 impl<'a> Checked<'a> {
-    /// The value, in place. This validates the payload again; [`TypeRegistry::read`] does both steps with one validation.
+    /// Returns the value, in place. This validates the payload again; [`TypeRegistry::read`] does both steps with one validation.
     ///
     /// # Errors
     /// [`CodecError::WrongType`], or [`CodecError::UnknownVersion`] for another version of the right type.

@@ -6,12 +6,12 @@ use rkyv::ser::allocator::Arena;
 use crate::overflow::SpillBacklog;
 use crate::sink::BUFFER_BYTES;
 
-/// Largest backlog that is kept between messages.
+/// Maximum size of the spill buffer (for long messages) that a thread keeps between messages.
 const KEPT_BACKLOG_BYTES: usize = 2 << 20;
-/// Largest block of an arena that is kept. Its smaller blocks take less than that together.
+/// Maximum size of an rkyv arena block that a thread keeps between messages. The arena's smaller blocks add up to less than this.
 const KEPT_ARENA_BYTES: usize = 1 << 20;
 
-/// The working memory of one call. About 4 MiB of it at most stay with the thread.
+/// Scratch memory for encoding one message. A thread keeps at most about 4 MiB of it for reuse.
 pub(crate) struct EncodeScratch {
     /// Memory for rkyv's own bookkeeping.
     pub(crate) arena: Arena,

@@ -6,12 +6,12 @@ use straightway_buffer::PooledBuffer;
 
 use crate::error::CodecError;
 
-/// Size of the buffer of a long message. It suits the processor's first cache, and emptying it costs little.
+/// Size of the staging buffer for long messages. It fits in the L1 cache, and is cheap to flush.
 pub(crate) const BUFFER_BYTES: usize = 4096;
-/// Longer writes that do not fit go straight to the outlet.
+/// A write longer than this goes directly to the [`SpillOutlet`] if it does not fit into the buffer.
 const SHORT_WRITE_BYTES: usize = 256;
 
-/// Appends to a buffer. Positions count from the end of the earlier contents.
+/// The writer that serialisers use to append to a buffer. Positions are relative to the end of the buffer's earlier contents.
 ///
 /// The bytes are produced here, not copied from another buffer, so they are not counted as copied.
 pub struct Sink<'a> {
@@ -21,7 +21,7 @@ pub struct Sink<'a> {
     filled: u32,
     /// The position of the first byte of `buffer`. It wraps below zero if the archive begins inside `buffer`.
     buffer_position: usize,
-    /// Bytes that went to the outlet.
+    /// Number of bytes already flushed to the [`SpillOutlet`].
     spilled: usize,
     limit: usize,
     stage: Stage,
@@ -38,13 +38,13 @@ enum Stage {
 
 /// Takes the bytes for which a sink has no room.
 pub(crate) struct SpillOutlet<'a> {
-    /// Gets the contents of the buffer, and a write that follows them.
+    /// The callback that receives the buffered bytes, and then the write that did not fit.
     pub(crate) push: &'a mut dyn FnMut(&[u8], &[u8]),
-    /// Replaces the first buffer once that is full, because it may be tiny.
+    /// The buffer to switch to once the sink's first buffer is full, because the first may be tiny.
     pub(crate) next_buffer: Option<&'a mut [u8; BUFFER_BYTES]>,
 }
 
-/// Where a finished sink's bytes are: in its first buffer, or with its outlet.
+/// Where a finished sink's bytes are: in its first buffer, or flushed to its [`SpillOutlet`].
 pub(crate) enum OutputLocation {
     InFirstBuffer(usize),
     ToOutlet,
@@ -75,7 +75,8 @@ pub(crate) fn append(
 
 #[expect(clippy::cast_possible_truncation, reason = "an offset in the buffer has 32 bits")]
 impl<'a> Sink<'a> {
-    /// A sink for at most `limit` bytes. Without an outlet, they must fit into `buffer`, and into 4 GiB.
+    /// Creates a sink for at most `limit` bytes. `outlet` takes the bytes that overflow `buffer`. Without an outlet, the output must fit
+    /// into `buffer` and into 4 GiB.
     #[inline]
     pub(crate) fn new(buffer: &'a mut [u8], limit: usize, outlet: Option<SpillOutlet<'a>>) -> Self {
         let usable_len = buffer.len().min(u32::MAX as usize);
@@ -95,7 +96,7 @@ impl<'a> Sink<'a> {
         self.filled as usize
     }
 
-    /// Ends the message. If a part of it went to the outlet, the rest goes there too.
+    /// Ends the message, and returns where its bytes are. If some were flushed to the [`SpillOutlet`], flushes the rest too.
     #[inline]
     pub(crate) fn finish(&mut self) -> Result<OutputLocation, SinkFull> {
         if self.stage == Stage::InFirstBuffer && self.filled() <= self.limit {
@@ -132,7 +133,8 @@ impl<'a> Sink<'a> {
         room.copy_from_slice(bytes);
     }
 
-    /// Empties the buffer and counts its first `len` bytes as filled. `None`: the sink is full.
+    /// Flushes the buffer, and returns its start for a write of `len` bytes, which already count as filled. Returns `None` if the sink is
+    /// full.
     #[cold]
     fn room_after_spill(&mut self, len: usize) -> Option<&mut [u8; SHORT_WRITE_BYTES]> {
         self.spill(&[]);
@@ -141,7 +143,7 @@ impl<'a> Sink<'a> {
         Some(room)
     }
 
-    /// Gives the buffer's bytes and `pending` to the outlet, unless they exceed the limit.
+    /// Flushes the buffered bytes and then `pending` to the [`SpillOutlet`], unless they exceed the sink's size limit.
     #[cold]
     fn spill(&mut self, pending: &[u8]) {
         let len = self.filled() + pending.len();

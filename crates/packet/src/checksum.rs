@@ -64,13 +64,13 @@ impl Checksum {
     }
 }
 
-/// The checksum of some bytes.
+/// Computes the checksum of some bytes.
 #[inline]
 pub fn checksum(bytes: &[u8]) -> u16 {
     u16::from_be(!fold(sum(bytes)))
 }
 
-/// A checksum after one 16-bit word that it covers was changed (RFC 1624, equation 3).
+/// Updates `checksum` incrementally after a 16-bit word changed from `old` to `new` (RFC 1624, equation 3).
 ///
 /// ```
 /// use straightway_packet::checksum::{checksum, update};

@@ -50,7 +50,7 @@ pub enum PacketError {
         layer: &'static str,
         /// Bytes to carry.
         len: usize,
-        /// Most bytes that the layer can carry.
+        /// Maximum number of bytes that the layer can carry.
         max: usize,
     },
     /// No buffer is available, or none that is large enough.
@@ -59,7 +59,7 @@ pub enum PacketError {
     /// The operating system refused an operation.
     #[error("{operation}: {source}")]
     Io {
-        /// The operation, its object, and what to do about a refusal.
+        /// Text for the error message: which operation failed on what, and how to fix it.
         operation: String,
         /// The error of the system.
         source: std::io::Error,

@@ -14,13 +14,13 @@ pub(crate) fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     }
 }
 
-/// A big-endian number of 16 bits.
+/// Reads a big-endian number of 16 bits.
 #[inline]
 pub(crate) fn be16(bytes: &[u8], at: usize) -> u16 {
     u16::from_be_bytes(field(bytes, at))
 }
 
-/// A big-endian number of 32 bits.
+/// Reads a big-endian number of 32 bits.
 #[inline]
 pub(crate) fn be32(bytes: &[u8], at: usize) -> u32 {
     u32::from_be_bytes(field(bytes, at))

@@ -22,7 +22,7 @@ pub struct XdpSocket {
 pub const MAX_FRAME: usize = xsk::MAX_FRAME;
 
 impl XdpSocket {
-    /// Takes over a queue. `entries`: packets that each ring holds, a power of two up to 32768.
+    /// Opens an AF_XDP socket on `queue` of `interface`. `entries` is each ring's capacity in packets, a power of two up to 32768.
     ///
     /// # Errors
     /// [`PacketError::BadField`] for `entries`; [`PacketError::Io`] without permission, without such an interface or

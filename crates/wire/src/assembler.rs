@@ -12,7 +12,7 @@ use crate::limits::{CHUNK_BYTES, Limits};
 pub(crate) struct ChunkAssembler {
     limits: Limits,
     open: Vec<Open>,
-    /// Total length of the incomplete messages once they are complete.
+    /// Sum of the announced lengths of all incomplete messages, in bytes.
     promised: usize,
 }
 
@@ -28,7 +28,7 @@ struct Open {
 }
 
 impl ChunkAssembler {
-    /// An assembler with no incomplete messages.
+    /// Creates an assembler with no incomplete messages.
     pub(crate) fn new(limits: Limits) -> Self {
         Self { limits: limits.clamped(), open: Vec::new(), promised: 0 }
     }
@@ -44,7 +44,7 @@ impl ChunkAssembler {
         self.open.len()
     }
 
-    /// Handles the first or last frame of a chunked message. The last one returns the message.
+    /// Handles the first or last frame of a chunked message. Returns the assembled message once its last frame completes it.
     pub(crate) fn turn(
         &mut self,
         header: &MessageHeader,
@@ -112,7 +112,7 @@ impl ChunkAssembler {
         Err(WireError::Stream { id: part.id, reason })
     }
 
-    /// The memory that a message's next bytes go to.
+    /// Returns the buffer that collects the payload of the chunked message `id`.
     pub(crate) fn gather(&mut self, id: u32) -> Result<&mut GatherBuffer, WireError> {
         Ok(&mut self.find(id)?.gather)
     }
@@ -157,8 +157,8 @@ impl ChunkAssembler {
         open.ok_or(WireError::Stream { id, reason: "has not begun" })
     }
 
-    /// How much longer the reader may wait for the messages that are incomplete. `allowed` gives the whole time for a
-    /// message of some length.
+    /// Returns the time left until the first incomplete message times out, or `None` if no message is incomplete. `allowed` maps a
+    /// message's length to its total timeout.
     pub(crate) fn patience(&self, allowed: impl Fn(usize) -> Duration) -> Option<Duration> {
         self.open.iter().map(|open| allowed(open.total).saturating_sub(open.waited)).min()
     }

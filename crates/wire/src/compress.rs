@@ -11,7 +11,7 @@ use crate::limits::Limits;
 pub const FEATURE_ZSTD: u64 = 1;
 /// Feature bit of [`crate::Hello`]: the sender reads payloads compressed with LZ4.
 pub const FEATURE_LZ4: u64 = 2;
-/// Shorter payloads are not compressed.
+/// Minimum payload length for compression, in bytes.
 pub const COMPRESS_FROM: usize = 4 << 10;
 
 const LEVEL: i32 = 1;
@@ -29,7 +29,8 @@ impl std::fmt::Debug for Compressor {
 }
 
 impl Compressor {
-    /// A compressor for features that both sides have. zstd is preferred to LZ4. `None` if they have neither.
+    /// Creates a compressor from the feature bits that both peers support, preferring zstd to LZ4. Returns `None` if `features` includes
+    /// neither.
     ///
     /// # Errors
     /// [`WireError::Compression`] if zstd cannot be set up.
@@ -80,7 +81,7 @@ impl std::fmt::Debug for Decompressor {
 }
 
 impl Decompressor {
-    /// A decompressor for features that both sides have. It allocates nothing before its first use.
+    /// Creates a decompressor from the feature bits that both peers support. It allocates nothing before its first use.
     pub fn new(features: u64) -> Self {
         Self { features, zstd: None }
     }

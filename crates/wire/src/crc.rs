@@ -4,10 +4,10 @@ use crc_fast::CrcAlgorithm::Crc32Iscsi;
 
 /// Longest input, in bytes, for which lookup tables are faster than the processor's instructions.
 const SHORT: usize = 24;
-/// The contribution of a byte, by its distance from the end of a group of eight.
+/// CRC lookup tables: `TABLES[n][b]` is the contribution of byte `b` when `n` more bytes follow it.
 static TABLES: [[u32; 256]; 16] = tables();
 
-/// The checksum of contiguous bytes.
+/// Computes the checksum of contiguous bytes.
 #[inline]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     if bytes.len() <= SHORT {
@@ -17,8 +17,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     }
 }
 
-/// The checksum of sixteen bytes: `first`, four zeros, and `last`. All lookups are independent of
-/// each other.
+/// Computes the checksum of sixteen bytes: `first`, four zeros, and `last`. All lookups are independent of each other.
 #[inline]
 pub(crate) fn crc32c_of_fixed(first: [u8; 8], last: [u8; 4]) -> u32 {
     // The zeros contribute nothing.

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-/// Why a message could not be read, written or delivered. Each text says what failed and what to do about it.
+/// Why a message could not be read, written or delivered. Each error message says what failed and what to do about it.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum WireError {
     /// The input ends too early.
     #[error("{what} has {found} bytes, but needs {needed}; it was truncated")]
     Truncated {
-        /// The kind of data.
+        /// A name for the data concerned, used in the error message.
         what: &'static str,
         /// Bytes that were needed.
         needed: usize,
@@ -83,7 +83,7 @@ pub enum WireError {
         "{what} of {len} bytes where {limit} are allowed; raise the limit on both sides, or send less at once"
     )]
     TooLarge {
-        /// The kind of data.
+        /// A name for the data concerned, used in the error message.
         what: &'static str,
         /// The length of the data in bytes.
         len: u64,
@@ -98,7 +98,7 @@ pub enum WireError {
         /// How the chunks are inconsistent.
         reason: &'static str,
     },
-    /// A step did not end in time.
+    /// An operation timed out.
     #[error("{step} took longer than {waited:?}; the peer is gone or too slow, connect again")]
     Timeout {
         /// The operation that timed out, such as "reading a header".
@@ -129,7 +129,7 @@ pub enum WireError {
         /// Why the codec failed.
         reason: &'static str,
     },
-    /// A Raft message breaks a rule, and must not be stepped.
+    /// A Raft message failed validation, and must not be passed to `RawNode::step`.
     #[error("refused a Raft message: {rule} ({detail})")]
     RaftMessage {
         /// The rule that the message breaks.
@@ -140,7 +140,7 @@ pub enum WireError {
     /// The bytes are not a valid value of the expected kind.
     #[error("{what} is not valid: {reason}")]
     Invalid {
-        /// The kind of data.
+        /// A name for the data concerned, used in the error message.
         what: &'static str,
         /// Why the bytes are invalid.
         reason: String,

@@ -18,7 +18,7 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// A frame with this payload and its length. The checksum follows when it is encoded.
+    /// Creates a frame, and sets the payload length in its header. The checksum is computed when the frame is encoded.
     pub fn new(msg_type: MessageType, request_id: Option<RequestId>, payload: Bytes) -> Self {
         let payload_len = u32::try_from(payload.len()).unwrap_or(u32::MAX);
         let header = MessageHeader { request_id, payload_len, ..MessageHeader::new(msg_type) };
@@ -75,7 +75,7 @@ pub fn encode_frame(
     Ok(())
 }
 
-/// As [`encode_frame`], with a borrowed payload, which is copied.
+/// Like [`encode_frame`], with a borrowed payload, which is copied.
 ///
 /// # Errors
 /// [`WireError::TooLarge`].

@@ -5,8 +5,8 @@ use straightway_buffer::{Reason, count_copied};
 
 use crate::limits::CHUNK_BYTES;
 
-/// A message of at most two chunks is allocated at once, so that one slightly longer than a chunk never moves to a larger
-/// buffer.
+/// Messages up to this length (two chunks) get their whole buffer at once, so that a message slightly longer than a chunk is never
+/// reallocated.
 const WHOLE_BYTES: usize = 2 * CHUNK_BYTES;
 /// Room for the first read into an empty buffer.
 const FIRST_BYTES: usize = 4 << 10;
@@ -24,7 +24,7 @@ pub(crate) struct GatherBuffer {
 }
 
 impl GatherBuffer {
-    /// An empty buffer for `total` bytes. Nothing is allocated yet.
+    /// Creates an empty buffer for `total` bytes. Nothing is allocated yet.
     pub(crate) fn new(total: usize) -> Self {
         Self { bytes: Vec::new(), total, copied: 0 }
     }
@@ -48,7 +48,7 @@ impl GatherBuffer {
         self.copied
     }
 
-    /// Splits off the bytes behind `end`. They belong to the next frame, but were read in the same call.
+    /// Splits off the bytes after `end`. They belong to the next frame, but were read in the same call.
     pub(crate) fn split_off(&mut self, end: usize) -> Option<Bytes> {
         let rest = self.bytes.get(end..).filter(|rest| !rest.is_empty())?;
         let rest = Bytes::copy_from_slice(rest);
@@ -56,7 +56,7 @@ impl GatherBuffer {
         Some(rest)
     }
 
-    /// Appends as much of `piece` as is missing, and returns that length.
+    /// Appends bytes from `piece` until the announced length is reached. Returns the number of bytes appended.
     pub(crate) fn append(&mut self, piece: &[u8]) -> usize {
         let taken = piece.len().min(self.missing());
         let Some(piece) = piece.get(..taken).filter(|piece| !piece.is_empty()) else { return 0 };
@@ -66,7 +66,7 @@ impl GatherBuffer {
         taken
     }
 
-    /// Uninitialised room to read the next bytes into, at most `max_len`.
+    /// Returns uninitialised room to read the next bytes into, at most `max_len`.
     pub(crate) fn spare(&mut self, max_len: usize) -> Limit<&mut Vec<u8>> {
         if self.bytes.is_empty() {
             // The peer has only announced the length so far, so allocate no more than this.
@@ -79,7 +79,7 @@ impl GatherBuffer {
         (&mut self.bytes).limit(more)
     }
 
-    /// The whole payload, without another copy.
+    /// Returns the whole payload, without another copy.
     pub(crate) fn finish(self) -> Bytes {
         Bytes::from(self.bytes)
     }

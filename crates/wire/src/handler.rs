@@ -20,12 +20,13 @@ use crate::segments::Segments;
 pub const ERROR_NO_ID: u16 = 1;
 /// Error code for an invalid payload.
 pub const ERROR_PAYLOAD: u16 = 2;
-/// The payload of the answer to a heartbeat.
+/// The payload of the response to a heartbeat.
 const ECHO: &[u8] = &[1];
 
 /// A service that answers calls.
 pub trait RpcService: Send + Sync {
-    /// Answers a call at once, or keeps the ticket, and answers later by [`encode_response`] with the ticket's id.
+    /// Handles an RPC request from the member `from`. Returns `Some` to respond at once. To respond later, keep `ticket`, return `None`,
+    /// and call [`encode_response`] with the ticket's id.
     fn call(&self, from: u64, request: RpcRequestView, ticket: Ticket) -> Option<RpcReply>;
 }
 
@@ -35,7 +36,7 @@ impl<T: RpcService + ?Sized> RpcService for Arc<T> {
     }
 }
 
-/// A call that is being answered. The number of tickets is limited. Dropping one makes room for another call.
+/// A permit for one RPC request in progress. Tickets enforce the concurrency limit, so dropping one admits another request.
 #[derive(Debug)]
 pub struct Ticket {
     id: RequestId,
@@ -45,7 +46,7 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// The request's id, which the answer has to carry.
+    /// The request's id, which the response has to carry.
     pub fn id(&self) -> RequestId {
         self.id
     }
@@ -87,7 +88,7 @@ pub enum Event {
     Busy(Frame),
     /// A Raft message was refused because of its contents.
     Refused(WireError),
-    /// An answer to a request that is unknown or no longer waits.
+    /// A response whose request is unknown or no longer pending.
     Unmatched(RequestId),
 }
 
@@ -98,13 +99,13 @@ pub struct RaftProtocolHandler<S, R> {
     service: R,
     pending: Pending,
     metrics: Arc<WireMetrics>,
-    /// Number of further calls that may be answered at the same time.
+    /// Number of free slots under the concurrency limit for incoming requests.
     places: Arc<AtomicUsize>,
 }
 
 impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
-    /// A handler that answers at most `max_calls` of the peer's calls at the same time. `pending` has our own calls that
-    /// wait for answers.
+    /// Creates a handler that serves at most `max_calls` of the peer's requests concurrently. `pending` holds this side's requests that
+    /// await a response.
     pub fn new(
         sink: S,
         service: R,
@@ -115,8 +116,7 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
         Self { sink, service, pending, metrics, places: Arc::new(AtomicUsize::new(max_calls)) }
     }
 
-    /// Handles a message from the member `from`. An answer is written to `out`, as one frame of at most
-    /// [`Segments::threshold`] bytes.
+    /// Handles a message from the member `from`. A response is written to `out`, as one frame of at most [`Segments::threshold`] bytes.
     ///
     /// # Errors
     /// The peer has violated the protocol. Close the connection.
@@ -216,7 +216,7 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
     }
 }
 
-/// Writes the echo that a heartbeat asks for, if it does.
+/// Handles a heartbeat, and writes an echo if the heartbeat requests one.
 pub(crate) fn heartbeat(
     header: &MessageHeader,
     payload: &[u8],

@@ -39,7 +39,7 @@ const TAG_END: u8 = 7;
 pub struct MessageHeader {
     /// The type of the payload.
     pub msg_type: MessageType,
-    /// Connects request and response.
+    /// The id that matches a response to its request.
     pub request_id: Option<RequestId>,
     /// Bytes that follow the header.
     pub payload_len: u32,
@@ -56,7 +56,7 @@ pub struct MessageHeader {
 }
 
 impl MessageHeader {
-    /// The header of an empty message that carries a checksum. Encoding a frame fills in length and sum.
+    /// Creates a header for an empty message, with the payload checksum enabled. Encoding a frame fills in the length and the checksum.
     pub const fn new(msg_type: MessageType) -> Self {
         Self {
             msg_type,
@@ -180,7 +180,7 @@ impl MessageHeader {
         Ok(Some(len))
     }
 
-    /// Reads a whole header. Its length is that of [`MessageHeader::peek_len`].
+    /// Decodes a complete header. `bytes` must have the length that [`MessageHeader::peek_len`] returned.
     ///
     /// # Errors
     /// [`WireError::Truncated`], and the errors for each fault of a header.
@@ -306,7 +306,7 @@ fn once<T>(tag: u8, place: &mut Option<T>, value: T) -> Result<(), WireError> {
     }
 }
 
-/// Sets length and checksum of the payload in a written header, and the header's own checksum.
+/// Patches the payload length and payload checksum into an encoded header, then updates the header checksum.
 pub(crate) fn fill(header: &mut [u8], payload_len: u32, payload_crc: u32) {
     if let Some(fixed) = header.first_chunk_mut::<MIN_HEADER_SIZE>() {
         fixed[4..8].copy_from_slice(&payload_len.to_le_bytes());
@@ -359,7 +359,7 @@ impl Parts {
     }
 }
 
-/// A length as one byte. All fields together are far shorter than 255 bytes; a test checks that.
+/// Converts a length to `u8`. All header fields together are far shorter than 255 bytes; a test checks that.
 fn narrow(len: usize) -> u8 {
     u8::try_from(len).unwrap_or(u8::MAX)
 }

@@ -16,7 +16,7 @@ use crate::limits::{DEFAULT_MAX_MESSAGE, LARGE_MESSAGE_THRESHOLD, MAX_MAX_MESSAG
 use crate::rpc::shortened;
 use crate::segments::Segments;
 
-/// Bytes of a [`Hello`] of this minor version.
+/// Encoded length of a [`Hello`] in this minor protocol version, in bytes.
 pub const HELLO_BYTES: usize = 64;
 /// This build's minor version.
 pub const MINOR: u16 = 0;
@@ -36,7 +36,7 @@ pub struct Hello {
     pub raft_id: u64,
     /// The id of the sender's Raft log.
     pub storage: [u8; 16],
-    /// Counts the sender's starts.
+    /// A counter that increases each time the sender starts.
     pub boot: u64,
     /// Largest message that the sender accepts.
     pub max_message: u32,
@@ -165,7 +165,7 @@ pub fn encode_close(out: &mut Segments, code: u16, text: &str) -> Result<(), Wir
     put(out, MessageHeader::new(MessageType::Close), code, text)
 }
 
-/// Writes an error about a message of the peer. `id` is that of the request, if the message was one.
+/// Writes an error frame that rejects a message from the peer. If that message was a request, `id` is its request id.
 ///
 /// # Errors
 /// Never fails in practice, because a notice is far below the size limit.

@@ -7,7 +7,7 @@ use crate::error::WireError;
 pub enum MessageType {
     /// A call. The peer answers it.
     Request = 0,
-    /// The answer to a [`MessageType::Request`], with its id.
+    /// The response to a [`MessageType::Request`], with its id.
     Response = 1,
     /// A Raft message in the encoding of `eraftpb`.
     RaftMessage = 2,

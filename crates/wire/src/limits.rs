@@ -25,9 +25,9 @@ pub struct Limits {
     pub max_message: u32,
     /// Number of chunked messages that may arrive at the same time.
     pub max_streams: usize,
-    /// Most bytes of all incomplete chunked messages together.
+    /// Maximum total bytes of all incomplete chunked messages together.
     pub max_stream_bytes: usize,
-    /// Bytes that may wait in the parser.
+    /// Maximum number of received bytes that may wait unparsed.
     pub max_backlog: usize,
 }
 
@@ -37,7 +37,7 @@ impl Limits {
         Self { max_message: self.max_message.min(MAX_MAX_MESSAGE), ..self }
     }
 
-    /// Limits that suit messages of up to `max_message` bytes.
+    /// Creates limits that suit messages of up to `max_message` bytes.
     pub fn for_messages(max_message: u32) -> Self {
         let max_message = max_message.min(MAX_MAX_MESSAGE);
         let bytes = max_message as usize;

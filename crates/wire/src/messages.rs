@@ -18,17 +18,17 @@ pub struct MessageParser {
 }
 
 impl MessageParser {
-    /// A parser with these limits.
+    /// Creates a parser with these limits.
     pub fn new(limits: Limits) -> Self {
         Self { frames: FrameParser::new(limits), assembler: ChunkAssembler::new(limits) }
     }
 
-    /// As [`FrameParser::feed`].
+    /// Like [`FrameParser::feed`].
     pub fn feed(&mut self, bytes: Bytes) {
         self.frames.feed(bytes);
     }
 
-    /// The next message, if all of it has arrived.
+    /// Returns the next message, if all of it has arrived.
     ///
     /// # Errors
     /// The errors for each fault of a frame or of the order of chunks. All later calls return [`WireError::Failed`].
@@ -41,14 +41,15 @@ impl MessageParser {
         outcome
     }
 
-    /// The memory where the next bytes of the stream belong, and how many to read there. `None` if that is unknown or too
-    /// short for a separate read. Call [`MessageParser::next_message`] afterwards.
+    /// Returns the payload buffer into which the next bytes can be read directly, and the number of bytes to read. Returns `None` if the
+    /// destination is unknown, or too few bytes are missing to justify a separate read. Call [`MessageParser::next_message`] after the
+    /// read.
     pub(crate) fn place(&mut self) -> Option<(&mut GatherBuffer, usize)> {
         self.frames.place(&mut self.assembler)
     }
 
-    /// How much longer the reader may wait for incomplete messages. `allowed` gives the whole time for a message of some
-    /// length.
+    /// Returns the time left until the first incomplete message times out, or `None` if no message is incomplete. `allowed` maps a
+    /// message's length to its total timeout.
     pub(crate) fn patience(&self, allowed: impl Fn(usize) -> Duration) -> Option<Duration> {
         let frame = self.frames.patience(&allowed);
         frame.into_iter().chain(self.assembler.patience(&allowed)).min()
@@ -76,7 +77,7 @@ impl MessageParser {
         self.frames.is_idle() && self.assembler.open() == 0
     }
 
-    /// Number of bytes copied to gather payloads.
+    /// Number of bytes copied to reassemble payloads that arrived in pieces.
     pub fn gathered_bytes(&self) -> u64 {
         self.frames.gathered_bytes()
     }

@@ -73,9 +73,9 @@ pub struct WireSnapshot {
     pub frames: u64,
     /// Payloads that are slices of the received buffer. Each saves an allocation and a copy.
     pub allocations_avoided: u64,
-    /// Payloads and chunks that were copied to gather them.
+    /// Number of payloads and chunks that had to be copied for reassembly.
     pub gathered: u64,
-    /// Bytes copied to gather payloads and chunks.
+    /// Bytes copied to reassemble payloads and chunks that arrived in pieces.
     pub gathered_bytes: u64,
     /// Messages dropped because there was no room for them.
     pub dropped: u64,
@@ -101,7 +101,7 @@ impl WireMetrics {
         self.received.count(len);
     }
 
-    /// Adds the work of a parser since the last call.
+    /// Adds the difference between two snapshots of a parser's statistics (`now - before`) to the counters.
     pub fn parsed(&self, before: &ParserStats, now: &ParserStats) {
         let more = u64::saturating_sub;
         add(&self.frames, more(now.frames, before.frames));

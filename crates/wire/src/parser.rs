@@ -24,9 +24,9 @@ pub struct ParserStats {
     pub frames: u64,
     /// Payloads that are slices of the received buffers.
     pub sliced: u64,
-    /// Payloads that were gathered from several buffers, and chunks.
+    /// Number of payloads and chunks that had to be copied for reassembly.
     pub gathered: u64,
-    /// Bytes copied to gather payloads and chunks.
+    /// Bytes copied to reassemble payloads and chunks that arrived in pieces.
     pub gathered_bytes: u64,
     /// Messages that came in chunks.
     pub streamed: u64,
@@ -76,7 +76,7 @@ enum State {
         header: MessageHeader,
         gather: GatherBuffer,
     },
-    /// A chunk that is copied directly into its message, with its start and end there.
+    /// A chunk that is being copied directly into its message's buffer, with its start and end offsets in that buffer.
     Chunk {
         header: MessageHeader,
         from: usize,
@@ -86,7 +86,7 @@ enum State {
 }
 
 impl FrameParser {
-    /// A parser with these limits.
+    /// Creates a parser with these limits.
     pub fn new(limits: Limits) -> Self {
         Self {
             limits: limits.clamped(),
@@ -122,7 +122,7 @@ impl FrameParser {
         }
     }
 
-    /// The next frame, if all of it has arrived.
+    /// Returns the next frame, if all of it has arrived.
     ///
     /// # Errors
     /// The errors for each fault of a frame. All later calls return [`WireError::Failed`].
@@ -140,7 +140,7 @@ impl FrameParser {
         self.queued == 0 && self.have == 0 && matches!(self.state, State::Header)
     }
 
-    /// Number of bytes copied to gather payloads.
+    /// Number of bytes copied to reassemble payloads that arrived in pieces.
     pub fn gathered_bytes(&self) -> u64 {
         self.stats.gathered_bytes
     }
@@ -174,7 +174,7 @@ impl FrameParser {
         }
     }
 
-    /// How much longer the reader may wait for the current frame. `allowed` gives the whole time for a frame of some length.
+    /// Returns the time left until the current frame times out. `allowed` maps a frame's length to its total timeout.
     pub(crate) fn patience(&self, allowed: &impl Fn(usize) -> Duration) -> Option<Duration> {
         let len = match &self.state {
             State::Payload { header, .. } | State::Chunk { header, .. } => header.payload_len,
@@ -198,7 +198,7 @@ impl FrameParser {
         self.was_streamed
     }
 
-    /// As [`FrameParser::next_frame`]. With an assembler, parts of chunked messages go there.
+    /// Like [`FrameParser::next_frame`], but passes the frames of chunked messages to the assembler, if one is given.
     #[inline]
     pub(crate) fn advance(
         &mut self,
@@ -303,7 +303,7 @@ impl FrameParser {
         }
     }
 
-    /// The next header, if it is there.
+    /// Parses the next header. Returns `None` if it has not fully arrived.
     #[inline]
     fn header(&mut self) -> Result<Option<MessageHeader>, WireError> {
         if self.have == 0 {
@@ -347,7 +347,7 @@ impl FrameParser {
         Frame { header, payload }
     }
 
-    /// Splits bytes off the current buffer, which has to have them.
+    /// Splits the first `len` bytes off the current buffer, which must be at least that long.
     #[inline]
     fn take(&mut self, len: usize) -> Bytes {
         let taken = self.current.split_to(len);

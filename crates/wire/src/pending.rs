@@ -20,7 +20,7 @@ struct Table {
     serial: u64,
 }
 
-/// A bounded table of requests that wait for answers. Clones share the table.
+/// A bounded table of requests that wait for responses. Clones share the table.
 #[derive(Debug, Clone)]
 pub struct Pending {
     table: Arc<Mutex<Table>>,
@@ -28,7 +28,7 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// A table for at most `max_requests` requests.
+    /// Creates a table for at most `max_requests` requests.
     pub fn new(max_requests: usize) -> Self {
         Self { table: Arc::default(), max_requests }
     }
@@ -53,13 +53,13 @@ impl Pending {
         Ok(PendingReply { id, serial, answer, pending: self.clone() })
     }
 
-    /// Completes a request with its answer. Returns `false` if no such request is waiting.
+    /// Completes a request with its response. Returns `false` if no such request is waiting.
     pub fn complete(&self, id: RequestId, answer: Answer) -> bool {
         let waiting = self.lock().waiting.remove(&id);
         waiting.is_some_and(|(_, waiting)| waiting.send(answer).is_ok())
     }
 
-    /// Fails all waiting requests, because no answer will arrive.
+    /// Fails all waiting requests, because no response will arrive.
     pub fn fail_all(&self, reason: &'static str) {
         let all = std::mem::take(&mut self.lock().waiting);
         for (_, waiting) in all.into_values() {
@@ -68,7 +68,7 @@ impl Pending {
         }
     }
 
-    /// Number of requests that wait for an answer.
+    /// Number of requests that wait for a response.
     pub fn len(&self) -> usize {
         self.lock().waiting.len()
     }
@@ -83,7 +83,7 @@ impl Pending {
     }
 }
 
-/// A future for the answer to a request. Dropping it removes the request, and a late answer is then unmatched.
+/// A future for the response to a request. Dropping it removes the request, and a late response is then unmatched.
 #[derive(Debug)]
 #[must_use = "the answer is lost"]
 pub struct PendingReply {

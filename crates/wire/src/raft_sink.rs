@@ -21,8 +21,8 @@ pub trait RaftSink: Send + Sync {
     /// good.
     fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError>;
 
-    /// As [`RaftSink::deliver`], for sinks that slow the peer down instead of dropping messages. Without room, the message
-    /// is returned, and the handler reports `Event::Busy`.
+    /// Like [`RaftSink::deliver`], for sinks that slow the peer down instead of dropping messages. Without room, the message is returned,
+    /// and the handler reports `Event::Busy`.
     ///
     /// # Errors
     /// As [`RaftSink::deliver`].
@@ -41,7 +41,7 @@ impl<T: RaftSink + ?Sized> RaftSink for Arc<T> {
     }
 }
 
-/// A ring to the thread that owns Raft. It counts the bytes of whole frames, because the entries keep them in memory.
+/// Queues messages for the thread that owns Raft. It counts the bytes of whole frames, because the entries keep them in memory.
 impl RaftSink for Ring<(u64, Message)> {
     fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
         let bytes = memory_of(&message.payload);

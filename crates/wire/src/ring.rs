@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 
 use crossbeam_queue::ArrayQueue;
 
-/// A ring with limits for items and for bytes. Pushing and popping take no lock. At worst, they spin until another thread
-/// has finished with the same slot. An item that does not fit is returned to the caller. The consumer calls
-/// [`Ring::may_sleep`] when the ring is empty, and only then does the next push call the ring's `wake` function.
+/// A concurrent queue, bounded by item count and by total bytes. Pushing and popping take no lock. At worst, they spin until another thread
+/// has finished with the same slot. An item that does not fit is returned to the caller. The consumer calls [`Ring::may_sleep`] when the
+/// ring is empty, and only then does the next push call the ring's `wake` function.
 ///
 /// ```
 /// use straightway_wire::Ring;
@@ -37,7 +37,7 @@ impl<T> fmt::Debug for Ring<T> {
 }
 
 impl<T> Ring<T> {
-    /// A ring for `capacity` items (at least one) of `max_bytes` in total. `wake` wakes the consumer.
+    /// Creates a ring for `capacity` items (at least one) of `max_bytes` in total. `wake` wakes the consumer.
     pub fn new(capacity: usize, max_bytes: usize, wake: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             queue: ArrayQueue::new(capacity.max(1)),
@@ -80,7 +80,8 @@ impl<T> Ring<T> {
         Some(item)
     }
 
-    /// The consumer calls this after it found the ring empty. `true` promises that the next push will wake it.
+    /// Announces that the consumer found the ring empty and wants to sleep. Returns `true` if the next push will wake the consumer, or
+    /// `false` if an item has arrived meanwhile.
     pub fn may_sleep(&self) -> bool {
         self.sleeping.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);

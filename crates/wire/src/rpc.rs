@@ -20,7 +20,7 @@ use crate::segments::Segments;
 const SUCCESS: u8 = 1;
 const HAS_PAYLOAD: u8 = 2;
 const HAS_ERROR: u8 = 4;
-/// Longest text of an error. Longer ones are truncated.
+/// Maximum length of an error message in bytes. Longer messages are truncated.
 const MAX_ERROR: usize = 1024;
 
 /// Generates request ids: an eight-byte prefix of the process, and an eight-byte counter.
@@ -31,7 +31,7 @@ pub struct RequestIds {
 }
 
 impl RequestIds {
-    /// A generator with a random prefix, so that ids from before a restart are never reused.
+    /// Creates a generator with a random prefix, so that ids from before a restart are never reused.
     ///
     /// # Errors
     /// [`WireError::Io`] if the system has no random bytes.
@@ -44,12 +44,12 @@ impl RequestIds {
         Ok(Self::with_prefix(prefix))
     }
 
-    /// A generator with a fixed prefix, for repeatable runs.
+    /// Creates a generator with a fixed prefix, for repeatable runs.
     pub const fn with_prefix(prefix: [u8; 8]) -> Self {
         Self { prefix, next: AtomicU64::new(0) }
     }
 
-    /// The next id. It was never returned before.
+    /// Returns the next id. It was never returned before.
     pub fn next_id(&self) -> RequestId {
         let mut id = [0; 16];
         id[..8].copy_from_slice(&self.prefix);
@@ -58,7 +58,7 @@ impl RequestIds {
     }
 }
 
-/// A call, as a view into its frame.
+/// An RPC request that shares its frame's memory instead of copying it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RpcRequestView {
     raw: Bytes,
@@ -99,7 +99,7 @@ impl RpcRequestView {
     }
 }
 
-/// An answer, as a view into its frame.
+/// An RPC response that shares its frame's memory instead of copying it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RpcResponseView {
     raw: Bytes,
@@ -142,7 +142,7 @@ impl RpcResponseView {
     }
 }
 
-/// The answer of a service.
+/// The response of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RpcReply {
     /// Success, with the result.
@@ -166,7 +166,7 @@ impl RpcReply {
     }
 }
 
-/// Writes a call as one frame, its arguments by reference. The type in `header` is ignored.
+/// Writes an RPC request as one frame, passing its arguments by reference. The message type in `header` is ignored.
 ///
 /// Other messages wait while a long frame is sent. To let them pass, write an [`RpcRequest`](crate::RpcRequest) into a list
 /// of its own, and make a [`ChunkWriter`](crate::ChunkWriter) of that.
@@ -189,7 +189,7 @@ pub fn encode_request(
     end_frame(out, frame)
 }
 
-/// Writes an answer as one frame, its result by reference.
+/// Writes an RPC response as one frame, passing its result by reference.
 ///
 /// # Errors
 /// [`WireError::TooLarge`] for a payload of more than [`LARGE_MESSAGE_THRESHOLD`] bytes, or of more than [`Segments::threshold`] if that is

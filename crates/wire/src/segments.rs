@@ -18,8 +18,7 @@ const HEAD_BYTES: usize = 4 << 10;
 /// [`Segments::clear`] frees a buffer for small parts that has grown beyond this.
 const HEAD_BYTES_KEPT: usize = 512 << 10;
 
-/// A position in [`Segments`], to measure or remove the bytes behind it. Invalid after [`Segments::finish`] and
-/// [`Segments::clear`].
+/// A position in [`Segments`], to measure or remove the bytes after it. Invalid after [`Segments::finish`] and [`Segments::clear`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
     head: usize,
@@ -28,7 +27,7 @@ pub struct Mark {
     generation: u32,
 }
 
-/// The position up to which a list was moved into another one.
+/// A read position in a [`Segments`] list, which tracks the progress of [`Segments::move_into`].
 #[derive(Debug, Default)]
 pub(crate) struct SegmentCursor {
     head: usize,
@@ -59,7 +58,7 @@ pub struct Segments {
     threshold: usize,
     /// All small parts, one after the other.
     head: BytesMut,
-    /// Parts by reference, each with its position in `head`.
+    /// The large parts, held by reference. Each has the offset in `head` at which it belongs in the output.
     large: Vec<(usize, Bytes)>,
     len: usize,
     /// Changes when the list is finished or cleared, which invalidates earlier marks.
@@ -74,7 +73,7 @@ impl Default for Segments {
 }
 
 impl Segments {
-    /// An empty list. Parts of at least `cut` bytes are kept by reference.
+    /// Creates an empty list. Parts of at least `cut` bytes are kept by reference.
     pub fn new(cut: usize) -> Self {
         Self {
             cut,
@@ -212,7 +211,7 @@ impl Segments {
         sum.sum()
     }
 
-    /// The small parts between two positions.
+    /// Returns the buffered small parts between `from` and `to`, for patching. Returns `None` if either position is no longer valid.
     pub(crate) fn heads_between(&mut self, from: Mark, to: Mark) -> Option<&mut [u8]> {
         let current = self.is_current(from) && self.is_current(to);
         self.head.get_mut(from.head..to.head).filter(|_| current)
@@ -228,8 +227,8 @@ impl Segments {
         self.len = self.len.min(mark.len);
     }
 
-    /// The parts in order, for one vectored write. The caller may take them out or advance over them, and has to clear the
-    /// list before its next use. A second call returns the rest of the same parts.
+    /// Returns the parts in order, for one vectored write. The caller may take them out or advance over them, and has to clear the list
+    /// before its next use. A second call returns the rest of the same parts.
     pub fn finish(&mut self) -> &mut [Bytes] {
         self.generation = self.generation.wrapping_add(1);
         let mut taken = 0;
@@ -246,8 +245,8 @@ impl Segments {
         &mut self.finished
     }
 
-    /// The parts in order, for `writev`, including those of the last [`Segments::finish`]. This works without finishing the
-    /// list, and is cheaper then, because the small parts are not shared.
+    /// Returns the parts in order, for `writev`, including those of the last [`Segments::finish`]. This works without finishing the list,
+    /// and is cheaper then, because the small parts are not shared.
     pub fn io_slices(&self) -> impl Iterator<Item = IoSlice<'_>> {
         let pairs = self.large.iter().scan(0, |taken, (at, part)| {
             let head = self.head.get(*taken..*at).unwrap_or_default();
@@ -284,7 +283,7 @@ impl Segments {
         self.len = 0;
     }
 
-    /// Reuses the memory of the last write, or allocates it.
+    /// Reserves the buffer for small parts, reusing the previous write's memory if possible.
     fn first_room(&mut self) {
         self.head.reserve(HEAD_BYTES);
     }

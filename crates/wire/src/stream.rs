@@ -93,7 +93,7 @@ pub struct ChunkWriter {
 }
 
 impl ChunkWriter {
-    /// A writer for a message of these parts. Length and checksum in the header are ignored.
+    /// Creates a writer for a message of these parts. Length and checksum in the header are ignored.
     ///
     /// # Errors
     /// [`WireError::TooLarge`]; [`WireError::Stream`] for a part of a chunked message.
@@ -107,7 +107,7 @@ impl ChunkWriter {
         Self::of_segments(header, message, stream)
     }
 
-    /// A writer for a message in a list that is not finished.
+    /// Creates a writer for the payload in `message`, on which [`Segments::finish`] must not have been called.
     ///
     /// # Errors
     /// As [`ChunkWriter::new`].

@@ -3,7 +3,7 @@ use bytes::BytesMut;
 
 use super::pool::{ThreadBufferPool, allocate, class_of, give_back, has_room, with_local};
 
-/// As [`take_buffer`](crate::packet::take_buffer), but returns the [`BytesMut`] itself. It reaches the pool again only through
+/// Like [`take_buffer`](crate::packet::take_buffer), but returns the [`BytesMut`] itself. It reaches the pool again only through
 /// [`return_buffer`], and moving it costs time.
 ///
 /// ```
@@ -29,9 +29,9 @@ pub fn get_buffer(size: usize) -> BytesMut {
     idle.flatten().unwrap_or_else(|| allocate(size))
 }
 
-/// Returns a buffer to this thread's pool, whether it came from there or not. The pool keeps it in the largest class whose size it
-/// still has, and counts memory that was split off or advanced over if no other handle uses it. It frees buffers that are too small
-/// or too large, and those above [`PER_CLASS`](crate::packet::PER_CLASS).
+/// Returns a buffer to this thread's pool, whether it came from there or not. The buffer joins the largest size class that its capacity
+/// covers. Memory that was split off or advanced over is reclaimed if no other handle uses it. The buffer is freed if it is too small or
+/// too large, or if its class has reached [`PER_CLASS`](crate::packet::PER_CLASS).
 #[inline]
 pub fn return_buffer(mut buffer: BytesMut) {
     buffer.clear();

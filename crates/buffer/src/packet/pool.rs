@@ -12,21 +12,20 @@ use crate::stats::PoolStats;
 
 /// The buffer size of each class, in bytes.
 pub const SIZES: [usize; 3] = [256, 512, 1500];
-/// Idle buffers of each class that a thread keeps.
+/// Maximum number of idle buffers that a thread keeps per size class.
 pub const PER_CLASS: usize = 32;
 /// A buffer that has grown beyond this is not kept, because its class does not need that much memory.
 const LARGEST_KEPT: usize = 2 * SIZES[2];
 
-/// A stack of idle buffers. They are boxed, so that only a pointer moves. A [`BytesMut`] is written
-/// one word at a time and moved two at a time, and a processor that reads a pair of which one word
-/// was just written waits for that write.
+/// A stack of idle buffers. They are boxed so that only a pointer moves. Moving a [`BytesMut`] loads two words at a time, which stalls
+/// store forwarding if one of its fields was just written.
 pub(crate) type IdleStack = Vec<Box<BytesMut>>;
 
 pub(crate) struct ThreadBufferPool {
     /// The idle buffers of each size class. The stacks have no capacity until [`END`] is
     /// registered, which frees the buffers when the thread ends.
     pub(crate) idle: [IdleStack; 3],
-    /// Boxes whose buffer was returned by value (`by_value.rs`).
+    /// Spare boxes, kept for reuse after `by_value.rs` moved their buffers out to a caller.
     pub(crate) empty: IdleStack,
     pub(crate) stats: PoolStats,
 }
@@ -116,7 +115,7 @@ pub(crate) fn has_room(stack: &IdleStack) -> bool {
 }
 
 impl ThreadBufferPool {
-    /// An idle buffer of the smallest class that holds `size` bytes.
+    /// Takes an idle buffer of the smallest class that holds `size` bytes.
     #[inline]
     pub(crate) fn take(&mut self, size: usize) -> Option<Box<BytesMut>> {
         let class = SIZES.iter().position(|class| size <= *class)?;
@@ -125,7 +124,7 @@ impl ThreadBufferPool {
         Some(boxed)
     }
 
-    /// Gives the stacks their capacity. `false`: the thread is ending and keeps nothing.
+    /// Allocates the stacks of idle buffers. Returns `false` if the thread is exiting, in which case no buffers are kept.
     fn set_up(&mut self) -> bool {
         let lives = END.try_with(|_| ()).is_ok();
         for stack in self.idle.iter_mut().chain([&mut self.empty]).filter(|_| lives) {
@@ -147,8 +146,8 @@ pub(crate) fn class_of(buffer: &mut BytesMut) -> Option<usize> {
     SIZES.iter().position(|size| *size == capacity).or_else(|| class_of_changed(buffer))
 }
 
-/// The class of a buffer whose capacity has changed, found by reclaiming memory. This allocates nothing, and fails if
-/// the memory is shared or too small.
+/// Finds the size class of a buffer whose capacity has changed, by reclaiming its memory without allocating. Returns `None` if the memory
+/// is shared, too small or too large.
 #[cold]
 fn class_of_changed(buffer: &mut BytesMut) -> Option<usize> {
     (0..SIZES.len())
@@ -157,8 +156,8 @@ fn class_of_changed(buffer: &mut BytesMut) -> Option<usize> {
         .filter(|_| buffer.capacity() <= LARGEST_KEPT)
 }
 
-/// An empty buffer with room for at least `size` bytes, of the smallest class that holds them. Above 1500 bytes it is allocated for
-/// this call. It returns to the pool when it is dropped.
+/// Takes an empty buffer of at least `size` bytes from this thread's pool, in the smallest size class that fits. A buffer above 1500 bytes
+/// is newly allocated. Dropping the buffer returns it to the pool.
 ///
 /// # Panics
 /// If there is no memory for `size` bytes, as [`BytesMut`] does.

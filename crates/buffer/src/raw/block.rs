@@ -73,7 +73,7 @@ pub(crate) struct FilledPrefix<H: HomePool> {
     len: usize,
 }
 
-/// The class of blocks that are not kept, because they belong to no size class.
+/// The size class index of blocks that belong to no class. Such blocks are freed after use.
 pub(crate) const NO_CLASS: usize = usize::MAX;
 
 // SAFETY: a handle gives its owner what its state allows, and bytes, counts and a `HomePool` have no thread affinity.
@@ -96,7 +96,7 @@ fn record<H>(pointer: &NonNull<Record<H>>) -> &Record<H> {
 }
 
 impl<H: HomePool> IdleBlock<H> {
-    /// Allocates `bytes`, of which a buffer may use `capacity`, all zeros. `None`: the system has no memory.
+    /// Allocates a block of `bytes` bytes. The first `capacity` bytes are zeroed and usable. Returns `None` if the allocation fails.
     pub(crate) fn allocate(
         bytes: usize,
         align: usize,
@@ -111,7 +111,7 @@ impl<H: HomePool> IdleBlock<H> {
         Some(Self::of(memory, layout, capacity, class, Some(pool), None))
     }
 
-    /// As [`Self::allocate`], but takes the memory from a slab. `None` if the slab is used up.
+    /// Like [`Self::allocate`], but takes the memory from a slab. `None` if the slab is used up.
     pub(crate) fn cut(
         slab: &std::sync::Arc<Slab>,
         bytes: usize,
@@ -222,8 +222,8 @@ impl<H: HomePool> UniqueBlock<H> {
         unsafe { slice::from_raw_parts_mut(record.memory.as_ptr(), record.capacity) }
     }
 
-    /// Writes `bytes` behind the capacity and adds them to it. `false`: the memory is too small, or the block has a class,
-    /// whose capacity is fixed.
+    /// Copies `bytes` into the uninitialised memory after the usable part, and raises the capacity to include them. Returns `false` if they
+    /// do not fit, or if the block belongs to a size class and so has a fixed capacity.
     pub(crate) fn grow(&mut self, bytes: &[u8]) -> bool {
         // SAFETY: there is one handle, which is borrowed exclusively, so nothing else refers to the record.
         let record = unsafe { self.0.as_mut() };

@@ -4,7 +4,7 @@
 pub(crate) trait FixedBuffer {
     /// The length of [`Self::spare`].
     fn spare_len(&self) -> usize;
-    /// The memory behind the filled bytes.
+    /// The memory after the filled bytes.
     fn spare(&mut self) -> &mut [u8];
     /// Counts the first `len` bytes of [`Self::spare`] as filled. The caller has checked that there are that many.
     fn mark_filled(&mut self, len: usize);
@@ -13,8 +13,8 @@ pub(crate) trait FixedBuffer {
 /// Implements `BufMut` for a type that is [`FixedBuffer`].
 macro_rules! fixed_buf_mut {
     ($buffer:ty $(, const $size:ident)?) => {
-        /// Appends behind the filled bytes. The buffer never grows, so the `put` methods panic beyond `remaining_mut`, as they do for
-        /// a slice. Bytes of an earlier use cannot be read through this trait.
+        /// Appends after the filled bytes. The buffer never grows, so the `put` methods panic beyond `remaining_mut`, as they do for a
+        /// slice. Bytes left from an earlier use cannot be read through this trait.
         #[allow(unsafe_code, reason = "argued in raw/buf_mut.rs")]
         // SAFETY: a chunk is a borrowed slice of `remaining_mut` bytes, and `UninitSlice` lets nothing uninitialised be written to it.
         unsafe impl$(<const $size: usize>)? bytes::BufMut for $buffer {

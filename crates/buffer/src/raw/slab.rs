@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::mapped::{HugePages, MappedBuffer};
 
-/// Bytes of a huge page, where pages have 4 KiB.
+/// Size of a huge page in bytes, on systems with 4 KiB base pages.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 
-/// Memory that is handed out once, from its start to its end. It becomes resident as it is used.
+/// A memory region for bump allocation: each part is handed out once, in order. Pages become resident on first use.
 ///
 /// Invariant: `start` points to `len` zeroed bytes of `_memory`, which is not used in any other way. The first `taken` of them belong to
 /// the callers of [`Self::cut`].
@@ -41,8 +41,8 @@ impl Slab {
         Some(Self { _memory: memory, start, len, taken: AtomicUsize::new(0) })
     }
 
-    /// Takes `bytes` zeroed bytes, aligned to `align`, which no other call returns. They are valid
-    /// as long as the slab. `None` if the slab is used up.
+    /// Allocates `bytes` zeroed bytes from the slab, aligned to `align`. The range overlaps no other allocation, and is valid while the
+    /// slab lives. Returns `None` if the slab is used up.
     pub(super) fn cut(&self, bytes: usize, align: usize) -> Option<NonNull<u8>> {
         let end = |taken: usize| {
             let end = taken.checked_next_multiple_of(align)?.checked_add(bytes)?;

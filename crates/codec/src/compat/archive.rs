@@ -44,7 +44,7 @@ impl<T> Archivable for T where
 {
 }
 
-/// Why a value has no archive. It is built out of line, so that rkyv's functions stay small enough to be inlined.
+/// The error when rkyv fails to serialise a value. It is built out of line, so that rkyv's functions stay small enough to be inlined.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub struct WriteError(BoxedError);
@@ -81,14 +81,14 @@ pub(super) fn encode<T: Archivable>(
     archive.map_err(CodecError::serialization)
 }
 
-/// Validates an archive at any address, and rebuilds its value.
+/// Validates an rkyv archive and deserialises its value. `bytes` need not be aligned.
 pub(super) fn decode<T: Archivable>(bytes: &[u8]) -> Result<T, CodecError> {
     with_aligned::<T, _>(bytes, |bytes| {
         rkyv::deserialize::<T, BoxedError>(access::<T>(bytes)?).map_err(CodecError::deserialization)
     })
 }
 
-/// Whether the bytes, at any address, are a valid archive.
+/// Whether `bytes` is a valid rkyv archive of `T`. It need not be aligned.
 pub(super) fn is_valid<T: Archivable>(bytes: &[u8]) -> bool {
     with_aligned::<T, _>(bytes, |bytes| access::<T>(bytes).is_ok())
 }
@@ -104,8 +104,8 @@ pub(super) fn access<T: Archivable>(bytes: &[u8]) -> Result<&T::Archived, CodecE
     Ok(archived)
 }
 
-/// Validates an archive within a limit on depth. Returns the archived value, and the largest number
-/// of repeated shared pointers on one path.
+/// Validates an archive that nests at most `levels` deep. Returns the archived value, and the maximum number of pointers to already
+/// validated shared values on any path from the root (see [`Chains`]).
 fn access_within<T: Archivable>(
     bytes: &[u8],
     levels: usize,
@@ -129,18 +129,18 @@ fn with_aligned<T: Archive, R>(bytes: &[u8], read: impl FnOnce(&[u8]) -> R) -> R
     read(&copy)
 }
 
-/// Validates shared pointers, and measures their chains.
+/// An rkyv validator for shared pointers that also measures the longest chain of them.
 ///
 /// rkyv validates a shared value only once, so its limit on depth misses a list of nodes that each point to the one before.
 /// Dropping such a list still recurses through all of it.
 #[derive(Debug)]
 pub struct Chains<'a> {
     validator: SharedValidator,
-    /// For each validated shared value, by address: the largest number of repeated pointers on a
-    /// path below it.
+    /// Maps the address of each validated shared value to its chain length: the maximum number of pointers to already validated values on
+    /// any path from it.
     finished: HashMap<usize, usize>,
-    /// The largest number of repeated pointers found so far on a path below the innermost value
-    /// that is being validated. At the end, that is the root.
+    /// The longest chain of shared pointers found so far under the value being validated. After validation, this is the result for the
+    /// root.
     repeats: &'a mut usize,
     /// The saved `repeats` of the enclosing values.
     outer_repeats: Vec<usize>,

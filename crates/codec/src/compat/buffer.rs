@@ -17,7 +17,7 @@ pub struct ZeroCopyBuffer {
 }
 
 impl ZeroCopyBuffer {
-    /// `size` zeros from the pool, at position 0.
+    /// Creates a buffer of `size` zeroed bytes from `pool`, positioned at the start.
     pub fn new(size: usize, pool: Arc<Mutex<MemoryPool>>) -> Self {
         let data = lock(&pool).allocate(size);
         Self { data, position: 0, pool }
@@ -65,7 +65,7 @@ impl ZeroCopyBuffer {
     }
 }
 
-/// All bytes, whatever the position. With them, an archive is read without a copy.
+/// Borrows the whole buffer regardless of the position, so that an archive can be read without a copy.
 impl AsRef<[u8]> for ZeroCopyBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.data

@@ -28,7 +28,7 @@ pub trait Codec<T> {
     fn content_type(&self) -> &'static str;
 }
 
-/// Defines a codec without state. Derived traits would ask `T` for the same traits.
+/// Defines a codec without state. Its traits are implemented by hand, because `derive` would add bounds on `T`.
 macro_rules! stateless {
     ($name:ident) => {
         impl<T> Default for $name<T> {
@@ -117,7 +117,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for JsonCodec<T> {
     }
 }
 
-/// The JSON of a value, in a vector from `allocate`.
+/// Serialises a value as JSON into a vector obtained from `allocate`.
 pub(super) fn encode_json<T: Serialize>(
     value: &T,
     allocate: impl FnMut(usize) -> Vec<u8>,

@@ -15,7 +15,7 @@ pub enum CodecError {
 /// Why an operation on a [`ZeroCopyBuffer`](super::ZeroCopyBuffer) failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ZeroCopyError {
-    /// A position is behind the end of the buffer.
+    /// A position is after the end of the buffer.
     #[error("position {position} is behind the end of a buffer of {max} bytes")]
     InvalidPosition {
         /// The requested position.
@@ -48,7 +48,7 @@ pub enum RegistryError {
     /// The registry holds as many types as it can.
     #[error("the registry already holds {limit} types; use another one")]
     Full {
-        /// Most types of a registry.
+        /// Maximum number of types in a registry.
         limit: usize,
     },
 }

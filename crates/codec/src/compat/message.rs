@@ -81,7 +81,7 @@ impl Default for MessageMetadata {
 }
 
 impl<T> ZeroCopyMessage<T> {
-    /// A message of version 1, with the current time and the default metadata.
+    /// Creates a message of version 1, with the current time and the default metadata.
     pub fn new(id: String, payload: T) -> Self {
         let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
         Self { id, timestamp, payload, metadata: MessageMetadata::default(), version: 1 }

@@ -12,7 +12,7 @@ const COMPRESS_ABOVE_BYTES: u16 = 1024;
 const CACHE_ABOVE: Duration = Duration::from_millis(1);
 const CACHE_TTL: Duration = Duration::from_mins(1);
 
-/// The optimizer, by the name that it has as a part of a [`ZeroCopySystem`](super::ZeroCopySystem).
+/// An alias for the optimizer, as used in a [`ZeroCopySystem`](super::ZeroCopySystem).
 pub type PerformanceOptimizer = SerializationOptimizer;
 
 /// Statistics of a type.
@@ -44,7 +44,7 @@ struct Record {
 }
 
 impl SerializationOptimizer {
-    /// An optimizer without statistics.
+    /// Creates an optimizer without statistics.
     pub fn new() -> Self {
         Self::default()
     }

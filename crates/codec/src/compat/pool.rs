@@ -32,12 +32,12 @@ pub struct MemoryPoolStats {
 }
 
 impl MemoryPool {
-    /// An empty pool that keeps vectors with a capacity of up to `max_pool_size` bytes.
+    /// Creates an empty pool that keeps vectors with a capacity of up to `max_pool_size` bytes.
     pub fn new(max_pool_size: usize) -> Self {
         Self { idle: BTreeMap::new(), max_pool_size, allocated_bytes: 0, idle_bytes: 0 }
     }
 
-    /// A vector of `size` zeros, whether it is new or reused.
+    /// Takes a vector of `size` zeros, whether it is new or reused.
     pub fn allocate(&mut self, size: usize) -> Vec<u8> {
         let mut buffer = self.take(size);
         buffer.resize(size, 0);
@@ -70,7 +70,7 @@ impl MemoryPool {
         }
     }
 
-    /// An empty vector with this capacity.
+    /// Takes an empty vector with this capacity.
     pub(super) fn take(&mut self, capacity: usize) -> Vec<u8> {
         if let Some(buffer) = self.idle.get_mut(&capacity).and_then(Vec::pop) {
             self.idle_bytes -= capacity;

@@ -13,13 +13,13 @@ use super::archive::{self, ALIGNMENT, Archivable};
 use super::error::{RegistryError, ValidationError};
 use crate::name::type_id;
 
-/// Most types of a registry, and most aliases.
+/// Maximum number of types in a registry. The same limit applies to aliases.
 const MAX_NAMES: usize = 1 << 16;
 const LABEL_MAGIC: [u8; 8] = *b"SWtype\0\0";
 
-/// A function that validates bytes. Every closure of this signature that can be cloned is one.
+/// A function that validates bytes. Implemented for every cloneable closure with this signature.
 pub trait ValidationFn: Fn(&[u8]) -> Result<(), ValidationError> + Send + Sync {
-    /// A copy, so that a [`TypeInfo`] can be cloned.
+    /// Clones the function into a box, so that [`TypeInfo`] can implement `Clone`.
     fn clone_box(&self) -> Box<dyn ValidationFn>;
 }
 
@@ -65,7 +65,7 @@ pub struct TypeRegistry {
 }
 
 impl TypeRegistry {
-    /// A registry without types.
+    /// Creates a registry without types.
     pub fn new() -> Self {
         Self::default()
     }
@@ -108,7 +108,7 @@ impl TypeRegistry {
         self.require(type_name)?.validation_fn.as_ref().map_or(Ok(()), |validate| validate(data))
     }
 
-    /// A type, by its name or an alias.
+    /// Returns a type, by its name or an alias.
     pub fn get_type_info(&self, type_name: &str) -> Option<&TypeInfo> {
         let names = std::iter::successors(Some(type_name), |name| {
             self.aliases.get(*name).map(String::as_str)
@@ -132,13 +132,13 @@ impl TypeRegistry {
 }
 
 impl TypeInfo {
-    /// Writes the label over the first [`ALIGNMENT`] bytes of a message.
+    /// Overwrites the first [`ALIGNMENT`] bytes of `message` with a label that identifies this type and version.
     pub(super) fn write_label(&self, message: &mut [u8]) {
         let label = label(label_id(&self.name, self.version), message.len());
         message[..ALIGNMENT].copy_from_slice(&label);
     }
 
-    /// Whether a message has the label of this type, or none.
+    /// Returns `false` if `message` starts with a label for another type or version. Unlabelled messages are accepted.
     pub(super) fn admits(&self, message: &[u8]) -> bool {
         may_have_id(message, label_id(&self.name, self.version))
     }
@@ -157,7 +157,7 @@ fn label(id: u32, message_len: usize) -> [u8; ALIGNMENT] {
     label
 }
 
-/// Whether a message has no label, or one with this id.
+/// Returns `false` if `message` starts with a type label whose id is not `id`. Unlabelled messages are accepted.
 fn may_have_id(message: &[u8], id: u32) -> bool {
     let Some(found) = message.first_chunk::<ALIGNMENT>() else { return true };
     let wanted = label(id, message.len());

@@ -37,7 +37,7 @@ use crate::optimizer::OptimizationStrategy;
 pub struct ZeroCopySystem {
     /// The types that may be sent and received.
     pub registry: TypeRegistry,
-    /// Gives the vectors of types with the strategy `UsePool`. Return a sent message with [`MemoryPool::deallocate`].
+    /// Supplies the output vectors for types with the strategy `UsePool`. Return a sent message with [`MemoryPool::deallocate`].
     pub pool: Arc<Mutex<MemoryPool>>,
     /// Records each encoded message.
     pub optimizer: PerformanceOptimizer,
@@ -46,7 +46,7 @@ pub struct ZeroCopySystem {
 }
 
 impl ZeroCopySystem {
-    /// A system without types, whose pool keeps vectors of up to `max_pool_size` bytes.
+    /// Creates a system without types, whose pool keeps vectors of up to `max_pool_size` bytes.
     pub fn new(max_pool_size: usize) -> Self {
         Self {
             registry: TypeRegistry::new(),
@@ -111,7 +111,7 @@ impl ZeroCopySystem {
         decoded
     }
 
-    /// An empty vector for at least `len` bytes, as the strategies of the type say.
+    /// Returns an empty vector with capacity for at least `len` bytes, following the type's `PreAllocate` and `UsePool` strategies.
     fn allocate(&self, info: &TypeInfo, len: usize) -> Vec<u8> {
         let mut capacity = len;
         let mut pooled = false;

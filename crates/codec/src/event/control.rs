@@ -18,7 +18,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 pub struct Hello {
     /// The node's name.
     pub node: String,
-    /// Changes whenever offsets start again from 0.
+    /// Identifies the current run of the event stream. It changes whenever event offsets restart from 0.
     pub epoch: u64,
     /// The offset of the next event, unless a [`Gap`](super::Gap) comes first.
     pub head: u64,
@@ -78,11 +78,11 @@ pub struct Subscribe {
     pub kinds: Vec<String>,
     /// Only keys with this prefix.
     pub prefix: String,
-    /// Only objects that bear one of these tags; all when empty.
+    /// Selects only events for objects with one of these tags. An empty list selects all objects.
     pub tags: Vec<String>,
     /// The offset at which to resume the stream.
     pub from: Option<u64>,
-    /// The epoch that `from` counts in.
+    /// The stream epoch to which the offset `from` belongs. Offsets restart from 0 in each epoch.
     pub epoch: Option<u64>,
     /// The reaction when the subscriber falls too far behind.
     pub on_lag: OnLag,
@@ -128,7 +128,7 @@ pub enum OnLag {
 )]
 #[serde(default)]
 pub struct Subscribed {
-    /// The offsets' epoch.
+    /// The stream's current epoch, which changes whenever event offsets restart from 0.
     pub epoch: u64,
     /// The offset of the next event.
     pub from: u64,

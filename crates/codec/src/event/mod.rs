@@ -320,7 +320,7 @@ macro_rules! numbers {
 numbers! {
     /// A node's statistics at one moment. Totals are since the node started.
     Stats {
-        /// Changes whenever offsets start again from 0.
+        /// Identifies the current run of the event stream. It changes whenever event offsets restart from 0.
         epoch,
         /// Time since the node started, in milliseconds.
         uptime_ms,
@@ -356,17 +356,17 @@ numbers! {
         sendfile_bytes,
         /// Bytes served by `pread`.
         pread_bytes,
-        /// Windows read from the device before they were served.
+        /// Reads that had to load their byte range from the disk before serving it.
         cold_reads,
-        /// Extents pinned now.
+        /// Number of pins currently held. A pin keeps stored bytes from being overwritten while they are read.
         pins_held,
         /// Connections open now.
         connections,
         /// Subscribers of the feed now.
         subscribers,
-        /// Half of the requests took at most this long, in microseconds.
+        /// Median request latency in microseconds.
         latency_p50_us,
-        /// 99 of 100 requests took at most this long, in microseconds.
+        /// 99th percentile of request latency in microseconds.
         latency_p99_us,
         /// Buffers that a pool had ready.
         pool_hits,
@@ -377,7 +377,7 @@ numbers! {
     }
 }
 
-/// Events that a subscriber does not get.
+/// A range of events that the subscriber missed.
 #[derive(
     Debug,
     Clone,
@@ -438,7 +438,7 @@ macro_rules! wire_types {
             }
         })*
 
-        /// The registry of the feed's types.
+        /// Builds the registry of the feed's types.
         ///
         /// # Errors
         /// [`CodecError::Registration`], if two of them had the same id.

@@ -14,8 +14,8 @@ use crate::archive::{Archived, RkyvCodec, WireType};
 use crate::codec::Codec;
 use crate::error::CodecError;
 
-/// A checksum of the layout of [`WireType::example`]: differs when fields, their order, enum tags or the format do.
-/// Exchanged when two sides meet, because validation does not tell types apart.
+/// Computes a checksum of a type's archived layout, from [`WireType::example`]. It changes with the fields, their order, enum tags and the
+/// format. Peers exchange it when they connect, because validation alone cannot tell types apart.
 ///
 /// It is the same at each call and in each process if the example is, whatever the order of its hash maps and sets.
 pub fn fingerprint<T: WireType>() -> u32 {
@@ -33,8 +33,8 @@ pub fn fingerprint<T: WireType>() -> u32 {
     checksum(&[sizes.as_flattened(), &outline.bytes].concat())
 }
 
-/// Whether an archive with these tables may differ between two equal values. Returns `true` unless
-/// the opposite is proven.
+/// Whether equal values may produce different archives because of hash table iteration order. Returns `true` unless the archive is proven
+/// to be independent of that order.
 fn depends_on_order(tables: &[ArchivedTable<'_>], collections: &[HashCollection]) -> bool {
     let is_fixed = |collection: &HashCollection| match collection {
         HashCollection::FixedOrder => true,

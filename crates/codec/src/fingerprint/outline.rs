@@ -44,7 +44,7 @@ impl ValueOutline {
         outline
     }
 
-    /// Adds a part. One that serde refuses is only marked, so that the other parts still count.
+    /// Records `value` in the outline. If serde fails on it, records an error marker, so that the remaining values are still included.
     fn add(&mut self, value: &(impl Serialize + ?Sized)) {
         if value.serialize(&mut *self).is_err() {
             self.mark("error", &[]);

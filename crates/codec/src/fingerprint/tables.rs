@@ -15,7 +15,7 @@ pub(super) struct ArchivedTable<'a> {
     controls: &'a [u8],
 }
 
-/// The tables of an archive that have at least two entries.
+/// Finds the tables of an archive that have at least two entries.
 pub(super) fn find(archive: &[u8]) -> Vec<ArchivedTable<'_>> {
     (0..archive.len()).filter_map(|root| ArchivedTable::at(archive, root)).collect()
 }
@@ -40,7 +40,8 @@ impl<'a> ArchivedTable<'a> {
         is_table.then_some(Self { len, controls })
     }
 
-    /// Whether the table holds keys with these hashes, each in the first slot that it tried.
+    /// Whether the hash table holds exactly the keys in `key_hashes`, each in its home slot (no collisions). Its layout is then independent
+    /// of insertion order.
     pub(super) fn has_in_first_slots(&self, key_hashes: &[u64]) -> bool {
         let mut taken = BTreeSet::new();
         key_hashes.len() == self.len

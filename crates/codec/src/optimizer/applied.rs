@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::Plan;
 
-/// The decisions that the program has made for a type. The optimizer makes the others.
+/// Encoding settings that the application has fixed for a type. The optimizer chooses the remaining settings.
 ///
 /// Sizes and times are kept as given, because the fields of a [`Plan`] are narrower.
 #[derive(Debug, Clone, Copy, Default)]

@@ -3,16 +3,16 @@ use std::time::Duration;
 
 use super::TypeStats;
 
-/// The plan for encoding a type.
+/// The encoding settings for one message type: buffer size, pooling, compression and caching.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Plan {
     /// Size of the first buffer, in bytes; 0 for the default.
     pub reserve: u32,
     /// Whether buffers are kept for reuse.
     pub pool: bool,
-    /// Compress from this many bytes on; 0: never.
+    /// Minimum payload length for compression, in bytes. 0 disables compression.
     pub compress_from: u16,
-    /// How long encoded forms are kept, in milliseconds; 0: not at all.
+    /// How long encoded messages are cached, in milliseconds. 0 disables caching.
     pub cache_ms: u16,
 }
 
@@ -30,12 +30,12 @@ const KEEPS_BELOW: f64 = 0.8;
 const BEGINS_BELOW: f64 = 0.75;
 /// Number of bytes that must have been compressed before the measured ratio is trusted.
 const BELIEVED_AFTER: u64 = 16 * 1024;
-/// How long an encoded form is kept.
+/// How long an encoded message is cached, in milliseconds.
 const CACHE_MS: u16 = 250;
 /// Encoded forms are cached if encoding takes longer than this on average.
 const CACHE_ABOVE: Duration = Duration::from_millis(1);
 
-/// The new plan of a type, from its statistics and the plan in force. A pure function.
+/// Computes a type's next encoding [`Plan`] from its statistics and its current plan, `now`. A pure function.
 pub fn decide(stats: &TypeStats, now: Plan) -> Plan {
     if stats.measured == 0 {
         return now;
@@ -67,7 +67,7 @@ pub fn decide(stats: &TypeStats, now: Plan) -> Plan {
 }
 
 impl Plan {
-    /// Packs the plan into one word: reserve 31 bits, pool 1, compress 16, cache 16.
+    /// Packs the plan into a `u64`: 31 bits for `reserve`, 1 for `pool`, and 16 each for `compress_from` and `cache_ms`.
     pub(super) fn pack(self) -> u64 {
         u64::from(self.reserve.min(u32::MAX >> 1)) << 33
             | u64::from(self.pool) << 32

@@ -50,7 +50,7 @@ pub struct TypeStats {
     pub compressed_from: u64,
     /// Bytes after compression.
     pub compressed_to: u64,
-    /// Requests that were served from a kept encoded form.
+    /// Requests that were served from the cache of encoded messages.
     pub reused: u64,
 }
 
@@ -69,8 +69,8 @@ pub(crate) struct TypeProfile {
     name: &'static str,
     mode: OptimizerMode,
     count: AtomicU64,
-    /// The packed [`Plan`]. It is written only while `known` is locked, so that no measurement
-    /// undoes what the program applies meanwhile.
+    /// The packed [`Plan`]. It is written only while `known` is locked, so that a new measurement cannot overwrite a concurrent override by
+    /// the application.
     plan: AtomicU64,
     /// The smallest payload that the program wants compressed, or [`UNDECIDED`]. It is read for every payload, so it is not
     /// under the lock.
@@ -93,7 +93,7 @@ const SAMPLE_EVERY: u64 = 64;
 const LEARN_FROM: u64 = 128;
 
 impl SerializationOptimizer {
-    /// An optimizer without statistics.
+    /// Creates an optimizer without statistics.
     pub fn new(mode: OptimizerMode) -> Self {
         Self { mode, slots: RwLock::default() }
     }
@@ -142,13 +142,12 @@ impl SerializationOptimizer {
         self.find(type_name).map(|slot| slot.stats())
     }
 
-    /// The plan that the statistics of a type ask for now.
+    /// Returns the encoding [`Plan`] that a type's current statistics suggest.
     pub(crate) fn wanted(&self, type_name: &str) -> Option<Plan> {
         self.find(type_name).map(|slot| decide(&slot.stats(), slot.plan()))
     }
 
-    /// Puts the program's own decisions for a type in force, in place of earlier ones. Does nothing unless the mode is
-    /// [`OptimizerMode::On`].
+    /// Sets the application's overrides for a type, replacing any earlier overrides. Does nothing unless the mode is [`OptimizerMode::On`].
     pub(crate) fn apply(&self, type_name: &'static str, applied: PlanOverrides) {
         if self.mode == OptimizerMode::On {
             self.slot(type_name).apply(applied);
@@ -165,7 +164,7 @@ impl SerializationOptimizer {
 }
 
 impl TypeProfile {
-    /// The plan for the next message, and whether to measure it.
+    /// Returns the encoding [`Plan`] for the next message, and whether to measure that message.
     pub(crate) fn next(&self) -> (Plan, bool) {
         if self.mode == OptimizerMode::Off {
             return (Plan::default(), false);
@@ -194,7 +193,7 @@ impl TypeProfile {
         self.plan.store(applied.over(Plan::default()).pack(), Ordering::Relaxed);
     }
 
-    /// How long encoded forms are kept.
+    /// How long an encoded message of this type is cached.
     pub(crate) fn keeps_for(&self) -> Duration {
         let planned = || Duration::from_millis(u64::from(self.in_force().cache_ms));
         self.known.lock().applied.keep_for.unwrap_or_else(planned)

@@ -6,30 +6,30 @@ use super::{Plan, PlanOverrides, SerializationOptimizer};
 /// A way to write a type that saves time or memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OptimizationStrategy {
-    /// Ask for a buffer of this size at once.
+    /// Allocate a buffer of this size up front.
     PreAllocate {
         /// The name of the type.
         type_name: String,
         /// The size of the buffer in bytes.
         size: usize,
     },
-    /// Take buffers from the pool that keeps them.
+    /// Reuse pooled buffers.
     UsePool {
         /// The name of the type.
         type_name: String,
     },
-    /// Compress from this size on.
+    /// Compress payloads of at least `threshold` bytes.
     Compress {
         /// The name of the type.
         type_name: String,
         /// The smallest payload to compress, in bytes.
         threshold: usize,
     },
-    /// Keep encoded forms.
+    /// Cache encoded messages for reuse.
     Cache {
         /// The name of the type.
         type_name: String,
-        /// How long an encoded form is kept.
+        /// How long an encoded message of this type is cached.
         ttl: Duration,
     },
 }
@@ -40,9 +40,9 @@ impl SerializationOptimizer {
         self.wanted(type_name).map_or_else(Vec::new, |plan| strategies(plan, type_name))
     }
 
-    /// Puts strategies in force for a type, in place of those applied before. They stay in force whatever is measured
-    /// later; the optimizer decides what they leave open. An empty list returns every decision to it. Does nothing unless
-    /// the mode is [`OptimizerMode::On`](crate::OptimizerMode::On).
+    /// Applies strategies to a type, replacing any applied earlier. They override later measurements, and the optimizer chooses only the
+    /// remaining settings. An empty list removes all overrides. Does nothing unless the mode is
+    /// [`OptimizerMode::On`](crate::OptimizerMode::On).
     pub fn apply_optimizations(
         &self,
         type_name: &'static str,
@@ -67,7 +67,7 @@ fn strategies(plan: Plan, type_name: &str) -> Vec<OptimizationStrategy> {
     [pre, pool, compress, cache].into_iter().flatten().collect()
 }
 
-/// The strategies for the type `name`. Those for other types are ignored.
+/// Converts the strategies for the type `name` into plan overrides. Strategies for other types are ignored.
 fn decisions(strategies: &[OptimizationStrategy], name: &str) -> PlanOverrides {
     let mut applied = PlanOverrides::default();
     for strategy in strategies {

@@ -48,7 +48,7 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// The payload of a close frame. The reason is truncated to fit into a control frame.
+/// Builds the payload of a close frame. The reason is truncated to fit into a control frame.
 pub fn close_payload(code: CloseCode, reason: &str) -> Vec<u8> {
     let mut len = reason.len().min(123);
     while !reason.is_char_boundary(len) {

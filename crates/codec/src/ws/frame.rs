@@ -26,7 +26,7 @@ pub const MAX_HEAD_BYTES: usize = 10;
 const FIN: u8 = 0x80;
 const RSV1: u8 = 0x40;
 
-/// The header of an unmasked frame, right-aligned in the array, and its length.
+/// Builds the header of an unmasked frame, right-aligned in the array, and its length.
 fn head(first: u8, len: usize) -> ([u8; MAX_HEAD_BYTES], usize) {
     let mut head = [0; MAX_HEAD_BYTES];
     let used = match len {
@@ -49,7 +49,7 @@ fn head(first: u8, len: usize) -> ([u8; MAX_HEAD_BYTES], usize) {
     (head, used)
 }
 
-/// The header of a final, unmasked frame of `len` bytes. It is right-aligned in the array; the number is its length.
+/// Builds the header of a final, unmasked frame of `len` bytes. It is right-aligned in the array; the number is its length.
 pub fn frame_head(opcode: Opcode, len: usize) -> ([u8; MAX_HEAD_BYTES], usize) {
     head(FIN | opcode as u8, len)
 }
@@ -62,7 +62,7 @@ pub fn put_head(buffer: &mut PooledBuffer, opcode: Opcode) -> Result<(), CodecEr
     put(buffer, FIN | opcode as u8)
 }
 
-/// As [`put_head`], for contents that [`super::deflate()`] compressed.
+/// Like [`put_head`], for contents that [`super::deflate()`] compressed.
 pub fn put_head_deflated(buffer: &mut PooledBuffer, opcode: Opcode) -> Result<(), CodecError> {
     put(buffer, FIN | RSV1 | opcode as u8)
 }

@@ -22,7 +22,7 @@ pub fn check_key(key: &str) -> Result<(), HandshakeError> {
     }
 }
 
-/// The `Sec-WebSocket-Accept` that answers a key.
+/// Computes the `Sec-WebSocket-Accept` that answers a key.
 ///
 /// ```
 /// let accept = straightway_codec::ws::accept_key("dGhlIHNhbXBsZSBub25jZQ==");
@@ -67,7 +67,7 @@ pub fn offers_deflate(value: &str) -> bool {
     answer_deflate(value).is_some()
 }
 
-/// The answer to an accepted offer of permessage-deflate that does not name the server's window.
+/// The response header value that accepts a permessage-deflate offer without `server_max_window_bits`.
 pub const DEFLATE_ANSWER: &str =
     "permessage-deflate; server_no_context_takeover; client_no_context_takeover";
 

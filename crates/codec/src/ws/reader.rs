@@ -18,9 +18,9 @@ pub enum Role {
 /// Limits on messages from the peer.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Most bytes of a message, after decompression.
+    /// Maximum length in bytes of a message, after decompression.
     pub max_message: usize,
-    /// Most frames of a message.
+    /// Maximum number of frames of a message.
     pub max_fragments: u32,
 }
 
@@ -85,7 +85,7 @@ const NOT_UTF8: Violation =
 const TOO_BIG: Violation = Violation { code: CloseCode::TooBig, what: "a message over the limit" };
 
 impl FrameReader {
-    /// A reader for a new connection. `deflate` says whether permessage-deflate, without context takeover, was agreed on.
+    /// Creates a reader for a new connection. `deflate` says whether permessage-deflate, without context takeover, was agreed on.
     pub fn new(role: Role, limits: Limits, deflate: bool) -> Self {
         Self {
             role,
@@ -102,7 +102,8 @@ impl FrameReader {
         }
     }
 
-    /// Takes the reader, and leaves a new one in its place. This lets the owner be borrowed while it handles a message.
+    /// Takes the reader, and leaves a new one in its place. The struct that owns the reader can then be borrowed mutably while a message
+    /// still borrows from the reader.
     #[must_use]
     pub fn take(&mut self) -> Self {
         let fresh = Self::new(self.role, self.limits, self.deflate);

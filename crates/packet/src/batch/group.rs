@@ -2,19 +2,20 @@
 use std::net::SocketAddr;
 use std::ops::Range;
 
-/// Most packets in one message. All kernels with segmentation accept this many.
+/// Maximum number of packets in one UDP segmentation offload (GSO) message. Every kernel with GSO accepts this many.
 pub(super) const MAX_SEGMENTS: usize = 64;
 
-/// A message: a range of packets in the queue, and their length if there are several.
+/// A range of queued packets that go to the kernel as one message. If there are several, `segment` is the length at which the kernel splits
+/// the message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PacketGroup {
     pub(super) packets: Range<usize>,
     pub(super) segment: Option<u16>,
 }
 
-/// The message that begins with packet `first`. It includes the following packets to the same destination while they have
-/// the same length, and ends with the first shorter one. `lens` and `to` describe the queue. `join` says whether packets to
-/// a destination may be joined.
+/// Groups queued packets into one segmentation offload message, starting at index `first`. The group continues while destination and length
+/// stay the same, and may end with one shorter packet. `count` is the queue length, and `packet(i)` returns a packet's destination and
+/// length. If `join` is `false`, the group has one packet.
 pub(super) fn next_group(
     first: usize,
     count: usize,

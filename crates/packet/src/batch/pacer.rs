@@ -1,7 +1,7 @@
 //! A token bucket that limits the rate of sending.
 use std::time::Duration;
 
-/// Limits units (packets or bytes) to a rate and a burst.
+/// A token bucket that limits the rate and burst size of packets or bytes.
 ///
 /// `now` can be any monotonic clock. Rounding loses no units, for any rate and any interval between calls.
 ///
@@ -21,13 +21,13 @@ pub struct Pacer {
     /// The allowed units per second.
     rate: u64,
     burst: u64,
-    /// The available credit in units times nanoseconds, which is always an integer.
+    /// The available tokens, scaled by 10^9 so that each nanosecond adds a whole number.
     credit: u128,
     /// The time up to which credit was added; `None` before the first call.
     at: Option<Duration>,
 }
 
-/// The credit that one unit costs.
+/// The token bucket credit that one packet or byte costs.
 const COST: u128 = 1_000_000_000;
 
 impl Pacer {

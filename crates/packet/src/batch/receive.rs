@@ -18,7 +18,7 @@ pub struct ReceiveOptions {
     /// The longest expected datagram, in bytes: the MTU of the path minus the headers. Longer ones are truncated, and marked
     /// as such.
     pub mtu: usize,
-    /// Most messages that one call receives.
+    /// Maximum number of messages that one call receives.
     pub batch: usize,
     /// The kernel features to use. With segmentation, all buffers have 64 KiB, because the kernel joins several datagrams in
     /// one.
@@ -47,7 +47,7 @@ pub struct BatchReceiver {
     received: Vec<IncomingMessage>,
     /// Whether the kernel may join several datagrams in one message.
     joined: bool,
-    /// Whether sharing the last batch stopped at an exhausted pool.
+    /// Whether [`Self::share`] stopped partway through the last batch because the buffer pool was exhausted.
     sharing_stopped: bool,
     stats: ReceiveStats,
     /// The state for receiving in batches. `None` if each datagram takes its own system call.
@@ -87,7 +87,7 @@ pub struct ReceiveStats {
 }
 
 impl BatchReceiver {
-    /// A receiver from a socket.
+    /// Creates a receiver from a socket.
     ///
     /// # Errors
     /// [`PacketError::Io`] when the socket cannot be set up, [`PacketError::Buffer`].
@@ -204,7 +204,7 @@ impl BatchReceiver {
         self.share_marked(|packet, from, _| take(packet, from))
     }
 
-    /// As [`Self::share`], and also passes whether a datagram is truncated.
+    /// Like [`Self::share`], and also passes whether a datagram is truncated.
     pub(crate) fn share_marked(
         &mut self,
         mut take: impl FnMut(SharedPacket, SocketAddr, bool),
@@ -257,7 +257,7 @@ impl BatchReceiver {
     }
 }
 
-/// Number of datagrams in a message; 0 without a sender.
+/// Number of datagrams that the kernel coalesced into `message`. Returns 0 if the message has no source IP address.
 fn count(message: &IncomingMessage) -> usize {
     let several = message.segment.map_or(1, |segment| message.len.div_ceil(segment));
     if message.from.is_some() { several } else { 0 }

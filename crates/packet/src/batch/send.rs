@@ -64,7 +64,7 @@ pub struct BatchSender<P = Bytes> {
     packets: VecDeque<P>,
     groups: Vec<PacketGroup>,
     refused: Vec<Refused<P>>,
-    /// Destinations whose route refuses joined packets of this length or longer.
+    /// Destinations whose route rejected segmentation offload, each with the packet length from which offload is skipped.
     apart: Vec<(IpAddr, usize)>,
     stats: SendStats,
     many: SendMany,
@@ -110,13 +110,13 @@ pub struct SendStats {
     pub apart: u64,
 }
 
-/// Most messages that one system call sends.
+/// Maximum number of messages that one system call sends.
 const MAX_MESSAGES: usize = 64;
-/// Most refused datagrams, and most destinations without joining, that are remembered.
+/// Maximum length of two lists: the rejected datagrams, and the destinations that do not support segmentation offload.
 const MAX_REMEMBERED: usize = 64;
 
 impl<P: AsRef<[u8]>> BatchSender<P> {
-    /// A sender over a socket.
+    /// Creates a sender over a socket.
     ///
     /// # Errors
     /// [`PacketError::Io`] when the socket cannot be made non-blocking.
@@ -199,7 +199,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         })
     }
 
-    /// The datagrams that were refused since the last call, at most the latest 64.
+    /// Returns the datagrams that were refused since the last call, at most the latest 64.
     pub fn take_refused(&mut self) -> Vec<Refused<P>> {
         std::mem::take(&mut self.refused)
     }

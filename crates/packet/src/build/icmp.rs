@@ -26,7 +26,7 @@ pub type IcmpPacketBuilder = PacketBuilder<EchoHeader>;
 pub struct EchoHeader(Echo);
 
 impl PacketBuilder<EchoHeader> {
-    /// A builder of echoes between two hosts, as ICMP or ICMPv6, according to their addresses.
+    /// Creates a builder of echoes between two hosts, as ICMP or ICMPv6, according to their addresses.
     ///
     /// # Errors
     /// [`PacketError::BadField`] when one address is IPv4 and the other IPv6.

@@ -60,8 +60,8 @@ pub(crate) mod sealed {
 
 impl<T: sealed::Sealed> TransportHeader for T {}
 
-/// Most bytes of all headers of a packet: Ethernet with two tags, the longest IPv4 header (IPv6's
-/// is shorter) and the longest of TCP.
+/// Maximum total length of a packet's headers: Ethernet (14), two VLAN tags (8), IPv4 with options (60, more than IPv6) and TCP with
+/// options (60).
 const MAX_HEADERS: usize = 14 + 8 + 60 + 60;
 
 impl<T: TransportHeader> PacketBuilder<T> {
@@ -97,7 +97,7 @@ impl<T: TransportHeader> PacketBuilder<T> {
         self
     }
 
-    /// Time to live, or hop limit. The default is 64.
+    /// Sets the time to live, or hop limit. The default is 64.
     #[must_use]
     pub fn ttl(mut self, ttl: u8) -> Self {
         self.envelope.ttl = ttl;
@@ -111,28 +111,28 @@ impl<T: TransportHeader> PacketBuilder<T> {
         self
     }
 
-    /// Identification of IPv4. The default is 0.
+    /// Sets the identification of IPv4. The default is 0.
     #[must_use]
     pub fn identification(mut self, id: u16) -> Self {
         self.envelope.identification = id;
         self
     }
 
-    /// The flag "don't fragment" of IPv4. It is set by default.
+    /// Sets the flag "don't fragment" of IPv4. It is set by default.
     #[must_use]
     pub fn dont_fragment(mut self, dont: bool) -> Self {
         self.envelope.dont_fragment = dont;
         self
     }
 
-    /// Flow label of IPv6. Only the lower 20 bits are used.
+    /// Sets the flow label of IPv6. Only the lower 20 bits are used.
     #[must_use]
     pub fn flow_label(mut self, label: u32) -> Self {
         self.envelope.flow_label = label & 0x000f_ffff;
         self
     }
 
-    /// Encoded options of IPv4, at most 40 bytes. They are padded to a multiple of four, and ignored over IPv6.
+    /// Sets the encoded options of IPv4, at most 40 bytes. They are padded to a multiple of four, and ignored over IPv6.
     ///
     /// # Errors
     /// [`PacketError::TooLong`].
@@ -146,7 +146,7 @@ impl<T: TransportHeader> PacketBuilder<T> {
         self.envelope.header_len() + self.transport.header_len() + payload
     }
 
-    /// The packet, in one allocation.
+    /// Builds the packet in a new vector, with one allocation.
     ///
     /// # Errors
     /// [`PacketError::TooLong`] when the payload does not fit into a packet.
@@ -240,7 +240,7 @@ impl HeaderOptions {
         self.push(layer, options)
     }
 
-    /// Appends an option. The padding (end of options) stays behind all of them.
+    /// Appends an option. The padding (end of options) stays after all of them.
     fn push(&mut self, layer: &'static str, option: &[u8]) -> Result<(), PacketError> {
         let used = self.len;
         let len = used + option.len();

@@ -23,10 +23,10 @@ pub trait Append<Via> {
     fn append_packet(&mut self, headers: &[u8], payload: &[u8]) -> Result<(), BufferError>;
 }
 
-/// The type is the buffer itself.
+/// Marks a sink type that is itself a buffer, so it needs no dereferencing.
 pub enum Direct {}
 
-/// The type dereferences to one that leads to the buffer by `Via`.
+/// Marks a sink type that reaches its buffer through `Deref`. `Via` describes the remaining dereferences.
 ///
 /// A generic parameter gets no deref coercion, so an implementation has to follow the chain. Without `Via`, that implementation would
 /// overlap with those of the buffers, which dereference to their bytes.

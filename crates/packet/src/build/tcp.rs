@@ -25,7 +25,7 @@ pub struct TcpHeader {
 const OPTIONS: &str = "tcp options";
 
 impl PacketBuilder<TcpHeader> {
-    /// A builder of segments between two sockets.
+    /// Creates a builder of segments between two sockets.
     ///
     /// # Errors
     /// [`PacketError::BadField`] when one address is IPv4 and the other IPv6.
@@ -64,14 +64,14 @@ impl PacketBuilder<TcpHeader> {
         self
     }
 
-    /// Receive window, unscaled. The default is 65535.
+    /// Sets the receive window, unscaled. The default is 65535.
     #[must_use]
     pub fn window(mut self, window: u16) -> Self {
         self.transport.window = window;
         self
     }
 
-    /// End of urgent data; sets [`TcpFlags::URG`].
+    /// Sets the urgent pointer and [`TcpFlags::URG`].
     #[must_use]
     pub fn urgent(mut self, end: u16) -> Self {
         self.transport.urgent = end;

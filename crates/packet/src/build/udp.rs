@@ -25,7 +25,7 @@ pub struct UdpHeader {
 }
 
 impl PacketBuilder<UdpHeader> {
-    /// A builder of datagrams between two sockets.
+    /// Creates a builder of datagrams between two sockets.
     ///
     /// # Errors
     /// [`PacketError::BadField`] when one address is IPv4 and the other IPv6.

@@ -16,7 +16,7 @@ const MICROSECONDS: u32 = 0xa1b2_c3d4;
 const NANOSECONDS: u32 = 0xa1b2_3c4d;
 const LAYER: &str = "pcap";
 
-/// Writes a file of nanosecond resolution.
+/// Writes a pcap file with nanosecond timestamps.
 ///
 /// ```
 /// use std::time::Duration;
@@ -50,7 +50,7 @@ pub struct Packet<'a> {
 }
 
 impl<W: Write> Writer<W> {
-    /// Writes the file's header. Give it a buffered writer.
+    /// Writes the file's header. The writer should be buffered.
     ///
     /// # Errors
     /// [`PacketError::Io`].
@@ -115,7 +115,7 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// Reads a file of either resolution and either byte order.
+/// Reads a pcap file with microsecond or nanosecond timestamps, in either byte order.
 #[derive(Debug)]
 pub struct Reader<R> {
     input: R,
@@ -125,7 +125,7 @@ pub struct Reader<R> {
 }
 
 impl<R: Read> Reader<R> {
-    /// Reads the file's header. Give it a buffered reader.
+    /// Reads the file's header. The reader should be buffered.
     ///
     /// # Errors
     /// [`PacketError::BadField`] for a file that is not pcap, [`PacketError::Truncated`], [`PacketError::Io`].

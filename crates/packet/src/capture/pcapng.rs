@@ -13,11 +13,11 @@ const INTERFACE: u32 = 1;
 const SIMPLE_PACKET: u32 = 3;
 const ENHANCED_PACKET: u32 = 6;
 const BYTE_ORDER: u32 = 0x1a2b_3c4d;
-/// Most interfaces in a section. Real files have one for each interface of a machine.
+/// Maximum number of interfaces in a section. Real files have one for each interface of a machine.
 const MAX_INTERFACES: usize = 4096;
 const LAYER: &str = "pcapng";
 
-/// Reads a file of either byte order, of any number of sections and interfaces.
+/// Reads a pcapng file in either byte order, with multiple sections and interfaces.
 ///
 /// ```
 /// use straightway_packet::capture::pcapng::Reader;
@@ -48,16 +48,16 @@ pub struct Reader<R> {
 #[derive(Debug, Clone, Copy)]
 struct Interface {
     link_type: u16,
-    /// Most bytes that are captured of a packet; 0 for no limit.
+    /// Maximum number of bytes captured per packet; 0 for no limit.
     snaplen: u32,
-    /// Units of a time stamp in a second.
+    /// Timestamp ticks per second.
     resolution: u64,
     /// Seconds to add to each time stamp.
     offset: i64,
 }
 
 impl<R: Read> Reader<R> {
-    /// Reads the header of the first section. Give it a buffered reader.
+    /// Reads the header of the first section. The reader should be buffered.
     ///
     /// # Errors
     /// [`PacketError::BadField`] for a file that is not pcapng, [`PacketError::Truncated`], [`PacketError::Io`].
@@ -199,7 +199,7 @@ impl<R: Read> Reader<R> {
         known.ok_or_else(|| bad("interface", number, "was not described before the packet"))
     }
 
-    /// The next bytes of the block.
+    /// Reads the next bytes of the block.
     fn take<const N: usize>(&mut self) -> Result<[u8; N], PacketError> {
         let mut bytes = [0; N];
         self.read(&mut bytes).map(|()| bytes)

@@ -47,7 +47,7 @@ pub struct CaptureRing {
     interface: String,
     next: usize,
     stats: CaptureStats,
-    /// Copies that `receive_packet` has not returned yet, of at most one block.
+    /// Packets copied out of one ring block that `receive_packet` has not returned yet.
     copies: VecDeque<Vec<u8>>,
 }
 

@@ -21,8 +21,9 @@ pub struct ReceivedPacket {
 }
 
 impl BatchReceiver {
-    /// Waits for datagrams, with a timeout, and returns one batch of them in the order of their arrival. It is empty after the timeout.
-    /// No payload is copied, and with a warm pool only the vector is allocated. [`Self::receive`] and [`Self::share`] need none.
+    /// Waits for datagrams, with a timeout, and returns one batch of them in the order of their arrival. It is empty after the timeout. No
+    /// payload is copied, and with a warm pool only the vector is allocated. [`Self::receive`] and [`Self::share`] avoid that allocation
+    /// too.
     ///
     /// # Errors
     /// [`PacketError::Io`], and [`PacketError::Buffer`] if the pool is exhausted. Drop some packets then: the next call returns the

@@ -13,7 +13,7 @@ pub(super) struct PartialDatagram {
     list: Vec<Piece>,
     /// Length of the whole payload, once the last fragment is there.
     end: Option<usize>,
-    /// Header of the first fragment, changed to that of the whole packet.
+    /// The first fragment's header, adapted for the reassembled packet.
     header: Bytes,
     bytes: usize,
 }
@@ -87,7 +87,7 @@ impl PartialDatagram {
         AddOutcome::Kept
     }
 
-    /// The whole packet, if it is complete.
+    /// Returns the whole packet, if it is complete.
     pub(super) fn whole(&self) -> Option<Bytes> {
         // The fragments do not overlap, so the packet is complete if the number of bytes is right.
         let payloads = self.list.iter().map(|piece| &piece.bytes[..]);

@@ -19,13 +19,13 @@ use crate::view::{ExtensionHeader, Ipv4, Ipv6};
 /// Bounds of a [`Reassembler`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Most bytes of all waiting fragments. The default is 4 MiB.
+    /// Maximum total bytes of all waiting fragments. The default is 4 MiB.
     pub bytes: usize,
-    /// Most incomplete datagrams at a time. The default is 256.
+    /// Maximum number of incomplete datagrams at a time. The default is 256.
     pub datagrams: usize,
-    /// Most waiting datagrams of one source. The default is 16.
+    /// Maximum number of waiting datagrams of one source. The default is 16.
     pub datagrams_per_source: usize,
-    /// Most fragments of one datagram. The default is 64.
+    /// Maximum number of fragments of one datagram. The default is 64.
     pub fragments: usize,
     /// Longest time that an IPv4 datagram waits after its first fragment. The default is 30 s.
     pub age_v4: Duration,
@@ -144,7 +144,7 @@ enum State {
 }
 
 impl Reassembler {
-    /// A reassembler with these limits.
+    /// Creates a reassembler with these limits.
     pub fn new(limits: Limits) -> Self {
         Self { limits, ..Self::default() }
     }
@@ -352,7 +352,7 @@ impl Reassembler {
         }
     }
 
-    /// Evicts the oldest datagram with a weight above 0 from the source with the highest total weight.
+    /// Finds the source address whose datagrams have the highest total `weight`, and evicts its oldest datagram of non-zero weight.
     fn evict_greediest(&mut self, weight: impl Fn(&Datagram) -> usize) {
         let mut held: HashMap<IpAddr, usize> = HashMap::new();
         for (key, datagram) in &self.waiting {
@@ -364,7 +364,7 @@ impl Reassembler {
         });
     }
 
-    /// Evicts the oldest of these datagrams. Returns `false` if there is none.
+    /// Evicts the oldest datagram for which `among` returns `true`. Returns `false` if no datagram matches.
     fn evict_oldest(&mut self, among: impl Fn(&Key, &Datagram) -> bool) -> bool {
         let candidates = self.waiting.iter().filter(|(key, datagram)| among(key, datagram));
         let oldest = candidates.min_by_key(|(_, datagram)| datagram.since);

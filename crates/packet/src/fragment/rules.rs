@@ -2,7 +2,7 @@
 use crate::error::PacketError;
 use crate::view::{ExtensionHeader, ExtensionHeaders, protocol};
 
-/// Largest value of a packet's length field. It counts header and payload in IPv4, and everything behind the header in IPv6.
+/// Largest value of a packet's length field. It counts header and payload in IPv4, and everything after the header in IPv6.
 pub(super) const MAX_LEN: usize = 65_535;
 
 /// Checks offset and length of a fragment. `counted` is the number of header bytes that the packet's length field includes.
@@ -28,8 +28,8 @@ pub(super) fn check_extent(
     Ok(())
 }
 
-/// Length of an IPv6 header chain behind the headers that every fragment repeats: extension headers, and the header of a
-/// known upper layer. The chain ends at headers that are not followed (see [`ExtensionHeaders`]).
+/// Returns the total length of the IPv6 headers after those that every fragment repeats: the remaining extension headers, plus a TCP, UDP
+/// or ICMPv6 header. Counting stops at any other header that [`ExtensionHeaders`] does not parse.
 ///
 /// The first fragment has to contain the whole chain (RFC 7112, RFC 8200 §4.5), because filters that see only fragments
 /// decide by it.

@@ -87,7 +87,7 @@ impl Header {
     }
 }
 
-/// The header for all fragments but the first: options whose copy flag is set.
+/// Builds the IPv4 header for fragments after the first. It keeps only the options whose copy flag is set.
 fn copied_options(ip: &Ipv4<'_>) -> Result<Header, PacketError> {
     const COPIED: u8 = 0x80;
     let mut header = Header { bytes: [0; 60], len: 20 };

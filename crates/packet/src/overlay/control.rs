@@ -36,10 +36,10 @@ pub struct HeartbeatReply {
 }
 
 impl Heartbeat {
-    /// Bytes of the body.
+    /// Length in bytes of the body.
     pub const BODY_BYTES: usize = 30;
 
-    /// The heartbeat with one more hop. Serialising does not count hops.
+    /// Returns the heartbeat with one more hop. Serialising does not count hops.
     ///
     /// # Errors
     /// [`PacketError::BadField`] if the counter is full, because the heartbeat is then going round in circles.
@@ -53,7 +53,7 @@ impl Heartbeat {
         Ok(Self { hops, ..self })
     }
 
-    /// The answer of `sender`.
+    /// Builds the reply that the node `sender` sends to this heartbeat.
     pub fn reply(self, sender: MacAddr) -> HeartbeatReply {
         HeartbeatReply { heartbeat: self, sender }
     }
@@ -83,7 +83,7 @@ impl Heartbeat {
 }
 
 impl HeartbeatReply {
-    /// Bytes of the body.
+    /// Length in bytes of the body.
     pub const BODY_BYTES: usize = Heartbeat::BODY_BYTES + 6;
 
     #[inline]

@@ -34,7 +34,7 @@ pub struct ToDownstream<'a> {
 }
 
 impl<'a> ToUpstream<'a> {
-    /// Bytes of the body without the payload.
+    /// Length in bytes of the body without the payload.
     pub const HEADER_BYTES: usize = 6;
 
     #[inline]
@@ -47,7 +47,7 @@ impl<'a> ToUpstream<'a> {
 }
 
 impl<'a> ToDownstream<'a> {
-    /// Bytes of the body without the payload.
+    /// Length in bytes of the body without the payload.
     pub const HEADER_BYTES: usize = 12;
 
     #[inline]

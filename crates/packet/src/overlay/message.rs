@@ -50,12 +50,12 @@ pub enum PacketType<'a> {
 }
 
 impl<'a> Message<'a> {
-    /// A message for the hop between two neighbours.
+    /// Creates a message for the hop between two neighbours.
     pub const fn new(from: MacAddr, to: MacAddr, packet: PacketType<'a>) -> Self {
         Self { from, to, packet }
     }
 
-    /// Reads a message in place, with a borrowed payload. Bytes behind the body of a control message are padding.
+    /// Reads a message in place, with a borrowed payload. Bytes after the body of a control message are padding.
     ///
     /// # Errors
     /// [`PacketError::Truncated`]; [`PacketError::BadField`] for a foreign marker, type or subtype.
@@ -145,8 +145,8 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Passes on everything before the payload, as an array whose length is known for each kind, so that it is copied
-    /// without a loop or a check. That needs `put` to be inlined too, or the array goes through the stack and `memcpy`.
+    /// Encodes everything before the payload, and calls `put` with those bytes. Each message kind uses a fixed-size array, so the copy
+    /// needs no loop or bounds check. `put` must be inlined too, or the array goes through the stack and `memcpy`.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "the lengths are known only where this is inlined")]
     fn with_head<R>(&self, put: impl FnOnce(&[u8]) -> R) -> R {
@@ -176,7 +176,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// A vector that holds the header, with room for exactly the body.
+    /// Creates a vector that holds the header, with room for exactly the body.
     #[inline(always)]
     #[expect(
         clippy::inline_always,

@@ -66,7 +66,7 @@ impl ReplyType {
         self.len() == 0
     }
 
-    /// Passes the pieces to a vectored send. Flat forms have one.
+    /// Calls `send` with the reply's pieces as slices for a vectored write. A contiguous reply gives one slice.
     pub fn with_slices<R>(&self, send: impl FnOnce(&[IoSlice<'_>]) -> R) -> R {
         let pieces = match self {
             Self::WireFlat(bytes) | Self::TapFlat(bytes) => return send(&[IoSlice::new(bytes)]),

@@ -3,7 +3,7 @@ use std::ffi::c_long;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-/// `bpf(2)`, with an attribute block of 32-bit words that lie where the command wants them.
+/// Calls `bpf(2)`. `attributes` is the `bpf_attr` union as 32-bit words, laid out as `command` expects.
 fn bpf(command: c_long, attributes: &mut [u32; 32]) -> io::Result<usize> {
     let len = size_of_val(attributes);
     // SAFETY: bpf(2) reads at most `len` bytes at the pointer, which are those of `attributes`; pointers within them are
@@ -31,7 +31,7 @@ fn pointer<T>(to: *const T) -> [u32; 2] {
     if cfg!(target_endian = "little") { [low, high] } else { [high, low] }
 }
 
-/// A map from queue numbers to AF_XDP sockets.
+/// Creates a map from queue numbers to AF_XDP sockets.
 pub(super) fn socket_map(queues: u32) -> io::Result<OwnedFd> {
     const MAP_CREATE: c_long = 0;
     const XSKMAP: u32 = 17;

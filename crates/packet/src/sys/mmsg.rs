@@ -16,8 +16,8 @@ use super::sockopt::{SOL_UDP, UDP_GRO, UDP_SEGMENT};
 #[repr(C, align(8))]
 struct Control<const BYTES: usize>([u8; BYTES]);
 
-/// Room for all control messages of a received message. The length of its datagrams comes behind time stamps, marks
-/// and other things that the program may have asked the socket for.
+/// Size of the control message (cmsg) buffer for one received message. It is large because the segment length comes after timestamps and
+/// any other ancillary data that the application has enabled.
 const CONTROL_BYTES: usize = 1024;
 /// Size of the header of a control message: length, level, type.
 const CMSG_HEADER: usize = size_of::<libc::cmsghdr>();
@@ -45,7 +45,7 @@ impl std::fmt::Debug for SendMany {
 unsafe impl Send for SendMany {}
 
 impl SendMany {
-    /// Room for `messages` messages with `packets` packets in all.
+    /// Allocates room for `messages` messages with `packets` packets in all.
     pub(crate) fn new(messages: usize, packets: usize) -> Self {
         Self {
             headers: Vec::with_capacity(messages),
@@ -55,8 +55,8 @@ impl SendMany {
         }
     }
 
-    /// Sends messages without waiting; gives how many were taken, which is less than all when the socket is full or one
-    /// of them is refused.
+    /// Sends messages without blocking, and returns how many the kernel accepted. It stops early if the socket is full or a message is
+    /// rejected.
     ///
     /// # Errors
     /// The error of the first message.
@@ -108,7 +108,7 @@ impl SendMany {
 
 const SEGMENT_SPACE: usize = (CMSG_HEADER + size_of::<u16>()).next_multiple_of(align_of::<usize>());
 
-/// A control message with the segment length, or zeros if there is none.
+/// Builds a control message with the segment length, or zeros if there is none.
 fn segment_control(segment: Option<u16>) -> Control<SEGMENT_SPACE> {
     let mut control = Control([0; SEGMENT_SPACE]);
     if let Some(segment) = segment {
@@ -144,7 +144,7 @@ impl std::fmt::Debug for ReceiveMany {
 unsafe impl Send for ReceiveMany {}
 
 impl ReceiveMany {
-    /// Room for this number of messages.
+    /// Allocates room for this number of messages.
     pub(crate) fn new(messages: usize) -> Self {
         Self {
             headers: vec![empty_header(); messages],
@@ -154,8 +154,8 @@ impl ReceiveMany {
         }
     }
 
-    /// Receives pending messages without waiting, one message into each buffer (over its whole capacity); appends their source, length and
-    /// flags to `into`. Buffers beyond the structures' room are left out.
+    /// Receives pending messages without blocking, one into each buffer, using the buffer's whole capacity. Appends each message's source,
+    /// length and flags to `into`. Buffers beyond the count given to [`Self::new`] are not used.
     ///
     /// # Errors
     /// The system call's error; `WouldBlock` if no message is pending.
@@ -213,7 +213,7 @@ impl ReceiveMany {
     }
 }
 
-/// Segment length and count of dropped datagrams, from control messages that lie one behind the other.
+/// Parses a control message (cmsg) buffer into `(segment length, number of dropped datagrams)`.
 fn controls(mut control: &[u8]) -> (Option<usize>, Option<u32>) {
     let mut segment = None;
     let mut dropped = None;

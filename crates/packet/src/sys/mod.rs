@@ -30,7 +30,7 @@ use std::time::Duration;
 #[cfg(not(target_os = "linux"))]
 pub(crate) use no_mmsg as mmsg;
 
-/// The answer of a system call as a count, or the error if it is -1.
+/// Converts a system call's return value to a count, or to the OS error if it is -1.
 fn check(answer: c_int) -> io::Result<usize> {
     usize::try_from(answer).map_err(|_| io::Error::last_os_error())
 }

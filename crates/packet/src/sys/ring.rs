@@ -107,7 +107,7 @@ impl PacketRing {
         check(answer).map(drop)
     }
 
-    /// The bytes of a block that the kernel has handed over; `None`: it is still filling it.
+    /// Returns the bytes of ring block `n`, or `None` if the kernel is still filling it.
     pub(crate) fn block(&self, n: usize) -> Option<&[u8]> {
         if self.status(n)?.load(Ordering::Acquire) & STATUS_USER == 0 {
             return None;

@@ -16,8 +16,8 @@ fn sum_avx2(blocks: &[[u8; 64]]) -> u64 {
     sum_portable(blocks)
 }
 
-/// Adds pairs of words, and their upper words apart. That takes fewer vector instructions than widening each word, and the sum of the
-/// lower words is the difference.
+/// Sums the 32-bit words of `blocks`. It sums them as 64-bit pairs, sums the upper halves separately, and recovers the lower halves by
+/// subtraction. That takes fewer vector instructions than widening each word.
 #[inline(always)]
 #[expect(
     clippy::inline_always,

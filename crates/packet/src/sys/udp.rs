@@ -14,8 +14,8 @@ use crate::error::PacketError;
 /// Whether one call can send or receive many datagrams.
 pub(crate) const HAS_BATCHES: bool = cfg!(target_os = "linux");
 
-/// Switches the joining of datagrams on or off, because an earlier receiver of the socket may have set it otherwise, and
-/// asks for the number of dropped datagrams. Returns whether datagrams may be joined.
+/// Enables or disables UDP receive coalescing (GRO), overriding any earlier setting of the socket. Also enables reports of dropped
+/// datagrams. Returns whether the kernel may coalesce datagrams.
 #[cfg(target_os = "linux")]
 pub(crate) fn join_received(socket: &UdpSocket, join: bool) -> bool {
     let fd = socket.as_fd();

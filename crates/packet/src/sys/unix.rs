@@ -36,12 +36,12 @@ pub(crate) fn receive_from(
     socket.recv_from(buffer).map(|(len, from)| (len, Some(from)))
 }
 
-/// Whether an error of receiving only reports an ICMP message about a datagram that the socket sent earlier.
+/// Whether a receive error only reports an ICMP message about a datagram that the socket sent earlier.
 pub(crate) fn is_icmp_report(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset)
 }
 
-/// The meaning of an error of sending a message, which is `joined` if it has several packets.
+/// Classifies a send error. `joined` is `true` if the message held several packets for segmentation offload.
 pub(crate) fn refusal(error: &io::Error, joined: bool) -> SendRefusal {
     match error.raw_os_error() {
         Some(libc::EINVAL | libc::EMSGSIZE) if joined => SendRefusal::Joining { by_length: true },

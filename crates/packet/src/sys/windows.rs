@@ -51,13 +51,13 @@ pub(crate) fn receive_from(
     Ok((len, from.as_socket()))
 }
 
-/// Whether an error of receiving only reports an ICMP message about a datagram that the socket sent earlier. Windows reports them on
-/// sockets that are not connected too, and an expired time to live as `WSAENETRESET`.
+/// Whether a receive error only reports an ICMP message about a datagram that the socket sent earlier. Windows reports them on sockets that
+/// are not connected too, and an expired time to live as `WSAENETRESET`.
 pub(crate) fn is_icmp_report(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(WSAECONNREFUSED | WSAECONNRESET | WSAENETRESET))
 }
 
-/// The meaning of an error of sending a message. No message is joined here.
+/// Classifies a send error. Segmentation offload is not used on Windows, so `_joined` is ignored.
 pub(crate) fn refusal(error: &io::Error, _joined: bool) -> SendRefusal {
     match error.raw_os_error() {
         Some(WSAEBADF | WSAENOTSOCK | WSAENETDOWN) => SendRefusal::Socket,

@@ -30,7 +30,7 @@ impl Mapping {
         Ok(Self { memory, len })
     }
 
-    /// The address of `size` bytes at an offset; `None`: they are not all within the mapping.
+    /// Returns the address of `size` bytes at an offset; `None`: they are not all within the mapping.
     fn at(&self, offset: usize, size: usize) -> Option<*mut u8> {
         offset.checked_add(size).filter(|end| *end <= self.len)?;
         // SAFETY: within the mapping, as was just checked.
@@ -45,7 +45,7 @@ impl Drop for Mapping {
     }
 }
 
-/// A ring of `T`, of which this side either produces or consumes.
+/// An AF_XDP ring shared with the kernel. This process is either its producer or its consumer.
 #[derive(Debug)]
 struct Ring {
     mapping: Mapping,
@@ -147,8 +147,7 @@ struct Frames {
 }
 
 impl Frames {
-    /// The address of `size` bytes at an offset; `None`: they are not all within the frames'
-    /// memory.
+    /// Returns the address of `size` bytes at an offset; `None`: they are not all within the frames' memory.
     fn at(&self, offset: usize, size: usize) -> Option<*mut u8> {
         offset.checked_add(size).filter(|end| *end <= self.len)?;
         // SAFETY: within the memory, as was just checked.
@@ -156,9 +155,8 @@ impl Frames {
     }
 }
 
-/// Bytes reserved for each frame. The kernel keeps the first 256 of them free when it receives
-/// (`XDP_PACKET_HEADROOM`), so that 2048, the next smaller size that it allows, would not hold a
-/// frame of [`MAX_FRAME`].
+/// Bytes reserved for each frame. The kernel keeps the first 256 of them free when it receives (`XDP_PACKET_HEADROOM`), so the next smaller
+/// valid size, 2048, would not hold a frame of [`MAX_FRAME`].
 const FRAME_BYTES: usize = 4096;
 /// The longest frame, in bytes.
 pub(crate) const MAX_FRAME: usize = 2048;

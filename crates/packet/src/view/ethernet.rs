@@ -70,11 +70,11 @@ pub struct Ethernet<'a> {
 }
 
 const LAYER: &str = "ethernet";
-/// Most bytes of VLAN tags in a frame, enough for a provider's and a customer's.
+/// Maximum number of bytes of VLAN tags in a frame, enough for a provider's and a customer's.
 const MAX_TAG_BYTES: usize = 8;
 
 impl<'a> Ethernet<'a> {
-    /// Bytes of the header without tags.
+    /// Length in bytes of the header without tags.
     pub const HEADER_BYTES: usize = 14;
 
     /// Reads a frame, without preamble and checksum.
@@ -146,7 +146,7 @@ impl<'a> Ethernet<'a> {
         self.ether_type
     }
 
-    /// The bytes behind header and tags. Short frames are padded to 46 bytes on the link.
+    /// The bytes after header and tags. Short frames are padded to 46 bytes on the link.
     #[inline]
     pub fn payload(&self) -> &'a [u8] {
         self.payload

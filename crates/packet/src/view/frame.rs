@@ -133,7 +133,7 @@ impl<'a> Frame<'a> {
         }
     }
 
-    /// Verifies all checksums. That of a fragment's transport cannot be verified.
+    /// Verifies all checksums, except the transport checksum of an IP fragment, which covers the whole packet.
     ///
     /// # Errors
     /// [`PacketError::Checksum`].

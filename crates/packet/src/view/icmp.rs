@@ -82,12 +82,12 @@ impl<'a> Icmp<'a> {
         Some(Echo { reply, identifier: be16(self.header, 4), sequence: be16(self.header, 6) })
     }
 
-    /// The bytes behind the header: the data of an echo, or the packet that caused an error.
+    /// The bytes after the header: the data of an echo, or the packet that caused an error.
     pub fn payload(&self) -> &'a [u8] {
         self.message.get(Self::HEADER_BYTES..).unwrap_or_default()
     }
 
-    /// Verifies the checksum. Only that of ICMPv6 covers the addresses.
+    /// Verifies the checksum. `addresses` is used only for ICMPv6, whose checksum covers the IP addresses.
     ///
     /// # Errors
     /// [`PacketError::Checksum`].

@@ -17,7 +17,7 @@ pub struct Ipv4<'a> {
 const LAYER: &str = "ipv4";
 
 impl<'a> Ipv4<'a> {
-    /// Bytes of the header without options.
+    /// Length in bytes of the header without options.
     pub const HEADER_BYTES: usize = 20;
 
     /// Reads a packet. Bytes beyond its total length are padding of the link, and are ignored.
@@ -93,7 +93,7 @@ impl<'a> Ipv4<'a> {
         self.fixed[6] & 0x20 != 0
     }
 
-    /// Offset of the payload in that of the whole packet, in bytes.
+    /// Offset of this fragment's data within the original packet's payload, in bytes.
     #[inline]
     pub fn fragment_offset(&self) -> usize {
         usize::from(be16(self.fixed, 6) & 0x1fff) * 8
@@ -133,7 +133,7 @@ impl<'a> Ipv4<'a> {
         Ipv4Addr::from(field::<4>(self.fixed, 16))
     }
 
-    /// Both addresses, for the checksum of the payload.
+    /// The source and destination addresses, which the transport checksum covers.
     pub fn addresses(&self) -> Addresses {
         Addresses::V4 { from: self.source(), to: self.destination() }
     }
@@ -185,8 +185,8 @@ impl<'a> Iterator for Ipv4Options<'a> {
     }
 }
 
-/// The kind and data of the next option that is not padding. Its length field includes the kind and itself. There is none
-/// after an invalid option.
+/// Parses the next option into its kind and data, skipping padding. An option's length field includes the kind and length bytes. Parsing
+/// ends after an invalid option.
 pub(super) fn next_option<'a>(
     layer: &'static str,
     options: &mut &'a [u8],

@@ -17,7 +17,7 @@ const HOP_BY_HOP: u8 = 0;
 const ROUTING: u8 = 43;
 const FRAGMENT: u8 = 44;
 const DESTINATION_OPTIONS: u8 = 60;
-/// Most extension headers that are followed. No honest packet has more.
+/// Maximum number of extension headers to parse. No legitimate packet has more.
 const MAX_EXTENSIONS: usize = 8;
 
 #[inline]
@@ -26,7 +26,7 @@ fn is_extension(header: u8) -> bool {
 }
 
 impl<'a> Ipv6<'a> {
-    /// Bytes of the header without extensions.
+    /// Length in bytes of the header without extensions.
     pub const HEADER_BYTES: usize = 40;
 
     /// Reads a packet. Bytes beyond its payload length are ignored.
@@ -85,12 +85,12 @@ impl<'a> Ipv6<'a> {
         Ipv6Addr::from(field::<16>(self.fixed, 24))
     }
 
-    /// Both addresses, for the checksum of the payload.
+    /// The source and destination addresses, which the transport checksum covers.
     pub fn addresses(&self) -> Addresses {
         Addresses::V6 { from: self.source(), to: self.destination() }
     }
 
-    /// Everything behind the header, extension headers included.
+    /// Everything after the header, extension headers included.
     #[inline]
     pub fn payload(&self) -> &'a [u8] {
         self.payload
@@ -101,8 +101,8 @@ impl<'a> Ipv6<'a> {
         ExtensionHeaders { next: self.next_header(), rest: self.payload, seen: 0, failed: false }
     }
 
-    /// Skips the extension headers. Returns the fragment header if there is one, the protocol behind the headers, and its
-    /// bytes. Of several fragment headers, it returns the first that makes the packet a fragment.
+    /// Skips the extension headers. Returns the fragment header if there is one, the protocol after the headers, and its bytes. Of several
+    /// fragment headers, it returns the first that makes the packet a fragment.
     ///
     /// # Errors
     /// Those of [`ExtensionHeaders`].
@@ -145,7 +145,7 @@ impl<'a> Ipv6<'a> {
 /// A fragment header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ipv6Fragment {
-    /// Offset of the payload in that of the whole packet, in bytes.
+    /// Offset of this fragment's data within the original packet's payload, in bytes.
     pub offset: usize,
     /// Whether more fragments follow.
     pub more: bool,
@@ -168,8 +168,8 @@ pub enum ExtensionHeader<'a> {
     DestinationOptions(&'a [u8]),
 }
 
-/// Iterates over the extension headers of a packet. It ends at the first header that is none of the four, and returns the
-/// error of an invalid one. Bytes behind an authentication header, and encrypted ones, are not read.
+/// Iterates over the extension headers of a packet. It ends at the first header that is not an [`ExtensionHeader`] variant, and returns the
+/// error of an invalid one. Bytes after an authentication header, and encrypted ones, are not read.
 #[derive(Debug, Clone)]
 pub struct ExtensionHeaders<'a> {
     next: u8,
@@ -195,7 +195,7 @@ impl<'a> ExtensionHeaders<'a> {
         self.next
     }
 
-    /// The bytes behind the last header.
+    /// The bytes after the last header.
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }

@@ -57,7 +57,7 @@ pub enum Addresses {
 }
 
 impl Addresses {
-    /// The checksum of a transport packet between these addresses; 0 if the packet contains its correct checksum.
+    /// Computes the checksum of a transport packet between these addresses; 0 if the packet contains its correct checksum.
     pub(crate) fn checksum(&self, protocol: u8, packet: &[u8]) -> u16 {
         let mut sum = Checksum::new();
         self.add_pseudo(&mut sum, protocol, packet.len());
@@ -115,7 +115,8 @@ fn bad(
     PacketError::BadField { layer, field, value: value.into(), rule }
 }
 
-/// The error of a packet whose checksum field holds `found` and whose bytes, field included, sum to `sum`.
+/// Returns a checksum error unless `sum` is 0. `sum` is the checksum over the packet including its checksum field, and `found` is that
+/// field's value.
 fn verified(layer: &'static str, found: u16, sum: u16) -> Result<(), PacketError> {
     if sum == 0 {
         return Ok(());

@@ -50,7 +50,7 @@ impl std::ops::BitOr for TcpFlags {
 const LAYER: &str = "tcp";
 
 impl<'a> Tcp<'a> {
-    /// Bytes of the header without options.
+    /// Length in bytes of the header without options.
     pub const HEADER_BYTES: usize = 20;
 
     /// Reads a segment that extends to the end of `bytes`.

@@ -14,7 +14,7 @@ pub struct Udp<'a> {
 const LAYER: &str = "udp";
 
 impl<'a> Udp<'a> {
-    /// Bytes of the header.
+    /// Length in bytes of the header.
     pub const HEADER_BYTES: usize = 8;
 
     /// Reads a datagram. Bytes beyond its length are ignored.

@@ -34,7 +34,7 @@ impl RaftProtocolHandler {
     }
 }
 
-/// Handles a received message, and writes the answer to `send` if the message has a `request_id`.
+/// Handles a received message, and writes the response to `send` if the message has a `request_id`.
 ///
 /// | message | effect | answer |
 /// |---|---|---|

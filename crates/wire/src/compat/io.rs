@@ -8,7 +8,7 @@ use crate::header::{MessageHeader, RequestId};
 use crate::io::{IoConfig, read_message_with, write_payload};
 use crate::kind::MessageType;
 
-/// As [`read_message_with`], with the default settings.
+/// Like [`read_message_with`], with the default settings.
 ///
 /// # Errors
 /// As [`read_message_with`].
@@ -18,7 +18,7 @@ pub async fn read_message_zero_copy<R: AsyncRead + Unpin>(
     read_message_with(stream, &IoConfig::default()).await
 }
 
-/// As [`read_message_zero_copy`], with the payload as a `Vec`, which costs no other copy.
+/// Like [`read_message_zero_copy`], with the payload as a `Vec`, which costs no other copy.
 ///
 /// # Errors
 /// As [`read_message_with`].
@@ -29,7 +29,7 @@ pub async fn read_message<R: AsyncRead + Unpin>(
     Ok((header, Vec::from(payload)))
 }
 
-/// As [`write_payload`], with the default timeout.
+/// Like [`write_payload`], with the default timeout.
 ///
 /// # Errors
 /// As [`write_payload`].
@@ -40,7 +40,7 @@ pub async fn write_message_zero_copy<W: AsyncWrite + Unpin>(
     write_payload(stream, message.header(), &message.payload, IoConfig::default().timeout).await
 }
 
-/// As [`write_message_zero_copy`], from the parts of a message.
+/// Like [`write_message_zero_copy`], from the parts of a message.
 ///
 /// # Errors
 /// As [`write_payload`].

@@ -29,16 +29,16 @@ pub type SharedMessage = Frame;
 pub struct ZeroCopyMessage<'a> {
     /// The type of the payload.
     pub msg_type: MessageType,
-    /// Connects request and response.
+    /// The id that matches a response to its request.
     pub request_id: Option<RequestId>,
-    /// The bytes.
+    /// The message's payload.
     pub payload: Cow<'a, [u8]>,
     /// Bytes on the wire as one frame: header and payload. `u32::MAX` if it is larger than messages can be.
     pub total_size: u32,
 }
 
 impl<'a> ZeroCopyMessage<'a> {
-    /// Borrows the payload.
+    /// Creates a message that borrows its payload.
     pub fn new_borrowed(
         msg_type: MessageType,
         request_id: Option<RequestId>,
@@ -47,8 +47,8 @@ impl<'a> ZeroCopyMessage<'a> {
         Self::new(msg_type, request_id, Cow::Borrowed(payload))
     }
 
-    /// Takes the payload over. It is copied if other handles share its memory, or if it begins in the middle of that memory.
-    /// [`SharedMessage`] never copies.
+    /// Creates a message that owns its payload. The payload is copied if other handles share its memory, or if it begins in the middle of
+    /// that memory. [`SharedMessage`] never copies.
     pub fn new_owned(
         msg_type: MessageType,
         request_id: Option<RequestId>,
@@ -71,7 +71,7 @@ impl<'a> ZeroCopyMessage<'a> {
         should_stream(self.payload.len())
     }
 
-    /// A message that owns its payload. Copies a borrowed one.
+    /// Converts into a message that owns its payload. A borrowed payload is copied.
     pub fn into_owned(self) -> ZeroCopyMessage<'static> {
         let Self { msg_type, request_id, payload, total_size } = self;
         let payload = Cow::Owned(payload.into_owned());

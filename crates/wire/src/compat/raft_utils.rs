@@ -7,8 +7,7 @@ use crate::header::RequestId;
 use crate::kind::MessageType;
 use crate::raft::serialize_raft_message_fast;
 
-/// A Raft message, encoded with one allocation. [`encode_raft_message`](crate::raft::encode_raft_message) avoids copying the
-/// entries.
+/// Encodes a Raft message with one allocation. [`encode_raft_message`](crate::raft::encode_raft_message) avoids copying the entries.
 ///
 /// ```
 /// use straightway_wire::compat::raft_utils::{create_heartbeat_message, create_raft_rpc_request};
@@ -28,7 +27,7 @@ pub fn create_raft_rpc_request(
     Ok(ZeroCopyMessage::new_owned(MessageType::RaftMessage, request_id, payload))
 }
 
-/// A heartbeat of the connection: a header without a payload. Raft's own heartbeats are Raft messages.
+/// Creates a heartbeat of the connection: a header without a payload. Raft's own heartbeats are Raft messages.
 #[inline]
 pub fn create_heartbeat_message() -> ZeroCopyMessage<'static> {
     ZeroCopyMessage::new_borrowed(MessageType::Heartbeat, None, &[])
@@ -40,8 +39,7 @@ pub fn is_heartbeat_message(message: &ZeroCopyMessage<'_>) -> bool {
     message.msg_type == MessageType::Heartbeat
 }
 
-/// Whether the message is sent in chunks, so that other messages can pass; see
-/// [`ZeroCopyMessage::is_large_message`].
+/// Whether the message is sent in chunks, so that other messages can be sent between the chunks; see [`ZeroCopyMessage::is_large_message`].
 #[inline]
 pub fn should_stream_message(message: &ZeroCopyMessage<'_>) -> bool {
     message.is_large_message()

@@ -6,7 +6,7 @@ use crate::error::WireError;
 use crate::rpc::{RpcRequestView, RpcResponseView, put_answer, put_names};
 use crate::segments::Segments;
 
-/// A call that owns its parts; [`RpcRequestView`] is the form without copies.
+/// An RPC request that owns its fields; [`RpcRequestView`] is the form without copies.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RpcRequest {
     /// The name of the service.
@@ -42,7 +42,7 @@ impl RpcRequest {
     }
 }
 
-/// An answer that owns its parts; [`RpcResponseView`] is the form without copies.
+/// An RPC response that owns its fields; [`RpcResponseView`] is the form without copies.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RpcResponse {
     /// Whether the call succeeded.

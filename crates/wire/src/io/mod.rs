@@ -28,10 +28,10 @@ use crate::limits::Limits;
 /// Lowest accepted rate, in bytes per second. A slower peer would occupy memory for too long.
 pub const MIN_RATE: u32 = 64 << 10;
 
-/// Limits of sizes and times.
+/// Size limits and timeouts for a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IoConfig {
-    /// Limits of sizes.
+    /// The size limits.
     pub limits: Limits,
     /// Timeout of each step, once a message has begun.
     pub timeout: Duration,
@@ -63,7 +63,7 @@ async fn within<T>(
     within_counted(wait, step, act, &mut None).await
 }
 
-/// As [`within`]. Sets `waiting` to the time when the wait began, if there was one.
+/// Like [`within`]. Sets `waiting` to the time when the wait began, if there was one.
 async fn within_counted<T>(
     wait: Option<Duration>,
     step: &'static str,

@@ -11,8 +11,8 @@ use crate::frame::Frame;
 use crate::limits::CHUNK_BYTES;
 use crate::messages::MessageParser;
 
-/// Size of a read when a long payload may follow. These bytes are copied later, and the rest of the payload is read directly
-/// into place.
+/// Read size when a long payload may follow. It is small because these bytes must be copied, whereas the rest of the payload is read
+/// directly into its final buffer.
 const FEW_BYTES: usize = 4 << 10;
 const STEP: &str = "reading messages";
 
@@ -23,7 +23,7 @@ pub trait Source {
     fn read(&mut self, into: &mut MessageParser) -> impl Future<Output = io::Result<bool>>;
 }
 
-/// Any stream of bytes as a source.
+/// Adapts an async byte stream to [`Source`].
 #[derive(Debug)]
 pub struct StreamSource<R> {
     stream: R,
@@ -55,19 +55,19 @@ pub struct MessageReader<S> {
 }
 
 impl<R: AsyncRead + Unpin> MessageReader<StreamSource<R>> {
-    /// A reader of this stream.
+    /// Creates a reader of this stream.
     pub fn new(stream: R, config: IoConfig) -> Self {
         Self::of(StreamSource { stream, buffer: BytesMut::new() }, config)
     }
 }
 
 impl<S: Source> MessageReader<S> {
-    /// A reader of this source.
+    /// Creates a reader of this source.
     pub fn of(source: S, config: IoConfig) -> Self {
         Self { source, config, parser: MessageParser::new(config.limits) }
     }
 
-    /// The next message, or `None` if the stream has ended after the last one. This is cancel safe.
+    /// Reads the next message, or `None` if the stream has ended after the last one. This is cancel safe.
     ///
     /// Each step has a timeout, and the whole message has that of [`IoConfig::patience`]. Only the time spent waiting in
     /// this function counts.

@@ -33,7 +33,7 @@ pub async fn write_payload<W: AsyncWrite + Unpin>(
     write_payload_chunked_above(stream, header, payload, timeout, LARGE_MESSAGE_THRESHOLD).await
 }
 
-/// As [`write_payload`], with a threshold: only payloads of more than `threshold` bytes are sent in chunks.
+/// Like [`write_payload`], with a threshold: only payloads of more than `threshold` bytes are sent in chunks.
 ///
 /// # Errors
 /// As [`write_payload`].

@@ -16,7 +16,7 @@ use super::proto::{ProtoError, ProtoReader};
 use super::{MAX_CHANGES, MAX_ENTRIES, MAX_MEMBERS};
 use crate::error::WireError;
 
-/// Most entries for which memory is reserved before they are decoded.
+/// Maximum number of entries for which memory is reserved before they are decoded.
 const FEW_ENTRIES: usize = 256;
 
 /// Decodes a message. Its entries, contexts and snapshot are slices of `data`, or copies with
@@ -28,8 +28,8 @@ pub fn deserialize_raft_message_fast(data: impl IntoWireBytes) -> Result<Message
     from_bytes(&data, "a Raft message")
 }
 
-/// Memory that the decoded message will use: the bytes themselves, which entries share, and the list of entries. This only
-/// scans the bytes. Invalid messages are refused when they are decoded.
+/// Estimates the memory that a Raft message will use once decoded: `payload` itself, which the entries share, plus the entry list. This
+/// only scans the bytes. Invalid messages are refused when they are decoded.
 pub fn memory_of(payload: &[u8]) -> usize {
     let mut reader = ProtoReader::new(payload);
     let mut entries = 0_usize;
@@ -66,7 +66,7 @@ fn invalid(what: &'static str, fault: ProtoError) -> WireError {
     WireError::Invalid { what, reason: fault.text().to_owned() }
 }
 
-/// The input from which payloads are taken.
+/// The encoded input, from which the byte fields of a decoded Raft message are sliced or copied.
 pub(super) struct PayloadSource<'a, D: IntoWireBytes> {
     data: &'a D,
     len: usize,

@@ -17,8 +17,8 @@ use crate::stream::ChunkWriter;
 /// Longest message that the format allows.
 const MAX_ENCODED: usize = i32::MAX as usize;
 
-/// Upper bounds for the numbers and lengths in a message, and in an entry: a tag of one byte and up to ten bytes each. One
-/// tag has two bytes.
+/// Upper bound on the encoded size of a message's integer fields and length prefixes. Each takes a one-byte tag and up to ten varint bytes,
+/// and one tag has two bytes. `ENTRY` is the same bound for a log entry.
 const MESSAGE: usize = 15 * 11 + 12;
 const ENTRY: usize = 7 * 11;
 

@@ -5,7 +5,8 @@ use raft::prelude::{MessageType, RawNode, Storage};
 
 use crate::error::WireError;
 
-/// One of the connections to a peer. Urgent messages have a lane of their own, and a message on the wrong lane is refused.
+/// One of the separate connections to a peer. Each carries certain Raft message types, so that bulk data cannot delay urgent messages. A
+/// message on the wrong lane is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Lane {
     /// Votes, heartbeats, reads.
@@ -16,8 +17,8 @@ pub enum Lane {
     Bulk,
 }
 
-/// The lane of a message. `None` if it is never sent to a peer: local messages, and proposals and transfers of leadership,
-/// which are requested by RPC, because that has an answer.
+/// Returns the connection that carries this message type, or `None` if the type is never sent to a peer. That applies to local messages,
+/// and to proposals and leadership transfers, which use RPC in order to get a response.
 pub fn lane_of(msg_type: MessageType) -> Option<Lane> {
     match msg_type {
         MessageType::MsgAppend | MessageType::MsgAppendResponse => Some(Lane::Append),
@@ -111,7 +112,7 @@ pub enum Severity {
     Amnesia,
 }
 
-/// Why a message must not be stepped.
+/// Why a Raft message failed validation and must not be passed to `RawNode::step`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Refusal {

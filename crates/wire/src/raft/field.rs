@@ -10,7 +10,7 @@ use straightway_buffer::{Reason, count_copied};
 use super::input::IntoWireBytes;
 use super::sink::Sink;
 
-/// The data or the context of an entry, a snapshot or a message.
+/// A byte-string field (`data` or `context`) of a Raft entry, snapshot or message.
 pub(super) trait ByteField: Default + Deref<Target = [u8]> {
     /// Passes the bytes to a sink, by reference if the type can be shared.
     fn put<S: Sink + ?Sized>(&self, sink: &mut S);

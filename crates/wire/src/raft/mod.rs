@@ -32,11 +32,11 @@ pub use crate::compat::raft_utils as utils;
 
 use crate::error::WireError;
 
-/// Most entries in a message.
+/// Maximum number of entries in a message.
 pub const MAX_ENTRIES: usize = 64 << 10;
-/// Most members in each list of a configuration.
+/// Maximum number of members in each list of a configuration.
 pub const MAX_MEMBERS: usize = 64;
-/// Most changes of members in one step.
+/// Maximum number of membership changes in one configuration change.
 pub const MAX_CHANGES: usize = 16;
 
 macro_rules! record {
@@ -60,7 +60,7 @@ record!(ConfState, "a Raft configuration", encode_conf_state, decode_conf_state)
 record!(ConfChangeV2, "a change of members", encode_conf_change_v2, decode_conf_change_v2);
 record!(ConfChange, "a change of one member", encode_conf_change_v1, decode_conf_change_v1);
 
-/// The change of members in an entry, converted to the newer form. An [`EntryType::EntryNormal`] has none.
+/// Decodes the membership change in a log entry, as a `ConfChangeV2`. An [`EntryType::EntryNormal`] contains no membership change.
 pub fn decode_conf_change(entry_type: EntryType, data: &Bytes) -> Result<ConfChangeV2, WireError> {
     conf_change_in(entry_type, data)
 }

@@ -3,9 +3,9 @@
 use super::field::ByteField;
 use super::sink::Sink;
 
-/// Most bytes of a varint.
+/// Maximum length in bytes of a varint.
 const VARINT: usize = 10;
-/// Most bytes of a tag and its number.
+/// Maximum encoded length of a field tag plus its varint value, in bytes.
 const ROOM: usize = 2 + VARINT;
 /// Size of the buffer that collects tags and numbers for the sink.
 const HEAD: usize = 128;
@@ -101,7 +101,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
         }
     }
 
-    /// Writes a number behind a one-byte tag, whatever its value.
+    /// Writes a number after a one-byte tag, whatever its value.
     #[inline]
     pub(super) fn tagged(&mut self, tag: u8, number: u64) {
         let room = self.room();
@@ -109,7 +109,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
         self.len += 1 + put_varint(room, 1, number);
     }
 
-    /// Writes a number behind a one-byte tag, unless it is 0.
+    /// Writes a number after a one-byte tag, unless it is 0.
     #[inline]
     pub(super) fn uint(&mut self, tag: u8, number: u64) {
         if number != 0 {
@@ -117,7 +117,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
         }
     }
 
-    /// Writes a number behind a two-byte tag, unless it is 0.
+    /// Writes a number after a two-byte tag, unless it is 0.
     #[inline]
     pub(super) fn uint_wide(&mut self, tag: [u8; 2], number: u64) {
         if number != 0 {
@@ -184,8 +184,8 @@ fn put_varint(room: &mut [u8; ROOM], at: usize, mut number: u64) -> usize {
     len
 }
 
-/// Reads the fields of one message. `after` is the number of bytes behind it in the whole input, from which positions
-/// follow.
+/// Reads the fields of one protobuf message, which may be nested. `after` counts the input bytes that follow this message, and is used to
+/// compute offsets in the whole input.
 #[derive(Clone, Copy)]
 pub(super) struct ProtoReader<'a> {
     rest: &'a [u8],
@@ -283,7 +283,7 @@ impl<'a> ProtoReader<'a> {
         }
     }
 
-    /// The contents of a field with a length prefix.
+    /// Reads the contents of a field with a length prefix.
     #[inline]
     pub(super) fn nested(&mut self) -> Result<ProtoReader<'a>, ProtoError> {
         let len = usize::try_from(self.varint()?).map_err(|_| ProtoError::Truncated)?;
@@ -292,7 +292,8 @@ impl<'a> ProtoReader<'a> {
         Ok(ProtoReader { rest: inside, after: self.after + rest.len() })
     }
 
-    /// Skips an unknown field. Field numbers up to `known` are refused.
+    /// Skips an unknown protobuf field. Fails if the field number is at most `known`, because that is a known field with the wrong wire
+    /// type.
     #[cold]
     pub(super) fn skip(&mut self, tag: u32, known: u32) -> Result<(), ProtoError> {
         match tag >> 3 {

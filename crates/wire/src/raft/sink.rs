@@ -3,15 +3,14 @@ use bytes::{Bytes, BytesMut};
 
 use crate::segments::Segments;
 
-/// A destination of encoded bytes. Heads are only valid during the call. Payloads may be kept by reference.
+/// A destination for an encoded Raft message. Bytes passed to [`Sink::head`] must be copied, while payloads may be kept by reference.
 pub trait Sink {
     /// Appends encoded tags, lengths and numbers.
     fn head(&mut self, bytes: &[u8]);
     /// Appends the bytes of an entry, a snapshot or a context.
     fn payload(&mut self, bytes: &Bytes);
-    /// Appends a payload that cannot be kept by reference, as all are with
-    /// [`prost-codec`](crate#raft-rs-with-prost). It goes to [`Sink::head`] unless the sink tells
-    /// them apart.
+    /// Appends a payload that must be copied. With [`prost-codec`](crate#raft-rs-with-prost), that applies to every payload. The default
+    /// implementation calls [`Sink::head`].
     #[inline]
     fn borrowed_payload(&mut self, bytes: &[u8]) {
         self.head(bytes);

@@ -12,15 +12,15 @@ use super::{MAX_MEMBERS, conf_change_in};
 
 /// Terms and indices have to be below this, so that sums with them never overflow.
 const MAX_NUMBER: u64 = 1 << 62;
-/// A peer's term may be ahead by this much. That allows for more than a hundred years of elections, but terms cannot be used
-/// up.
+/// Maximum amount by which a peer's Raft term may exceed this node's. This allows for over a hundred years of elections, but stops a peer
+/// from jumping to the highest term.
 const MAX_TERM_STEP: u64 = 1 << 32;
-/// Longest context of a heartbeat, and of a read.
+/// Maximum length of the `context` of a heartbeat or read-index request, in bytes.
 const MAX_CONTEXT: usize = 256;
-/// Most pending reads that a leader keeps for its peers.
+/// Maximum number of pending reads that a leader keeps for its peers.
 const MAX_PENDING_READS: usize = 4096;
 
-/// Whether a node with these `facts` may step `message`.
+/// Checks that `message` is safe to pass to `RawNode::step` on a node whose state is `facts`.
 pub fn validate(message: &Message, facts: &Facts) -> Result<(), Refusal> {
     // With prost, the field is a number, and raft-rs panics over an unknown one.
     let number = message.msg_type as u64;
@@ -98,8 +98,8 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Checks that sums with the numbers do not overflow, and that there is a term. The library takes a message without a
-    /// term for a local one.
+    /// Checks that terms and indices are small enough to add without overflow, and that the term is set. raft-rs treats a message without a
+    /// term as local.
     fn numbers(&self) -> Verdict {
         let m = self.message;
         for number in [m.term, m.log_term, m.index, m.commit, m.commit_term, m.reject_hint] {
@@ -117,8 +117,8 @@ impl Judge<'_> {
         self.at_most("no entry is of a later term than its message", m.commit_term, m.term)
     }
 
-    /// Refuses fields that do not belong to this type of message, and two that this crate never uses. A priority can make a
-    /// node without a term panic, and a requested snapshot a node that has none.
+    /// Rejects fields that do not belong to this message type. Also rejects `priority` and `request_snapshot`, which this crate never uses:
+    /// the first can panic a node that has no term, and the second a node that has no snapshot.
     fn extras(&self) -> Verdict {
         let m = self.message;
         self.must_be("priorities are not used", m.priority.cast_unsigned(), 0)?;
@@ -151,8 +151,8 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Checks that index and log term are either both 0 or both set. The library treats an unknown
-    /// index as one of term 0, so index and term would match beyond the end of the log.
+    /// Checks that `index` and `log_term` are both 0 or both non-zero. raft-rs reports term 0 for an unknown index, so a `log_term` of 0
+    /// would match an index beyond the end of the log.
     fn place(&self) -> Verdict {
         let m = self.message;
         if (m.index == 0) == (m.log_term == 0) {
@@ -215,8 +215,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Checks the answer to an append. If a leader accepted an index beyond its log, it would send
-    /// entries from there, and count the missing ones as stored.
+    /// Checks the response to an append. If a leader accepted an index beyond its log, it would send entries from there, and count the
+    /// missing ones as stored.
     fn acknowledgement(&self) -> Verdict {
         let Self { message: m, facts, .. } = *self;
         if m.term != facts.term || facts.leader != facts.self_id {
