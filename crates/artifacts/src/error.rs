@@ -20,7 +20,7 @@ pub enum KeepError {
     /// The request conflicts with what is stored. Status 409.
     #[error("{0}")]
     Conflict(String),
-    /// The files do not fit. Status 507. The message names the `--size` that would do.
+    /// The files do not fit. Status 507. The message suggests a sufficient `--size`.
     #[error("{0}")]
     NoRoom(String),
     /// The cache of this node has failed.
@@ -38,10 +38,10 @@ pub enum KeepError {
     /// The caches cannot be listed. Status 503.
     #[error(transparent)]
     Inventory(#[from] InventoryError),
-    /// The files of a bundle cannot be read. The error has its status.
+    /// The files of a bundle cannot be read. The inner error determines the HTTP status.
     #[error(transparent)]
     Transfer(#[from] TransferError),
-    /// A soft purge is in force, but could not be written to its file.
+    /// A soft purge has taken effect but could not be persisted, so a restart would undo it.
     #[error("a restart would undo the soft purge, because it cannot be recorded")]
     Unrecorded(#[source] std::io::Error),
     /// The ledger has refused a change. Status 507 at a limit, and otherwise 409.
@@ -50,7 +50,7 @@ pub enum KeepError {
     /// The node cannot start, because a later release has written its ledger.
     #[error("a later release has written the ledger in the cache; start that release")]
     NewerLedger,
-    /// A member cannot start, because its cache is not the one that has kept its files.
+    /// A member cannot start, because its cache used to hold kept files but now has no ledger, as when a disk is not mounted.
     #[error(
         "the cache is not the one that has kept files for this member, and no other member has sent the ledger. Mount its disk, or start another member first. If all their disks are gone for good, see docs/guides/disks.md#start-empty"
     )]
@@ -75,7 +75,7 @@ impl KeepError {
         matches!(self, Self::NoRoom(_) | Self::Ledger(LedgerError::Limit { .. }))
     }
 
-    /// For a file that a command has stored, and that no member has any more.
+    /// Builds the error for a file that the command has stored, but that no member has any more.
     pub(crate) fn file_is_gone(path: &str) -> Self {
         Self::MemberAway(format!(
             "nothing new is kept, because {} was stored and is gone; check the disks and the members, and repeat the command",
@@ -83,7 +83,7 @@ impl KeepError {
         ))
     }
 
-    /// Adds to a refusal what has happened all the same.
+    /// Prefixes a [`Self::NoRoom`] message with `done`, which says what succeeded despite the error. Returns other errors unchanged.
     pub(crate) fn after(self, done: &str) -> Self {
         match self {
             Self::NoRoom(why) => Self::NoRoom(format!("{done}: {why}")),

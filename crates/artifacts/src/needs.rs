@@ -5,23 +5,24 @@ use serde::Deserialize;
 use serde_json::Value;
 use straightway_mirrors::{ArtifactName, HubRequest};
 
-/// Longest configuration that is read.
+/// Maximum size of a model configuration file that is read.
 pub(crate) const MAX_CONFIGURATION_BYTES: u64 = 8 << 20;
-/// Most repositories that one command takes along.
+/// Maximum number of dependency repositories that one command includes.
 pub(crate) const MAX_TAKEN: usize = 1000;
-/// Most characters of a reference that a message repeats.
+/// Maximum number of characters of an invalid repository name that a message quotes.
 const MAX_SHOWN_CHARS: usize = 200;
 
-/// Something outside a model, without which clients cannot load it.
+/// An external dependency that clients need to load a model, such as a base model or remote code.
 #[derive(Debug, Clone)]
 pub(crate) struct ModelDependency {
-    /// The needed repository, with its revision. `None`: no repository can have that name, as with a local path.
+    /// The needed repository, with its revision. `None` if the reference is not a valid repository name, such as a local path.
     pub(crate) name: Option<ArtifactName>,
     /// A message that says which model has this dependency, and what for.
     pub(crate) text: String,
 }
 
-/// The fields of PEFT and transformers. Other libraries have files of the same names, so any type may stand there.
+/// The fields of a PEFT or transformers configuration file that can name other repositories. They accept any JSON type, because other
+/// libraries use the same file names.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Configuration {
@@ -39,7 +40,7 @@ struct Module {
 }
 
 impl ModelDependency {
-    /// The warning for a need that stays behind. `advice` says how to take a repository along.
+    /// Formats the warning for a dependency that the command does not include. `advice` tells the user how to include it.
     pub(crate) fn warning(&self, advice: &str) -> String {
         let for_path = "that is no repository, so carry it yourself or correct that file";
         format!("{}; {}", self.text, if self.name.is_some() { advice } else { for_path })
@@ -55,12 +56,12 @@ pub(crate) fn is_configuration(artifact: &ArtifactName, file: &str) -> bool {
         && (matches!(name, "config.json" | "modules.json") || name.ends_with("_config.json"))
 }
 
-/// Whether a configuration is that of an adapter. No other one can name a revision.
+/// Whether `file` is an adapter configuration, which names a base model. No other configuration can pin a revision.
 pub(crate) fn names_base(file: &str) -> bool {
     file_name(file) == "adapter_config.json"
 }
 
-/// The needs of one model. Each appears once, although all its checkpoints may name it.
+/// Collects the dependencies of one model. Each is listed once, even if several checkpoints name it.
 pub(crate) struct ModelNeeds<'a> {
     model: &'a ArtifactName,
     by_reference: BTreeMap<String, ModelDependency>,
@@ -71,7 +72,8 @@ impl<'a> ModelNeeds<'a> {
         Self { model, by_reference: BTreeMap::new() }
     }
 
-    /// Reads a configuration. One that is no JSON needs nothing, because no client can load it.
+    /// Parses a configuration file, and adds the dependencies that it names. Ignores invalid JSON, because no client could load that file
+    /// either.
     pub(crate) fn read(&mut self, file: &str, bytes: &[u8]) {
         let json = strict_json(bytes);
         if file_name(file) == "modules.json" {
@@ -125,7 +127,8 @@ pub(crate) fn unread_text(model: &ArtifactName, file: &str) -> String {
     )
 }
 
-/// Python's `json` also writes `NaN` and `Infinity`, as for Mamba's `time_step_limit`. This makes them numbers.
+/// Replaces `NaN` and `Infinity` outside strings with `0`, to get valid JSON. Python's `json` module writes them, for example in Mamba's
+/// `time_step_limit`.
 fn strict_json(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let mut json = String::with_capacity(text.len());

@@ -1,4 +1,4 @@
-//! [`KeepStorage`]: the disks of a node, with a limit on each wait for them.
+//! [`KeepStorage`]: the disks of a node, with a timeout on each operation.
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::KeepError;
 
-/// How long a list waits for the keys after a crash, and how often it looks.
+/// How long listing keys waits for the key index to be rebuilt after a crash. `COLLECTION_CHECK` is the polling interval.
 const COLLECTION_TIMEOUT: Duration = Duration::from_mins(1);
 const COLLECTION_CHECK: Duration = Duration::from_millis(100);
 
@@ -20,11 +20,11 @@ pub struct KeepStorage {
     pub disks: Disks,
     /// Notices that one of the disks has stopped answering.
     pub watch: DiskWatch,
-    /// How long a change waits for a disk that does not answer.
+    /// The timeout for an operation on an unresponsive disk.
     pub timeout: Duration,
     /// The responses on the disks.
     pub responses: ResponseStore,
-    /// Where the node notes when it has read each kept object back from the disks.
+    /// The file that records when each kept object was last verified on disk.
     pub checks_file: PathBuf,
 }
 
@@ -41,7 +41,8 @@ impl KeepStorage {
         self.watch.limit(self.timeout, || self.disks.amend(keep)).await
     }
 
-    /// Reads a keep at a start. The cache has left out the damaged ones, so the node must not go on without one that fails here.
+    /// Reads a keep (durable entry) from the cache at startup. The cache has already excluded damaged keeps, so an error here must abort
+    /// startup.
     pub(crate) async fn read_keep(&self, name: &str) -> Result<Option<Keep>, KeepError> {
         self.disks.read_keep(name).await.map_err(|error| {
             KeepError::MemberAway(format!(

@@ -1,6 +1,6 @@
 //! Sizes in messages.
 
-/// Writes bytes with three significant digits and a binary unit.
+/// Formats a byte count with three significant digits and a binary unit, such as `1.50 MiB`.
 pub fn human_bytes(bytes: u64) -> String {
     let mut value = bytes as f64;
     let mut unit = "B";

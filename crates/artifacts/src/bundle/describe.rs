@@ -19,12 +19,12 @@ use tokio::task::spawn_blocking;
 
 use crate::inventory::{Artifact, ArtifactFile, MissingReason};
 
-/// Most bytes of the pages of one version that are read.
+/// Maximum total size of the metadata pages that are read for one version.
 const MAX_PAGE_BYTES: u64 = 96 << 20;
-/// Most forms of one page that are read.
+/// Maximum number of stored variants that are read for one metadata page.
 const MAX_PAGES: usize = 8;
 
-/// Reads stored files and documents, whichever login has fetched them.
+/// Reads stored files and metadata documents, regardless of whose credentials fetched them.
 pub(crate) struct ArtifactReader {
     proxy: Arc<Proxy>,
     operator: BundleOperator,
@@ -54,7 +54,7 @@ impl ArtifactReader {
         }
     }
 
-    /// The records of a version. For an image, they are the records that an import of it would find.
+    /// Builds the records that describe a stored version. For an image, these are the same records that importing the image would produce.
     pub(crate) async fn records(
         &mut self,
         stored: &Artifact,
@@ -95,7 +95,7 @@ impl ArtifactReader {
         Ok(())
     }
 
-    /// The bytes of a file. `None`: it is unreadable, or longer than `limit`.
+    /// Reads a stored file into memory. Returns `None` if the file is unreadable or longer than `limit`.
     pub(crate) async fn read_file(
         &self,
         stored: &Artifact,
@@ -106,7 +106,7 @@ impl ArtifactReader {
         collect(self.open(&site, &SourceFile::of(file)).await.ok(), limit).await
     }
 
-    /// The mirror of a version, and its record without files.
+    /// Finds the mirror of a stored version, and creates the version's record with an empty file list.
     fn begin(&self, stored: &Artifact) -> Result<(Arc<MirrorSite>, ArtifactRecord), TransferError> {
         let about = stored.name.kind.about();
         let path = &stored.route.settings.path;
@@ -130,7 +130,7 @@ impl ArtifactReader {
         Ok((Arc::new(self.proxy.site(&named, kind, None)?), record))
     }
 
-    /// The records of a model or a package. `has_blobs`: its files are to travel, so each needs a SHA-256.
+    /// Builds the records of a model or a package. Pass `has_blobs` if the files go into a bundle, where each file needs a SHA-256.
     async fn describe(
         &mut self,
         site: &Arc<MirrorSite>,
@@ -164,7 +164,7 @@ impl ArtifactReader {
         .map_err(|_| TransferError::Interrupted)
     }
 
-    /// The stored pages, lists and descriptions of a version in all their forms.
+    /// Reads the stored variants of a version's metadata: index pages, file lists and descriptions.
     async fn pages(
         &self,
         site: &MirrorSite,
@@ -200,8 +200,8 @@ impl ArtifactReader {
         Ok(pages)
     }
 
-    /// Marks the pages that a client without a login gets. A key does not show its login, so this reads as such a client would. `left`: the
-    /// bytes that further pages may take.
+    /// Sets `is_anonymous` on the pages that are served to clients without credentials, and adds such pages that are missing, up to `left`
+    /// bytes. A cache key does not reveal its credentials, so this looks each page up as an anonymous client.
     async fn mark_anonymous(&self, site: &MirrorSite, pages: &mut Vec<StoredPage>, mut left: u64) {
         let places: BTreeSet<_> = pages
             .iter()
@@ -318,7 +318,7 @@ impl ArtifactReader {
         Ok(())
     }
 
-    /// Opens the stored body of a file. A blob lies under its digest, and all other bodies beside their URL.
+    /// Opens the stored body of a file. Looks first for a blob, which is keyed by its digest, and then for a body that is keyed by its URL.
     pub(super) async fn open(
         &self,
         site: &MirrorSite,

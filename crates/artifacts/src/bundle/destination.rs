@@ -12,9 +12,10 @@ use straightway_proxy::transfer::{
 
 use crate::keep::Keeps;
 
-/// The bytes that a file and its name take in the cache besides the body.
+/// Estimated cache space that the metadata of one file takes in addition to the body.
 const OVERHEAD_BYTES: u64 = 8 * 1024;
-/// Files without a keep go to their owners if these have room for this many times their share.
+/// Files that are not kept go to the member that their key hashes to, provided that each member has room for `OWNER_MARGIN` times the bytes
+/// that it would receive.
 const OWNER_MARGIN: u64 = 2;
 
 /// A response that an import stores.
@@ -30,7 +31,7 @@ impl ImportDestination {
         self.site.request(&self.path, &self.form)
     }
 
-    /// The call that asks whether the response is stored. With `is_use` it counts as a use, so the response is not evicted next.
+    /// Builds the call that checks whether the response is stored. With `is_use`, the check counts as an access, which delays eviction.
     pub(super) fn check(&self, is_use: bool) -> HolderCall {
         let file = match &self.form {
             ResponseForm::Bytes(digest, len) => Some(WantedFile {
@@ -49,10 +50,10 @@ impl ImportDestination {
     }
 }
 
-/// Gives `holders` a placement with which all bodies fit.
+/// Assigns the bodies to members so that all bodies fit, and stores the result in `holders.placement`.
 ///
 /// # Errors
-/// There is none, or a member does not answer.
+/// The bodies do not fit, or a member does not respond.
 pub(super) async fn place(
     holders: &mut ResponseHolders,
     keeps: &Keeps,
@@ -85,7 +86,7 @@ pub(super) async fn place(
     check_room(holders, keeps, bodies, 1).await
 }
 
-/// Fails unless each member has room for `times` its share.
+/// Checks that each member has room for the bytes assigned to it, multiplied by `times`.
 async fn check_room(
     holders: &ResponseHolders,
     keeps: &Keeps,

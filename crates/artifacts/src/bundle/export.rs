@@ -23,8 +23,8 @@ pub struct BundleExport {
     sources: ArtifactReader,
 }
 
-/// Reads the documents of these artifacts, and hashes the files whose service states no SHA-256. The bundle leaves out the
-/// bytes of the files in `since`.
+/// Prepares a bundle: reads the metadata of `artifacts`, and hashes the files whose origin provides no SHA-256. The bundle omits the
+/// contents of the files in `since`.
 pub(crate) async fn prepare(
     proxy: &Arc<Proxy>,
     operator: &BundleOperator,
@@ -64,7 +64,7 @@ impl BundleExport {
         &self.contents.artifacts
     }
 
-    /// Sends the bundle. After an error it lacks its end, so no import takes it.
+    /// Streams the bundle to `to`. On an error the end-of-archive marker is not sent, so an import rejects the truncated bundle.
     #[inline(never)]
     pub fn write(self, to: mpsc::Sender<Bytes>) -> BoxFuture<'static, Result<(), TransferError>> {
         Box::pin(async move {

@@ -1,4 +1,4 @@
-//! Stores the artifacts of a bundle: all bodies first, and then the names that open them.
+//! Stores the artifacts of a bundle: first all bodies, and then the name entries (URL-to-file mappings) that make them reachable.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ use super::reuse::{
 use super::update::skip_removed;
 use crate::keep::Keeps;
 
-/// Names that are stored at a time, and responses that are checked at a time.
+/// Concurrency limit for storing name entries (URL-to-file mappings), and for checking that responses are stored.
 const AT_ONCE: usize = 16;
 /// A document of more bytes than this is parsed on another thread.
 const SHORT_BYTES: usize = 64 * 1024;
@@ -43,37 +43,37 @@ pub struct ImportReport {
     pub files: usize,
     /// The total length of the files in bytes.
     pub bytes: u64,
-    /// For an update: the number of those files that earlier bundles have brought.
+    /// For an incremental bundle, how many of `files` were already stored by earlier bundles.
     pub reused_files: usize,
     /// The total length of the reused files in bytes.
     pub reused_bytes: u64,
-    /// For an update: the versions that need earlier bundles, and that the node does not have.
+    /// For an incremental bundle, the versions that were skipped because they depend on earlier bundles and the node does not have them.
     pub skipped: BTreeSet<String>,
 }
 
 /// One artifact of an [`ImportReport`].
 #[derive(Debug, Serialize)]
 pub struct ImportedArtifact {
-    /// `KIND:NAME`.
+    /// The artifact's name, as `KIND:NAME`.
     pub name: String,
-    /// Its commit, digest or version.
+    /// The artifact's commit, digest or version.
     pub revision: String,
-    /// The branches and tags that point to it now.
+    /// The branches and tags that now point to the artifact.
     pub tags: Vec<String>,
-    /// The bytes of its files in the bundle.
+    /// The total size of the artifact's files in the bundle.
     pub bytes: u64,
-    /// Whether the bundle has all of its chosen files.
+    /// Whether the bundle contains all files of the artifact, except those that were deliberately omitted.
     pub complete: bool,
-    /// Whether it is an own model, which no service has.
+    /// Whether this is a model that was imported from a local folder and exists at no origin.
     #[serde(skip)]
     pub is_own: bool,
-    /// The files that were not chosen, such as the layers of other platforms.
+    /// The number of files that were deliberately omitted, such as the layers of other platforms.
     pub omitted_files: usize,
-    /// The signatures and referrers of an image.
+    /// The number of signatures and OCI referrers attached to an image.
     pub attachments: usize,
-    /// The folder of its index, unless that is the usual one.
+    /// The folder of the package index that lists the artifact, or `None` for the default index.
     pub index: Option<String>,
-    /// The path of the exporting mirror, unless that is the usual one.
+    /// The URL path of the exporting mirror, or `None` for the default path.
     pub mirror: Option<String>,
 }
 
@@ -82,9 +82,9 @@ struct Import {
     keeps: Arc<Keeps>,
     /// The keys of the bodies that were kept or imported before this import.
     known_keys: HashSet<String>,
-    /// Whether no other route may serve the bundle.
+    /// Whether the operator has restricted the import to one route, so that no other route may serve the imported files.
     is_for_one_route: bool,
-    /// Where the bytes of each blob go.
+    /// The responses to store for each blob, keyed by the blob's hex digest.
     bodies: BTreeMap<String, Vec<ImportDestination>>,
 }
 
@@ -97,10 +97,10 @@ pub(crate) struct OpenBundle<'a> {
     import: Import,
     mode: ImportMode,
     input: BundleInput<'a>,
-    /// The reader of the bundle, with its next step.
+    /// The bundle parser, and the item that it has reached: a blob or the end.
     reader: Option<(BundleReader, BundleStep)>,
     documents: Vec<(String, Vec<u8>)>,
-    /// The files that an update has left out, each with a place that has it.
+    /// The files that an incremental bundle omits, each with the location of a stored copy.
     reused: Vec<(ReusedBlob, ReuseSource)>,
 }
 
@@ -160,7 +160,7 @@ impl<'a> OpenBundle<'a> {
         })
     }
 
-    /// Returns once the files are stored and would survive a crash of the process.
+    /// Stores the bundle's files. Returns once they would survive a crash of the process.
     pub(crate) async fn store(
         &mut self,
         unfinished: &Unfinished,
@@ -226,7 +226,8 @@ fn with_sites(
 }
 
 impl Import {
-    /// Fills `known_keys`. Call this before the lease, which brings all keys of the bundle into the ledger.
+    /// Fills `known_keys` from the ledger. Call this before taking the import's lease, because the lease adds all keys of the bundle to the
+    /// ledger.
     async fn note_known_keys(&mut self, artifacts: &[SitedRecord], mode: ImportMode) {
         for (_, destination, _) in
             artifacts.iter().flat_map(|record| body_destinations(record, mode))
@@ -240,7 +241,7 @@ impl Import {
         }
     }
 
-    /// Finds the places of all bodies, and fails unless they fit. Returns their bytes.
+    /// Decides where to store each body, and checks that all bodies fit. Returns the total size of the distinct blobs.
     async fn plan(
         &mut self,
         artifacts: &[SitedRecord],
@@ -266,7 +267,7 @@ impl Import {
         Ok(total)
     }
 
-    /// Copies a stored file to the places that lack it, such as the path of a small file in a new commit.
+    /// Copies an already stored file to the destinations that lack it, such as the path of a small file in a new commit.
     async fn reuse(
         &self,
         ReusedBlob { blob, files }: &ReusedBlob,
@@ -286,7 +287,8 @@ impl Import {
         Ok(())
     }
 
-    /// Verifies a blob, and stores it in all its places that lack it. The first one gets the stream, and the others copy from there.
+    /// Verifies a blob, and stores it at each destination that lacks it. The first destination consumes `bytes`, and the others copy from
+    /// the first.
     async fn store_blob(
         &self,
         blob: &BundleBlob,
@@ -335,7 +337,7 @@ impl Import {
         hasher.verify(&EntryName::Blob(blob.hex.clone()).to_string()).await
     }
 
-    /// Stores the names. Returns where they are.
+    /// Stores the name entries (URL-to-file mappings) that make the imported files reachable. Returns the destinations that were written.
     async fn name(
         &self,
         artifacts: &[SitedRecord],
@@ -408,7 +410,8 @@ impl Import {
         Ok(())
     }
 
-    /// Whether a body need not be stored. The index does not know of damage, and a bundle may be the operator's way to mend that.
+    /// Whether an undamaged copy of the body is already stored, so that the import can skip it. Reads the copy from disk, because the cache
+    /// index does not show damage and the operator may be importing the bundle as a repair.
     async fn holds_sound(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
         let request = self.request(destination)?;
         // Other members may have a body of the ledger that its holder lacks, sound or damaged.
@@ -423,7 +426,8 @@ impl Import {
         }
     }
 
-    /// Whether any member has the response. Its holder changes when a member returns, and when it gets a keep.
+    /// Whether any member has the response. Asking only the responsible member is not enough, because responsibility moves when a member
+    /// rejoins or the response becomes kept.
     async fn is_stored(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
         let at_holder = self.holds(destination, false).await;
         if !matches!(at_holder, Ok(true)) {
@@ -458,7 +462,7 @@ impl Import {
     }
 }
 
-/// The blob, the place and the length of each body of an artifact.
+/// Lists the bodies to store for an artifact, as `(hex digest, destination, length)`.
 fn body_destinations(
     (site, artifact): &SitedRecord,
     mode: ImportMode,
@@ -497,7 +501,7 @@ fn in_memory(bytes: Bytes) -> (u64, TransferStream<'static>) {
 }
 
 impl ImportedArtifact {
-    /// Summarises the part of an artifact that a bundle has.
+    /// Summarises an artifact of a bundle. The size counts only the files that the bundle contains.
     pub fn of(artifact: &ArtifactRecord) -> Self {
         let present = || artifact.files.iter().filter(|file| file.blob.is_some());
         Self {

@@ -1,4 +1,4 @@
-//! Imports and exports of bundles. Neither asks an origin.
+//! Imports and exports bundles, without contacting an origin.
 mod describe;
 mod destination;
 mod export;

@@ -1,4 +1,4 @@
-//! Finds the stored files that an update has left out.
+//! Finds stored copies of the files that an update (an incremental bundle) omits.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ use straightway_proxy::transfer::{
     TransferStream, WantedFile,
 };
 
-/// Most artifacts that a refusal names.
+/// Maximum number of artifacts listed in an error message.
 const MAX_NAMED: usize = 20;
 
 /// An artifact and its mirror.
 pub(crate) type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
 
-/// A place that may have the bytes of a [`ReusedBlob`].
+/// A cache location that may hold the bytes of a [`ReusedBlob`].
 pub(super) struct ReuseSource {
     site: Arc<MirrorSite>,
     path: String,
@@ -29,7 +29,7 @@ pub(super) struct ReuseSource {
 /// The source of each reused blob, by the blob's hexadecimal digest.
 pub(super) type ReuseSources = BTreeMap<String, ReuseSource>;
 
-/// The mirror at the path that it had at the other site, or else the first of its kind.
+/// Finds the local mirror to import into: the mirror with the same `path` as at the exporting site, or else the first mirror of this kind.
 pub(super) fn site_for(
     proxy: &Proxy,
     operator: &BundleOperator,
@@ -40,13 +40,14 @@ pub(super) fn site_for(
     proxy.site(operator, kind, path.or(usual))
 }
 
-/// The name by which a mirror knows an image. Other tools name the registry too, or leave out `library/`.
+/// Returns an image's repository name in the mirror's canonical form. Bundles from other tools may include the registry host or omit
+/// `library/`.
 pub(super) fn image_name(site: &MirrorSite, record: &ArtifactRecord) -> Option<String> {
     let file = record.files.first().filter(|_| record.kind.shape() == ArtifactShape::Image)?;
     KeepablePath::below(site.route(), &record.path_of(file))?.repository()
 }
 
-/// Finds a stored file for each blob that has one.
+/// Searches the caches for each blob in `reused`. Blobs that are not found are missing from the result.
 pub(super) async fn find_sources(
     (proxy, holders): (&Proxy, &ResponseHolders),
     operator: &BundleOperator,
@@ -88,7 +89,8 @@ pub(super) async fn find_sources(
     Ok(sources)
 }
 
-/// The blobs that these artifacts need, each with its source. Fails with the names of the earlier artifacts that are missing.
+/// Pairs each reused blob that `artifacts` need with its stored copy. If a copy is missing, the error lists the earlier artifacts to import
+/// first.
 pub(super) fn needed_sources(
     artifacts: &[SitedRecord],
     reused: Vec<ReusedBlob>,
@@ -110,7 +112,7 @@ pub(super) fn needed_sources(
     if missing.is_empty() { Ok(found) } else { Err(lack_of(&missing)) }
 }
 
-/// The refusal of an update for which these files are missing.
+/// Builds the error for an incremental bundle that depends on `files`, which are not stored.
 pub(super) fn lack_of<'a>(files: impl IntoIterator<Item = &'a EarlierFile>) -> TransferError {
     let all: BTreeSet<_> = files.into_iter().map(|file| &file.artifact).collect();
     let more = all.len().saturating_sub(MAX_NAMED);
@@ -128,7 +130,8 @@ impl ReuseSource {
         self.ask(holders, HolderCall::ReadAny { file: Some(self.wanted()), skip: 0 }).await
     }
 
-    /// Whether any member has the blob. The check reads no bytes, but only asks the owner, which may have changed since the earlier import.
+    /// Whether any member has the blob. First asks only the member responsible for the key, which reads no bytes. Then tries all members,
+    /// because responsibility may have moved since the earlier import.
     async fn is_stored(&self, holders: &ResponseHolders) -> Result<bool, TransferError> {
         let check = HolderCall::Check { file: Some(self.wanted()), is_use: true };
         let is_at_owner = self.ask(holders, check).await?.is_some();

@@ -1,4 +1,4 @@
-//! Decides which versions of an update an import goes without. It does no I/O.
+//! Decides which versions to skip when importing an update (an incremental bundle). It does no I/O.
 //!
 //! An update lists all versions that the other site has exported, also old ones that this site has removed since. Those must neither block
 //! the import nor come back. But a version that is missing because an earlier bundle never arrived must block it.
@@ -12,7 +12,7 @@ use straightway_proxy::transfer::MirrorSite;
 
 use super::reuse::{ReuseSources, SitedRecord, image_name};
 
-/// What the earlier bundles say about a version.
+/// How a version was listed in the earlier bundles that an incremental bundle builds on.
 #[derive(Default)]
 struct EarlierListing<'a> {
     locks: BTreeSet<&'a String>,
@@ -20,10 +20,11 @@ struct EarlierListing<'a> {
     has_arrived: bool,
 }
 
-/// Takes out the versions that this site has removed, and the locks that it has released. Returns the names of those versions.
+/// Filters an incremental bundle: drops from `artifacts` the versions that this site has removed, and the lock files that it has released.
+/// Returns the names of the dropped versions.
 ///
-/// `digest` is that of the update, and `sources` has the reused blobs that are stored. With `skips_missing`, the operator vouches for the
-/// earlier bundles, and each version that lacks one of their files is taken out.
+/// `digest` identifies the incremental bundle, and `sources` lists the reused blobs that are stored. With `skips_missing`, all earlier
+/// bundles count as imported, and each version that lacks one of their files is dropped.
 pub(super) fn skip_removed(
     ledger: &Ledger,
     digest: &str,
@@ -80,9 +81,10 @@ pub(super) fn skip_removed(
     skipped
 }
 
-/// Whether the site has all versions that the update adds, so that the import is a rollback or a repetition.
+/// Whether the site already has every version that the incremental bundle adds, which means that the import is a rollback or a repeat.
 ///
-/// No hold shows that after a restore, or after an import by an earlier release or without `--keep`.
+/// Normally the ledger's holds show which bundles were imported. They do not after a restore, an import by an earlier release, or an import
+/// without `--keep`.
 fn has_new_versions(
     ledger: &Ledger,
     artifacts: &[SitedRecord],
@@ -100,7 +102,7 @@ fn has_new_versions(
         })
 }
 
-/// The listing of each version in the earlier bundles, by the version's name.
+/// Collects how the earlier bundles listed each version, keyed by version name.
 fn earlier_listings<'a>(
     ledger: &Ledger,
     digest: &str,
@@ -128,14 +130,15 @@ fn is_tagged(record: &ArtifactRecord) -> bool {
     !record.tags.is_empty() && record.kind.shape() != ArtifactShape::Package
 }
 
-/// Whether the tags of a version were removed with it, as those of a numbered release do. The default tag is no such tag.
+/// Whether all tags of `record` are gone from the ledger, as when `v1.2` is removed with its version. Always `false` if the record has the
+/// default tag, such as `main`.
 fn are_tags_removed(ledger: &Ledger, repository: &RepositoryId, record: &ArtifactRecord) -> bool {
     let default = repository.mirror.preset().and_then(Preset::default_version);
     let mut tags = record.tags.iter().map(String::as_str);
     tags.all(|tag| Some(tag) != default && ledger.tag(repository, tag).next().is_none())
 }
 
-/// The blobs of a record, without the manifests and the empty files, which every update carries.
+/// Returns the hex digests of a record's blobs. Skips manifests and empty files, because an incremental bundle always includes them.
 fn blobs_of(record: &ArtifactRecord) -> impl Iterator<Item = &String> {
     let files = record.files.iter().filter(|file| file.size > 0 && file.media_type.is_none());
     files.filter_map(|file| file.blob.as_ref())

@@ -12,72 +12,76 @@ use straightway_proxy::ProxyCall;
 use straightway_proxy::keep::{KeySecret, Replica, ReplicaObject, ReplicaStream, StemContent};
 use straightway_proxy::probe::{CacheAnswer, CacheQuestion};
 
-/// A call of another member. Each is answered by the [`MemberAnswer`] of the same name.
+/// A request from one cluster member to another. The response is the [`MemberAnswer`] variant of the same name.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberCall {
-    /// Has the member read the keeps in the log. Only a member of an earlier release sends it.
+    /// Asks the member to apply the keeps in the Raft log. Only members that run an earlier release send this call.
     Follow {
-        /// The keeps that must be wholly in force afterwards.
+        /// The names of the keeps that must be fully applied when the call returns.
         names: Vec<String>,
     },
-    /// Has the member wait for the responses that are being stored.
+    /// Asks the member to wait until its pending response writes have finished.
     Stores,
-    /// Asks what the member has under some stems.
+    /// Asks what the member has stored under each of the given key prefixes.
     Content {
-        /// The stems, in the order of the answer.
+        /// The key prefixes to look up. The response has the same order.
         stems: Vec<String>,
     },
-    /// Asks for the kept files that the member owns and lacks.
+    /// Asks for the kept files that are lost, among the files that the member is responsible for monitoring.
     Losses,
-    /// Asks for the next of the member's kept keys that have a tag.
+    /// Asks for one page of the member's kept keys that carry a purge tag.
     Tagged {
-        /// The tag.
+        /// The purge tag to search for.
         tag: String,
-        /// 0, or the cursor of the last answer.
+        /// The cursor from the previous response, or 0 for the first page.
         cursor: u64,
     },
-    /// Gives the member the caller's secrets of keys, and asks how much it may keep.
+    /// Asks for the member's capacity for kept files. Also shares the caller's [`KeySecret`]s, so that both members derive the same cache
+    /// keys.
     Offer(Vec<KeySecret>),
-    /// Has the member make a pass over its replicas, and waits a while for the report.
+    /// Asks the member to run a replication pass, in which it fetches missing replicas and releases surplus ones. The member waits a few
+    /// seconds for the result before it responds.
     Pass {
-        /// Identifies the pass, so that a repeated call begins no other one.
+        /// The ID of the replication pass. Repeating the call with the same ID polls that pass instead of starting another.
         number: u64,
-        /// The keeps or leases to cover. `None`: all.
+        /// The names of the keeps or leases whose files to replicate, or `None` for all.
         names: Option<Vec<String>>,
         /// A member that is to get no replicas, because it is being removed.
         leaving: Option<u64>,
     },
-    /// Has the member write all that it holds to the medium.
+    /// Asks the member to flush its cache to durable storage.
     Flush,
     /// Asks for the keeps that lack replicas.
     Shortages,
-    /// Asks for the member's replicas under some stems.
+    /// Asks which replicas the member has under each of these key prefixes.
     Holdings(Vec<String>),
     /// Asks for the bytes of one object of a replica.
     Object(ReplicaObject),
-    /// Has the member read its objects under a stem back from its disks for a few seconds, and drop the damaged ones.
+    /// Asks the member to verify its objects under a key prefix by reading them from disk, and to drop damaged objects. One call works for
+    /// a few seconds.
     ReadBack {
-        /// The stem.
+        /// The key prefix of the objects to verify.
         stem: String,
-        /// `None`, or where the last answer has ended.
+        /// The cursor from the previous response, or `None` to start at the beginning.
         from: Option<ReadBackCursor>,
     },
-    /// Asks when the member has last read the files under some stems back.
+    /// Asks when the member last verified the files under each of these key prefixes on disk.
     LastChecks(Vec<String>),
-    /// Has the member hash one object of a replica.
+    /// Asks the member to hash one stored object of a replica.
     Fingerprint(ReplicaObject),
-    /// Has the member remove these parts of a replica, which have wrong bytes.
+    /// Asks the member to remove corrupt parts of a replica, given by slice index.
     DropWrong(Box<Replica>, Vec<u64>),
-    /// Has the member remove the slices under some stems that will never get a head.
+    /// Asks the member to remove orphaned body slices under these key prefixes. A slice is orphaned if its response headers will never be
+    /// stored.
     DropStrays(Vec<String>),
-    /// Asks what the member has of models, images and packages.
+    /// Asks which models, images and packages the member has stored.
     Inventory(CacheQuestion),
-    /// Asks how far the member's copy of the ledger has come.
+    /// Asks whether the member's copy of the ledger is up to date.
     LedgerStatus,
-    /// Asks for the member's copy of the ledger, if that is current.
+    /// Asks for the member's copy of the ledger. Fails unless the copy is up to date.
     LedgerCopy,
-    /// A call from one proxy to the other.
+    /// A request from the caller's proxy to the member's proxy.
     Proxy(ProxyCall),
 }
 
@@ -85,50 +89,50 @@ pub enum MemberCall {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberAnswer {
-    /// The member has followed the log as far as it could.
+    /// The member has applied as much of the Raft log as it could.
     Follow {
-        /// Why the member's cache cannot keep one of the named keeps.
+        /// An error message if the member's cache has rejected one of the requested keeps.
         refusal: Option<String>,
     },
-    /// The responses are stored, or the member has waited long enough.
+    /// The member's pending response writes have finished, or the wait has timed out.
     Stores,
-    /// The member's content under each stem.
+    /// A summary of the member's stored responses under each requested key prefix.
     Content(Vec<StemContent>),
-    /// The kept files that the member owns and lacks, for each keep.
+    /// For each keep, the lost files among those that the member is responsible for monitoring.
     Losses(Vec<KeepLoss>),
-    /// Some of the member's kept keys with the tag.
+    /// One page of the member's kept keys that carry the requested purge tag.
     Tagged {
         /// The keys.
         keys: Vec<String>,
-        /// Where further keys begin. `None`: there are no more.
+        /// The cursor for the next page, or `None` on the last page.
         cursor: Option<u64>,
     },
-    /// The member's room for kept files, and its secrets of keys.
+    /// The member's capacity for kept files, and the secrets from which it derives cache keys.
     Offer(MemberOffer),
-    /// The report of the pass. `None`: the pass goes on.
+    /// The result of the replication pass, or `None` if the pass is still running.
     Pass(Option<PassReport>),
-    /// Whether all that the member holds is on the medium.
+    /// Whether the member has flushed its whole cache to durable storage.
     Flush(bool),
-    /// The shortages by the names of their keeps.
+    /// The keeps that have too few replicas, by name.
     Shortages(BTreeMap<String, ReplicaShortage>),
-    /// The member's replicas under each stem.
+    /// The member's replicas under each requested key prefix.
     Holdings(Vec<StemHolding>),
-    /// The object, whose bytes are not JSON.
+    /// The requested object, sent as a raw byte stream instead of JSON.
     #[serde(skip)]
     Object(ReplicaObjectStream),
-    /// How far the member has come with reading back.
+    /// The member's progress in verifying its objects on disk.
     ReadBack(ReadBackReport),
-    /// For each stem, the oldest check of the member's copy.
+    /// For each requested key prefix, when the member last verified its copy on disk. The least recently verified object counts.
     LastChecks(Vec<LastCheck>),
     /// The hash of the bytes that the member could read. `None`: it lacks the object.
     Fingerprint(Option<Fingerprint>),
-    /// The member has tried to remove the wrong parts.
+    /// The member has tried to remove the corrupt parts of the replica.
     DropWrong,
-    /// The member has tried to remove the stray slices.
+    /// The member has tried to remove the orphaned body slices.
     DropStrays,
     /// The member's part of the inventory.
     Inventory(CacheAnswer),
-    /// How far the member's copy of the ledger has come.
+    /// Whether the member's copy of the ledger is up to date.
     LedgerStatus(LedgerStatus),
     /// The member's copy of the ledger.
     LedgerCopy(Box<LedgerTransfer>),
@@ -136,33 +140,36 @@ pub enum MemberAnswer {
     Proxy(Value),
 }
 
-/// How a member's copy of the ledger stands to its cluster.
+/// The synchronization state of a member's ledger copy, relative to the cluster's ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
-    /// The cluster has no ledger yet. The copy is made from the keeps that the members of an earlier release have agreed on.
+    /// The cluster has not switched to a ledger yet. The member builds its copy from the keeps that an earlier release wrote to the Raft
+    /// log.
     Unswitched,
-    /// Another member's copy has become the cluster's ledger, which has had no change since.
+    /// The cluster has just adopted another member's copy as its ledger. This member has yet to fetch that ledger, but has missed no
+    /// change.
     Switching,
     /// The copy has missed changes.
     Behind,
-    /// The copy follows the log.
+    /// The copy is up to date, and applies each change from the Raft log.
     Current,
 }
 
-/// What a member says about its copy of the ledger.
+/// The status of a member's ledger copy, as reported to other members.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct LedgerStatus {
     pub(crate) standing: Standing,
-    /// If no member is current, the copy with the highest rank becomes the cluster's ledger. 0: this one must not.
+    /// The priority of this copy. If no member is up to date, the cluster adopts the copy with the highest rank. A copy with rank 0 is
+    /// never adopted.
     pub(crate) rank: u64,
-    /// Whether the cache has the copy.
+    /// Whether the member has persisted its ledger copy in its cache.
     pub(crate) is_stored: bool,
     /// The member's time of day, in milliseconds since the Unix epoch.
     pub(crate) time_ms: u64,
 }
 
-/// The ledger of a current member.
+/// A ledger snapshot that an up-to-date member sends to a member that is catching up.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LedgerTransfer {
     /// The index of the last log entry that the copy includes.
@@ -170,7 +177,7 @@ pub struct LedgerTransfer {
     pub(crate) snapshot: Snapshot,
 }
 
-/// The header of an object of a replica, and its bytes while they arrive.
+/// One replica object in transit between members: its header and a stream of its bytes.
 pub struct ReplicaObjectStream(pub ReplicaStream);
 
 impl fmt::Debug for ReplicaObjectStream {
@@ -179,19 +186,19 @@ impl fmt::Debug for ReplicaObjectStream {
     }
 }
 
-/// What a node has read back under a stem.
+/// The result of one [`MemberCall::ReadBack`], which verifies stored objects by reading them from disk.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct ReadBackReport {
-    /// The bytes that were read and found sound.
+    /// The number of bytes that were read and found intact.
     pub(crate) bytes: u64,
     /// The number of objects that the node has dropped.
     #[serde(default)]
     pub(crate) damaged: u64,
-    /// Where the next call goes on. `None`: the node has read everything.
+    /// The cursor for the next call, or `None` if the node has read everything.
     pub(crate) next: Option<ReadBackCursor>,
 }
 
-/// When a node has last read a file back from its disks. For several copies, the minimum counts.
+/// When a node last verified a file by reading it from disk. To combine several copies, take the minimum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LastCheck {
@@ -203,64 +210,66 @@ pub enum LastCheck {
     Absent,
 }
 
-/// Tells whether two members have the same bytes, without sending them.
+/// The length and hash of some bytes, which let two members compare their copies without transferring them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
     pub(crate) len: u64,
     pub(crate) blake3: [u8; 32],
 }
 
-/// Where a node goes on reading back.
+/// The position at which a node resumes verifying its objects on disk.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReadBackCursor {
     pub(crate) key: String,
-    /// The offset holds only for the stored copy with this ID.
+    /// The ID of the stored copy that `offset` refers to. If the object has been rewritten since, `offset` is ignored.
     pub(crate) copy: u64,
     pub(crate) offset: u64,
 }
 
-/// What a voter offers for the replicas of kept files.
+/// The capacity and replication settings that a voting member advertises, from which members compute where replicas go.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct MemberOffer {
-    /// How much the voter may keep. `None`: it has no routes yet.
+    /// The voter's capacity for kept files, or `None` if the voter has not loaded its routes yet.
     pub(crate) capacity: Option<KeepCapacity>,
-    /// The bytes that the voter can store beside its kept files. `None`: a member of the previous release does not tell.
+    /// The voter's capacity in bytes for files that are not kept. `None` if the voter runs the previous release, which omits this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unkept_capacity: Option<u64>,
     pub(crate) copies: usize,
     pub(crate) secrets: Vec<KeySecret>,
 }
 
-/// How much a member may keep.
+/// A member's capacity for kept files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeepCapacity {
     pub(crate) bytes: u64,
     pub(crate) region_size: u64,
 }
 
-/// What one member holds under one stem.
+/// One member's replicas under one stem (key prefix), and which of them the member is assigned.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StemHolding {
-    /// For each extent, whether the member's own placement gives it that one. Read before `replicas`.
+    /// For each extent (byte range) of the file, whether the member considers itself assigned to store that extent. Sampled before
+    /// `replicas`.
     pub(crate) duties: Vec<bool>,
     /// Whether the member's cache protects these replicas from eviction.
     pub(crate) is_kept: bool,
     pub(crate) replicas: Vec<Replica>,
-    /// Whether the member runs an import that is storing a body under the stem. `None`: a member of the previous release does not tell.
+    /// Whether an import on this member is currently storing a body under the key prefix. `None` if the member runs the previous release,
+    /// which omits this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) is_importing: Option<bool>,
 }
 
-/// The result of one member's pass over its replicas.
+/// The result of one replication pass, in which a member fetches its missing replicas and releases surplus ones.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct PassReport {
-    /// Whether the pass has fetched or given up anything.
+    /// Whether the replication pass fetched or released any replica.
     pub(crate) has_changed: bool,
-    /// Whether a later pass may achieve more.
+    /// Whether work remains, so that another replication pass may make progress.
     pub(crate) is_unsettled: bool,
-    /// Whether the pass has left stems uncounted, or could not make its replicas durable.
+    /// Whether the replication pass could not count the replicas of some files, or could not flush its replicas to disk.
     pub(crate) has_failed: bool,
-    /// The number of stems that would lose a part with the member that is leaving.
+    /// The number of stems (key prefixes) that would lose data if the leaving member were removed now.
     pub(crate) at_stake: u64,
 }
 
@@ -273,12 +282,12 @@ impl PassReport {
     }
 }
 
-/// The replicas of the worst-off file of a keep. The worst shortage sorts first.
+/// The actual and wanted replica counts of a keep's least replicated file. The worst shortage sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReplicaShortage {
     /// The number of replicas on voters that answer.
     pub replicas: usize,
-    /// `--copies`, or the number of voters if that is less.
+    /// The target number of replicas: `min(--copies, number of voters)`.
     pub wanted: usize,
     /// Whether the voters are too full for `wanted` replicas.
     pub lacks_room: bool,
@@ -291,7 +300,7 @@ impl fmt::Display for ReplicaShortage {
 }
 
 impl ReplicaShortage {
-    /// The worst of several shortages. It lacks room if any of them does.
+    /// Returns the shortage with the fewest replicas. `lacks_room` is set in the result if it is set in any input.
     pub(crate) fn worst(each: impl Iterator<Item = Self>) -> Option<Self> {
         each.reduce(|merged, other| Self {
             lacks_room: merged.lacks_room || other.lacks_room,
@@ -299,7 +308,7 @@ impl ReplicaShortage {
         })
     }
 
-    /// Why there are no more replicas, and what to do.
+    /// Returns a message that tells the operator why replicas are missing and what to do.
     pub fn advice(&self) -> &'static str {
         if self.lacks_room {
             "the voters have no room for more; raise --size, add voters, or release keeps"
@@ -318,6 +327,6 @@ pub struct KeepLoss {
     pub files: u64,
     /// The size of the missing files in bytes.
     pub bytes: u64,
-    /// Whether no route leads to some of its files. They count in `files`, although they may be stored.
+    /// Whether some of the keep's files are unreachable because no route serves them. Such files count in `files`, even if they are stored.
     pub is_unrouted: bool,
 }

@@ -10,74 +10,78 @@ use thiserror::Error;
 
 use super::call::{MemberAnswer, MemberCall};
 
-/// How long a member may take to answer about keeps.
+/// Timeout for a request to another member about kept files.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// All that the artifacts and the proxy of a member need of its cluster. Members are named by their numbers, which are never reused.
+/// The cluster operations that this crate and the proxy need. Members are identified by numeric IDs, which are never reused.
 ///
-/// A change of the log that returns an error, or whose future is dropped, may still take effect.
+/// A write to the Raft log may still take effect after it returns an error or its future is dropped.
 pub trait ClusterLink: Debug + Send + Sync {
-    /// The number of this member.
+    /// Returns the ID of this member.
     fn id(&self) -> u64;
 
-    /// Tells this cluster from any other. `None`: this member has not learnt it yet.
+    /// Returns the cluster's unique ID, or `None` if this member has not learnt it yet.
     fn cluster_id(&self) -> Option<String>;
 
     /// This member's settings for the replicas of kept files.
     fn replication(&self) -> ReplicationSettings;
 
-    /// All members that the applied log has, this one included.
+    /// Returns the IDs of all members, including this one, as of the last applied log entry.
     fn members(&self) -> Vec<u64>;
 
     /// The name and the addresses of a member. `None`: it is not a member.
     fn member(&self, member: u64) -> Option<PeerMember>;
 
-    /// Whether a member is this one, or its heartbeats arrive.
+    /// Whether `member` is reachable: it is the local member, or its heartbeats are arriving.
     fn answers(&self, member: u64) -> bool;
 
     /// The members that vote now, and the outgoing voters of a joint configuration.
     fn voter_sets(&self) -> [Vec<u64>; 2];
 
-    /// Whether a member votes or has joined to do so. Any other one may be removed without an operator.
+    /// Whether `member` is a voter or has joined to become one. Other members may be removed from the cluster automatically.
     fn is_lasting(&self, member: u64) -> bool;
 
-    /// The member that ranks highest for a key among those that answer. `None`: this member does.
+    /// Returns the member responsible for `key`: the reachable member with the highest hash rank. Returns `None` if that is the local
+    /// member.
     fn keeper(&self, key: &str, choice: KeeperChoice) -> Option<PeerMember>;
 
-    /// The other members that answer, by falling rank for a key.
+    /// Returns the other reachable members, in descending order of their hash rank for `key`.
     fn ranking(&self, key: &str) -> Vec<PeerMember>;
 
-    /// The text by which a member recognises this one at its data listener. `None`: they are not connected.
+    /// Returns the token that authenticates this node to the HTTP data listener of `member`, or `None` if the two are not connected.
     fn proof_for(&self, member: u64) -> Option<String>;
 
     /// The index of the last entry of the log that this member has applied.
     fn applied(&self) -> u64;
 
-    /// Whether this member holds a serve lease, and so has applied every purge that was answered.
+    /// Whether this member holds a serve lease, the leader's time-limited permission to serve reads. If so, the member has applied every
+    /// acknowledged purge.
     fn may_serve(&self) -> bool;
 
-    /// Waits until this member has applied all that was committed before the call. `false`: the timeout has passed.
+    /// Waits until this member has applied all log entries that were committed before the call. Returns `false` on timeout.
     fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool>;
 
-    /// Puts an entry for the ledger into the log, and perhaps a purge with it. Each member gives the entry to
-    /// [`LocalMember::apply_entry`](crate::LocalMember::apply_entry) once, in place of the purge. Returns as [`Self::purge`] does.
+    /// Appends a ledger entry to the Raft log, optionally together with a purge. Each member passes `entry` to
+    /// [`LocalMember::apply_entry`](crate::LocalMember::apply_entry) once, instead of applying the purge separately. Waits and returns like
+    /// [`Self::purge`].
     fn append<'a>(
         &'a self,
         entry: &'a [u8],
         purge: Option<&'a Purge>,
     ) -> BoxFuture<'a, Result<u64, ClusterError>>;
 
-    /// The records in which the releases before the ledger have agreed on keeps, as far as this member has applied the log. Some may have expired.
+    /// Lists the keep records that releases without a ledger wrote to the Raft log, as of the last applied entry. The list may include
+    /// expired records.
     fn records(&self) -> Vec<RecordEntry>;
 
-    /// The body of a record.
+    /// Reads the body of a record listed by [`Self::records`].
     fn read_record<'a>(
         &'a self,
         entry: &'a RecordEntry,
     ) -> BoxFuture<'a, Result<Vec<u8>, LogError>>;
 
-    /// Replaces a record, or removes it if `new` is `None`. `expected` is the index of its present entry. `false`: the
-    /// record has changed meanwhile, and stays as it is.
+    /// Replaces a record, or removes it if `new` is `None`, provided that the record's log index is still `expected`. Otherwise returns
+    /// `false` and changes nothing.
     fn write_record<'a>(
         &'a self,
         name: &'a str,
@@ -85,20 +89,21 @@ pub trait ClusterLink: Debug + Send + Sync {
         new: Option<NewLogRecord>,
     ) -> BoxFuture<'a, Result<bool, LogError>>;
 
-    /// Purges on all members, and returns once each has applied that or has lost its serve lease. Counts the objects of clients that
-    /// were removed, but not the responses of origins.
+    /// Purges on all members. Returns once each member has applied the purge or has lost its permission to serve reads. The result counts
+    /// the removed objects that clients had uploaded, but not cached origin responses.
     fn purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<u64, ClusterError>>;
 
-    /// As [`Self::purge`], but only makes responses of origins stale.
+    /// Like [`Self::purge`], but only marks cached origin responses as stale.
     fn purge_softly<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<(), ClusterError>>;
 
-    /// Whether another member may have a response with this key. One that does not answer in time may.
+    /// Whether another member may have a response stored under `key`. Also returns `true` if a member does not respond in time.
     fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool>;
 
-    /// Calls a member, which may be this one. The call has at most 64 KiB, and the answer any length. The timeout holds for each 64 KiB
-    /// of it. The member may carry out a call that fails.
+    /// Sends a request to `member`, which may be the local member. The request is limited to 64 KiB. The response can have any length, and
+    /// `timeout` applies to each 64 KiB of the response. After an error, the member may still have executed the request.
     ///
-    /// [`MemberCall::Holdings`] and [`MemberCall::Object`] go only to other members, and have the time limits of a transfer instead.
+    /// [`MemberCall::Holdings`] and [`MemberCall::Object`] can only be sent to other members, and use the timeouts of bulk transfers
+    /// instead.
     fn call(
         &self,
         member: u64,
@@ -107,12 +112,12 @@ pub trait ClusterLink: Debug + Send + Sync {
     ) -> BoxFuture<'_, Result<MemberAnswer, CallError>>;
 }
 
-/// `--copies` and `--repair-after`.
+/// The replication settings for kept files: `--copies` and `--repair-after`.
 #[derive(Debug, Clone, Copy)]
 pub struct ReplicationSettings {
     /// The number of voters that hold each kept file.
     pub copies: usize,
-    /// The silence after which other voters take over a voter's replicas. Zero: they never do.
+    /// How long a voter may be unreachable before other voters take over its replicas. Zero disables the takeover.
     pub repair_after: Duration,
 }
 
@@ -121,24 +126,24 @@ pub struct ReplicationSettings {
 pub enum KeeperChoice {
     /// All members that answer.
     AnyMember,
-    /// The [lasting](ClusterLink::is_lasting) ones, if any of them answers.
+    /// The reachable [voters](ClusterLink::is_lasting), or all reachable members if no voter is reachable.
     LastingFirst,
 }
 
-/// One version of a record in the log. Its body lies in the caches of the members.
+/// The metadata of one version of a legacy keep record in the Raft log. The record's body is stored in the members' caches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordEntry {
     /// The name of the record.
     pub name: String,
     /// The index of the log entry that wrote this version.
     pub index: u64,
-    /// The key of its body in the cache of each member.
+    /// The cache key under which each member stores the record's body.
     pub copy_key: String,
-    /// The length of its body in bytes.
+    /// The length of the record's body in bytes.
     pub len: u64,
-    /// The SHA-256 of its body.
+    /// The SHA-256 of the record's body.
     pub digest: [u8; 32],
-    /// When the leader removes it, in milliseconds since the Unix epoch. `None`: never.
+    /// When the record expires and the leader removes it, in milliseconds since the Unix epoch. `None` means never.
     pub expires_ms: Option<u64>,
 }
 
@@ -171,13 +176,13 @@ pub enum LogError {
     NoCopy,
 }
 
-/// Why a member has given no answer, as a clause about it, such as "it is starting".
+/// Why a call to a member failed. The text is a clause about that member, such as "it is starting".
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct CallError(pub String);
 
 impl CallError {
-    /// How the reason ends if the member's release does not know the call.
+    /// The suffix of the error message when the member runs a release that does not support the call.
     pub const UPGRADE: &str = "; upgrade it";
 
     pub(crate) fn is_unknown_call(&self) -> bool {
@@ -191,7 +196,7 @@ impl From<&str> for CallError {
     }
 }
 
-/// Calls a member whose silence the caller can do without.
+/// Makes a best-effort call to a member. On failure, logs the error and returns `None`.
 pub(crate) async fn ask(
     cluster: &dyn ClusterLink,
     member: u64,

@@ -8,8 +8,8 @@ use tokio::time::sleep_until;
 use super::link::ClusterLink;
 
 const TICK: Duration = Duration::from_millis(250);
-/// How long a probe waits for the leader. A member that was suspended has no lease and no heartbeats either, but reaches the leader within
-/// this time.
+/// How long a probe waits for the leader. A member that has just resumed from suspension looks partitioned too, but reaches the leader
+/// within this time.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(crate) struct MajorityWatch {
 }
 
 impl MajorityWatch {
-    /// Probes the cluster whenever the member seems cut off, until it is dropped.
+    /// Probes the leader whenever this member appears to be partitioned. Runs until the future is dropped.
     pub(crate) async fn run(&self, cluster: &dyn ClusterLink) {
         loop {
             let has_failed = seems_cut_off(cluster) && !cluster.ready(PROBE_TIMEOUT).await;
@@ -27,7 +27,8 @@ impl MajorityWatch {
         }
     }
 
-    /// Whether a wait for the majority would be in vain. It is `false` during an election among members that hear each other.
+    /// Whether this member is known to be cut off from the majority, so that waiting for a quorum is pointless. Returns `false` during an
+    /// election among members that can reach each other.
     pub(crate) fn is_lost(&self, cluster: &dyn ClusterLink) -> bool {
         self.has_probe_failed.load(Ordering::Relaxed) && seems_cut_off(cluster)
     }

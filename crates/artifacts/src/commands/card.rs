@@ -17,11 +17,11 @@ use crate::bundle::ArtifactReader;
 use crate::inventory::Artifact;
 
 const README: &str = "README.md";
-/// Longest description or card that is read.
+/// Maximum size of a model description or `README.md` that is read.
 const MAX_BYTES: u64 = 4 << 20;
-/// Most descriptions that are read, and most files whose names are looked up.
+/// Maximum number of stored descriptions, files or branches that one lookup tries.
 const MAX_TRIES: usize = 4;
-/// Most characters of a value. Longer values are cut.
+/// Maximum length of a field value in characters. Longer values are truncated.
 const MAX_CHARS: usize = 200;
 
 /// What the publisher says about a model.
@@ -33,8 +33,8 @@ pub struct ModelCard {
 }
 
 impl ModelCard {
-    /// Reads the card of a stored model. Asks no origin. Only an admin gets what a login has fetched. `None`: the reader may see nothing of
-    /// this model.
+    /// Reads the card of a stored model, without contacting the origin. Content that was fetched with credentials is used only if
+    /// `is_admin` is set. Returns `None` if the user may see nothing of this model.
     #[inline(never)]
     pub fn read<'a>(
         proxy: &'a Arc<Proxy>,
@@ -99,7 +99,7 @@ impl ModelCard {
     }
 }
 
-/// Whether a client without a login at the hub gets a file of this commit.
+/// Whether the model is public, that is, whether the cache would serve a file of this commit to a client without hub credentials.
 async fn is_public(holders: &ResponseHolders, site: &MirrorSite, model: &Artifact) -> bool {
     let commit = model.revision.as_deref().unwrap_or_default();
     let paths: Vec<_> = model
@@ -120,8 +120,8 @@ async fn is_public(holders: &ResponseHolders, site: &MirrorSite, model: &Artifac
     false
 }
 
-/// Whether a client without a login gets this very card by a branch or tag. Other files prove nothing there, because it may have seen an
-/// earlier commit.
+/// Whether the cache would serve this exact `README.md` to an anonymous client under a branch or tag. Access to other files of the branch
+/// proves nothing, because they may belong to an earlier commit.
 async fn has_public_readme(holders: &ResponseHolders, site: &MirrorSite, model: &Artifact) -> bool {
     let readme = model.files.iter().find(|file| file.name == README);
     let Some(digest) = readme.and_then(|file| file.digest.as_ref()) else { return false };
@@ -137,7 +137,7 @@ async fn has_public_readme(holders: &ResponseHolders, site: &MirrorSite, model: 
     false
 }
 
-/// The card according to the stored descriptions of this commit. `None`: there is none for this reader.
+/// Builds the card from the hub's stored API descriptions of this commit. Returns `None` if the user may read no such description.
 async fn described(
     holders: &ResponseHolders,
     site: &MirrorSite,

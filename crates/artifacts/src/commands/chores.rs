@@ -1,5 +1,6 @@
-//! The changes that a node makes by itself: it ends holds and leases, notes where its mirrors are, gives a record to each kept version that lacks one, and forgets the
-//! versions of which nothing is left. In a cluster, one member makes them. Each member also frees the blobs that an `rm` had to leave.
+//! Background maintenance of the ledger: expires holds and leases, records mirror addresses, creates missing records for kept versions, and
+//! forgets fully evicted versions. In a cluster, one member does this work. In addition, each member frees the blobs that an `rm` had to
+//! leave behind.
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,18 +22,18 @@ use crate::keep::{self, versions_of};
 use crate::ledger::{Requester, address_changes};
 use crate::service::Artifacts;
 
-/// The name by which the members choose the one that does the chores.
+/// The key that is hashed to choose the member responsible for background maintenance.
 const CHORE: &str = "records";
 const TIDY_INTERVAL: Duration = Duration::from_hours(1);
-/// How often a member looks whether the chores have become its own.
+/// How often a member checks whether it has become responsible for background maintenance.
 const CHORE_TICK: Duration = Duration::from_secs(5);
-/// How often a member looks whether all members are back, so that it can free blobs.
+/// How often a member checks whether all members are reachable, which is required to free the blobs of removed artifacts.
 const REMOVAL_TICK: Duration = Duration::from_secs(1);
-/// How often the node looks for holds and leases that are over.
+/// How often the node checks for expired holds and leases.
 const EXPIRY_TICK: Duration = Duration::from_millis(250);
 
 impl Artifacts {
-    /// Follows the cluster, reports and repairs losses, and does the chores, until it is dropped.
+    /// Runs the background tasks until the future is dropped: keeps the ledger in sync and tidy, and reports and repairs lost files.
     #[inline(never)]
     pub fn maintain(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
@@ -108,7 +109,8 @@ impl Artifacts {
         }
     }
 
-    /// Frees blobs once all members answer, and tells the counts of pulls who those are.
+    /// Periodically passes the member list to the pull counters. Once all members are reachable, also frees the blobs that earlier removals
+    /// left behind.
     async fn watch_members(&self) {
         let Some(cluster) = self.keeps.cluster() else { return self.note_members(&[]) };
         let unnamed_blobs = &self.keeps.ledger.copy.unnamed_blobs;
@@ -166,8 +168,8 @@ impl Artifacts {
         }
     }
 
-    /// Gives a record to each kept version that lacks one. A keep lacks a record if its files were stored later, or if it is older than
-    /// records.
+    /// Creates the missing records (file lists and metadata) of kept versions. A record is missing if the files were stored after the keep
+    /// was made, or if a release without records made the keep.
     async fn record_keeps(&self) -> Result<(), KeepError> {
         let ledger = &self.keeps.ledger;
         let has_records = |name: &ArtifactName| {
@@ -205,8 +207,8 @@ impl Artifacts {
         self.commit_additions(additions, &Requester::default()).await
     }
 
-    /// Removes the records of the versions of which nothing is stored. A version stays while it is held, while a member is away, and while
-    /// no route leads to its origin.
+    /// Removes the records of fully evicted versions from the ledger. A record is retained while its version is kept, while a member is
+    /// unreachable, or while no route serves its origin.
     pub(super) async fn forget_evicted_versions(&self) -> Result<(), KeepError> {
         let ledger = &self.keeps.ledger;
         for kind in self.keeps.routes().kinds() {

@@ -21,7 +21,7 @@ use crate::inventory::{Artifact, MissingMember};
 use crate::lock::LockedPackage;
 use crate::service::Artifacts;
 
-/// Most files of an export, as in a bundle.
+/// Maximum number of files in an export, which matches the limit of the bundle format.
 const MAX_FILES: usize = 200_000;
 const KEEP_ADVICE: &str = "warm or import with --keep first, or export names without --kept";
 
@@ -29,25 +29,28 @@ const KEEP_ADVICE: &str = "warm or import with --keep first, or export names wit
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExportRequest {
-    /// Whole names, or their beginnings.
+    /// The artifact names or name prefixes to export.
     #[serde(default)]
     pub names: Vec<String>,
-    /// Whether only kept versions and files are exported, and all of them if none is named. It is not sent if false, because earlier nodes refuse the field.
+    /// Whether to export only kept versions and files. If the request names nothing, all kept versions are exported. Omitted from the JSON
+    /// if false, because older nodes reject the field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub kept: bool,
-    /// The packages of lock files.
+    /// The packages to export, as read from lock files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub locked: Vec<LockedPackage>,
-    /// Whether incomplete artifacts are exported as far as they are stored, and those without a keep while a member is missing.
+    /// Whether to allow an incomplete export. If set, partly stored artifacts are exported as they are, and artifacts that are not kept are
+    /// exported even while a member is unreachable.
     #[serde(default)]
     pub partial: bool,
     /// Whether the repositories that models need are exported too. It is not sent if false, because earlier nodes refuse the field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_needed: bool,
-    /// The host by which clients reach the node, for routes that have one.
+    /// The host name that clients use for the node. Needed to match routes that are restricted to a host.
     #[serde(default)]
     pub host: Option<String>,
-    /// The files that the other site has already. It is not sent if empty, because earlier nodes refuse the field.
+    /// The files that the importing site already has, which the bundle omits. Not serialized if empty, because older nodes reject the
+    /// field.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub since: BTreeSet<EarlierFile>,
 }
@@ -57,7 +60,7 @@ pub struct ExportRequest {
 pub struct PreparedExport {
     /// The bundle.
     pub bundle: BundleExport,
-    /// The names of the artifacts and signatures of which too little is stored.
+    /// The names of the artifacts and signatures that were omitted because they are too incomplete.
     pub left_out: Vec<String>,
     /// The ids of the members that have not answered.
     pub missing_members: BTreeSet<u64>,
@@ -65,7 +68,7 @@ pub struct PreparedExport {
     pub warnings: Vec<String>,
 }
 
-/// What an export takes, and what it goes without.
+/// The artifacts selected for an export, and the names of the artifacts left out.
 #[derive(Default)]
 struct ExportChoice {
     sources: Vec<Artifact>,
@@ -108,7 +111,8 @@ impl Artifacts {
     }
 }
 
-/// Takes out the marks by which an import would skip the packages of a lock that the request names, or any removed version.
+/// Edits `since` so that the importing site cannot skip explicitly requested content as previously removed. Clears the references to the
+/// lock files in `locked` and, unless `names_bundles` is set, the references to earlier bundles.
 fn require_named(
     since: BTreeSet<EarlierFile>,
     locked: &[LockedPackage],
@@ -125,7 +129,7 @@ fn require_named(
     files.collect()
 }
 
-/// The artifacts of a request.
+/// Selects the stored artifacts that `request` asks for.
 async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<ExportChoice, KeepError> {
     let is_for_all = request.names.is_empty() && request.locked.is_empty();
     if is_for_all && !request.kept {
@@ -201,7 +205,8 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
     Ok(choice)
 }
 
-/// The kept versions of a name, as it was typed and read. Only a whole kind may have none.
+/// Selects the kept versions that match `name`, which was parsed from `typed`. Finding none is an error, unless the name is a whole kind
+/// such as `npm:`.
 async fn choose_kept(
     artifacts: &Artifacts,
     request: &ExportRequest,
@@ -234,7 +239,8 @@ fn check_size(sources: &[Artifact]) -> Result<(), KeepError> {
     Ok(())
 }
 
-/// Chooses the packages of the request's lock files. Looks at the keys once for each kind, because a lock may have thousands of packages.
+/// Selects the packages of the request's lock files. Scans the cache keys only once per package kind, because a lock file may list
+/// thousands of packages.
 async fn choose_locked(
     artifacts: &Artifacts,
     request: &ExportRequest,
@@ -281,8 +287,8 @@ async fn choose_locked(
     Ok(())
 }
 
-/// Whether an absent member cannot have a part that is needed. Without a keep, a version looks complete even if such a member has
-/// further platforms, signatures or wheels of it.
+/// Whether the artifact is kept and complete, so that it can be exported while a member is unreachable. An artifact that is not kept may
+/// look complete even though that member has more platforms, signatures or wheels.
 fn is_vouched_for(artifact: &Artifact) -> bool {
     artifact.files.iter().any(|file| file.is_kept) && artifact.has_all_parts()
 }
@@ -294,8 +300,8 @@ fn unanswered(MissingMember { id, name, reason }: &MissingMember, has_nothing: b
     ))
 }
 
-/// Whether enough of an artifact is stored for a partial export. Without its list or its manifests, the other site would take a part for
-/// the whole. The page of a package is made anew there.
+/// Whether enough of an artifact is stored for a partial export. A model or image needs its file list or manifests, or else the importing
+/// site would consider it complete. A package needs no index page, because the importing site generates one.
 fn can_travel(artifact: &Artifact) -> bool {
     let is_package = artifact.name.kind.has_index_pages();
     let has_file = artifact.files.iter().any(|file| file.missing.is_none());

@@ -33,7 +33,7 @@ pub struct ImportRequest<'a> {
     pub mode: ImportMode,
     /// How long the files are kept. `None`: they may be evicted, and have one copy.
     pub keep: Option<KeepTime>,
-    /// Whether an update goes without the versions for which the node lacks files of earlier bundles.
+    /// Whether to skip, instead of failing on, the versions in an incremental bundle that need missing files from earlier bundles.
     pub skips_missing: bool,
 }
 
@@ -86,7 +86,8 @@ impl Artifacts {
         })
     }
 
-    /// Begins the lease for the files of a bundle. Also returns the refusal, if the files are to be kept and do not fit.
+    /// Takes the lease that covers a bundle's files during the import. If the files should be kept but do not fit, takes a lease without
+    /// eviction protection, and also returns the error to report after the import.
     async fn lease_bundle(
         &self,
         wanted: &[WantedPaths],
@@ -163,7 +164,8 @@ impl Artifacts {
         Ok((report, self.commit_under(lease, additions, &with_bodies).await?))
     }
 
-    /// A new own model gets `main` even if its bundle names no branch, because clients could not load it otherwise.
+    /// Adds the branch `main` to each new model from a local folder whose bundle names no branch. Clients could not load the model
+    /// otherwise.
     fn give_main_to_new_models(&self, bundle: &mut OpenBundle<'_>) {
         let ledger = self.keeps.ledger.copy.read();
         let tagged =
@@ -191,7 +193,8 @@ fn wanted_paths(bundle: &OpenBundle<'_>) -> Vec<WantedPaths> {
         .collect()
 }
 
-/// A hold like that of the bundle for each lock that needs a package, unless that lock holds it for longer.
+/// Copies `hold`, which keeps the imported package `id`, for each lock file in `locks`. Skips lock files that already keep the package for
+/// longer.
 fn lock_holds(
     ledger: &Ledger,
     id: &ItemId,
@@ -214,7 +217,8 @@ fn lock_holds(
     owners.filter(|owner| !holds_longer(owner)).map(addition).collect()
 }
 
-/// The hold for an imported version. It has the names that `warm --keep` would give it, so `warm --keep 0` releases it.
+/// Builds the hold (ledger entry) that keeps an imported version. Uses the same names as `warm --keep`, so that `warm --keep 0` releases
+/// the hold.
 fn hold_of(record: &ArtifactRecord, owner: Owner, time: KeepTime) -> NewHold {
     let tag = record
         .tags

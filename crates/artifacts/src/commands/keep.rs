@@ -1,4 +1,4 @@
-//! `POST /api/keeps`, which also ends `warm --keep`.
+//! Handles `POST /api/keeps`, which is also the last step of `warm --keep`.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -20,9 +20,9 @@ use crate::ledger::{Requester, detached};
 use crate::service::Artifacts;
 
 impl Artifacts {
-    /// Makes all keeps of a request, or none, with the records of the versions among them that are stored. When this returns, they
-    /// outlast a crash, and their stored files are on a majority of their replicas. `token` is the operator's, which other members
-    /// want for private paths.
+    /// Atomically creates all keeps in `request`, together with records for the versions that are stored. On return, the keeps survive a
+    /// crash, and their stored files have a majority of their replicas. `token` is the operator's token, which other members require for
+    /// private paths.
     ///
     /// # Errors
     /// [`KeepError::Invalid`], [`KeepError::NoRoom`], or a failure after which the request may still take effect, as a whole.
@@ -112,7 +112,8 @@ impl Artifacts {
         kept
     }
 
-    /// The additions to the ledger that make these holds. Also returns the keys of the files whose bodies the command has had.
+    /// Builds the ledger additions that create `holds`. Also returns the keys of the files that the command has downloaded, which must
+    /// still be stored.
     async fn additions_for(
         &self,
         operator: &BundleOperator,
@@ -158,7 +159,8 @@ impl Artifacts {
         (additions, with_bodies)
     }
 
-    /// The end of each command that adds files: makes sure of them, and commits. Returns the keeps that it has made.
+    /// Finishes a command that adds files: ensures that the files are stored and replicated, and commits `additions` to the ledger. Returns
+    /// the created keeps.
     pub(super) async fn commit_under(
         &self,
         lease: &mut CommandLease,
@@ -191,8 +193,8 @@ impl Artifacts {
     }
 }
 
-/// A version that an `rm` has taken during a lease, and that has no record now. The lease has saved its files, but an imported version is
-/// incomplete without its record.
+/// Finds a version in `additions` that a concurrent `rm` removed, and that now has no record. The lease has preserved the files, but an
+/// imported version is incomplete without its record.
 fn removed_version<'a>(
     ledger: &Ledger,
     lease: LeaseId,
@@ -218,7 +220,8 @@ fn is_imported_model(ledger: &Ledger, name: &str) -> bool {
         })
 }
 
-/// The hold for a requested keep. Its names are redacted, because they are listed and logged, and a path may hold a signature.
+/// Builds the hold (ledger entry) for a requested keep. Redacts the names, because they are listed and logged, and a path may contain a URL
+/// signature.
 fn hold_of(keep: &WantedKeep) -> NewHold {
     let name = redacted(&keep.name);
     let typed_name = keep.typed_name.as_deref().map(redacted).filter(|typed| *typed != name);
@@ -230,7 +233,8 @@ fn hold_of(keep: &WantedKeep) -> NewHold {
     }
 }
 
-/// The version that a keep is named as, at the mirror of its paths.
+/// Returns the ledger ID of the version `name` at the mirror that serves `paths`. Returns `None` if `name` is not an artifact version at
+/// such a mirror.
 fn version_of(
     additions: &mut LedgerAdditions,
     name: &str,

@@ -7,10 +7,10 @@ use straightway_ledger::{self as ledger, HoldSelector, ItemId, Ledger, Removal};
 
 use crate::ledger::ledger_purge;
 
-/// Most names in an answer.
+/// Maximum number of artifact names in a response.
 const MAX_NAMES: usize = 100;
 
-/// The kept artifacts that lose a file or a hold. Without any, it has no fields in JSON.
+/// The kept artifacts that a purge or removal affects. An empty value serializes to no JSON fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeptNames {
@@ -48,7 +48,7 @@ impl KeptNames {
         Self { names: names.into_iter().take(MAX_NAMES).collect(), total }
     }
 
-    /// Whether no kept artifact is taken.
+    /// Whether no kept artifact is affected.
     pub fn is_empty(&self) -> bool {
         self.total == 0
     }
@@ -58,7 +58,7 @@ impl KeptNames {
         self.total.saturating_sub(self.names.len())
     }
 
-    /// Adds the artifacts of another purge. An unnamed artifact that both take counts twice.
+    /// Adds the artifacts affected by another purge. An artifact that both purges affect counts twice if a truncated `names` list omits it.
     pub fn merge(&mut self, other: Self) {
         let unnamed = self.unnamed().saturating_add(other.unnamed());
         self.names.extend(other.names);

@@ -7,10 +7,11 @@ use crate::error::KeepError;
 use crate::inventory::Artifact;
 use crate::lock::{LockedPackage, OfferedFile, WheelGap};
 
-/// Most packages that a message names.
+/// Maximum number of packages listed in an error message.
 const MAX_NAMED: usize = 10;
 
-/// The stored versions with only the files that the packages need, and the other packages with what they lack.
+/// Matches lock file packages against the `stored` versions. Returns the matching versions, reduced to the needed files, and the unmatched
+/// packages, each with a reason.
 pub(super) fn select<'a>(
     packages: &'a [LockedPackage],
     stored: &[Artifact],
@@ -72,8 +73,8 @@ pub(super) fn refusal(lacking: &[(&LockedPackage, String)], needs_keeps: bool) -
     KeepError::Conflict(detail)
 }
 
-/// Compares the hashes again, because the files for which a service states no such digest are only hashed for their records.
-/// Returns the warnings about machines that get no wheel.
+/// Checks the lock files' hashes against `records`. This second check is needed because files without a suitable digest from the origin are
+/// first hashed when their records are built. Returns warnings about target platforms that get no wheel.
 pub(super) fn verify(
     packages: &[LockedPackage],
     left_out: &[String],
@@ -103,7 +104,7 @@ pub(super) fn verify(
     Ok(WheelGap::warnings(&gaps))
 }
 
-/// The positions of the needed files, which are all stored.
+/// Returns the indices in `stored.files` of the files that `package` needs. Fails if a required file is not stored.
 fn files_of(package: &LockedPackage, stored: &Artifact) -> Result<Vec<usize>, String> {
     let offered: Vec<_> =
         stored.files.iter().map(|file| (&*file.name, file.digest.as_ref())).collect();

@@ -8,14 +8,15 @@ use crate::error::KeepError;
 use crate::inventory::{AliasSearch, Artifact, MissingMember};
 use crate::service::Artifacts;
 
-/// How many digits a short commit or digest has. The minimum is that of git.
+/// The allowed number of hex digits in an abbreviated commit or digest. The minimum follows git.
 const SHORT_DIGITS: std::ops::Range<usize> = 7..40;
 
 /// The artifacts that a name selects, and the members that have not answered.
 type FoundArtifacts = (Vec<Artifact>, Vec<MissingMember>);
 
 impl Artifacts {
-    /// Parses a text as an artifact's name, if the node has a mirror of its kind. Otherwise it is the key of one of the node's own objects.
+    /// Parses `typed` as an artifact name, or as a name prefix if `is_beginning` is set. Returns `None` unless `typed` starts with the
+    /// `KIND:` of one of the node's mirrors. The text is then an ordinary object key.
     ///
     /// # Errors
     /// [`KeepError::Invalid`] if the name is malformed.
@@ -35,7 +36,7 @@ impl Artifacts {
         name.map(Some).map_err(|error| KeepError::Invalid(error.to_string()))
     }
 
-    /// As [`Self::name_in`], where only a name will do.
+    /// Like [`Self::name_in`], but fails if `typed` is not an artifact name.
     pub fn required_name(
         &self,
         typed: &str,
@@ -52,7 +53,7 @@ impl Artifacts {
         })
     }
 
-    /// The artifacts that a name selects, with all their files, and the members that have not answered.
+    /// Finds the artifacts that match `name`, with all their files. Also returns the members that did not respond.
     ///
     /// # Errors
     /// As [`Self::with_inventory`].
@@ -71,10 +72,10 @@ impl Artifacts {
         })
     }
 
-    /// Completes a short commit or digest, as `ls` shows it. A branch or tag of the same spelling wins.
+    /// Expands an abbreviated commit or digest in `name`, as printed by `ls`. A branch or tag with the same spelling takes precedence.
     ///
     /// # Errors
-    /// [`KeepError::Conflict`] if several versions begin with it, and those of [`Self::find`].
+    /// [`KeepError::Conflict`] if the abbreviation is ambiguous, and the errors of [`Self::find`].
     #[inline(never)]
     pub fn with_whole_revision<'a>(
         &'a self,
@@ -96,7 +97,7 @@ impl Artifacts {
         })
     }
 
-    /// Gives models the former names by which clients have asked for them.
+    /// Fills in the `aliases` of renamed models: the former names under which clients have requested them.
     pub(super) async fn with_aliases(&self, mut artifacts: Vec<Artifact>) -> Vec<Artifact> {
         let Some(search) = AliasSearch::of(&artifacts) else { return artifacts };
         match self.with_inventory(move |inventory| search.run(inventory)).await {
@@ -108,8 +109,9 @@ impl Artifacts {
         artifacts
     }
 
-    /// As [`Self::find`]. A text is only read as a beginning if no repository has that name, so `org/model` does not bring
-    /// `org/model-large` along. Of a repository without a version, it takes only the preferred versions, if there are any.
+    /// Parses `typed` and finds its artifacts like [`Self::find`]. The text is treated as a prefix only if no repository has exactly that
+    /// name, so `org/model` does not match `org/model-large`. For a repository name without a version, returns only the versions that
+    /// satisfy `is_preferred`, if any do.
     pub(super) async fn select(
         &self,
         typed: &str,

@@ -13,8 +13,8 @@ use crate::ledger::{Requester, ledger_purge, may_concern_mirror, purge_note};
 use crate::service::Artifacts;
 
 impl Artifacts {
-    /// Purges objects and responses with all forms that a mirror keeps of them, and takes their files out of the ledger. When this
-    /// returns, no reader can find them any longer, even after a crash. A cluster does not count its responses.
+    /// Purges objects and responses, including the related keys under which a mirror stores the same URL, and removes their files from the
+    /// ledger. On return, no reader can find them, even after a crash. In a cluster, the returned count excludes origin responses.
     ///
     /// # Errors
     /// The cache or the cluster has failed. A part of the purge may be in force.
@@ -29,7 +29,7 @@ impl Artifacts {
         })
     }
 
-    /// As [`Self::purge`], without the other forms of a key.
+    /// Like [`Self::purge`], but leaves the related keys under which a mirror stores the same URL.
     #[inline(never)]
     pub fn purge_exactly<'a>(
         self: &'a Arc<Self>,
@@ -39,7 +39,7 @@ impl Artifacts {
         Box::pin(async move { self.purge_naming_kept(&what, vec![what.clone()], requester).await })
     }
 
-    /// The kept artifacts that [`Self::purge`] would take now. Changes nothing.
+    /// Returns the kept artifacts that [`Self::purge`] would affect now, without changing anything.
     ///
     /// # Errors
     /// This member may lack changes of its cluster's ledger.
@@ -53,7 +53,7 @@ impl Artifacts {
         })
     }
 
-    /// For a purge by tag, the keys of the kept responses that have it.
+    /// Returns the keys of the kept responses that a tag purge matches. Empty for other kinds of purge.
     async fn tagged_keys(&self, what: &Purge) -> Vec<String> {
         match what {
             Purge::Tag(tag) if self.keeps.ledger.copy.protects_any() => {
@@ -132,8 +132,8 @@ impl Artifacts {
         !tagged_keys.is_empty() || purges.iter().any(|purge| ledger.is_touched_by(purge))
     }
 
-    /// Purges on a node outside a cluster. No command leases a file between the change of the ledger and the purge of the cache. The future
-    /// must not be dropped.
+    /// Purges on a standalone node. Locks the ledger until the cache is purged too, so that no command can lease a file in between. Not
+    /// cancel-safe.
     async fn purge_alone(
         &self,
         forms: Vec<Purge>,
@@ -183,7 +183,7 @@ impl Artifacts {
         Ok(total)
     }
 
-    /// As [`Self::purge`], but only makes responses of origins stale. They stay kept.
+    /// Like [`Self::purge`], but only marks cached origin responses as stale. Kept responses stay kept.
     #[inline(never)]
     pub fn purge_softly(&self, what: Purge) -> BoxFuture<'_, Result<(), KeepError>> {
         Box::pin(async move {
@@ -221,7 +221,7 @@ impl Artifacts {
         Ok(purged)
     }
 
-    /// One soft purge, without the other forms of a key.
+    /// Marks the responses that match `what` as stale, without expanding a key to a mirror's related keys.
     pub(super) async fn mark_stale(&self, what: &Purge) -> Result<(), KeepError> {
         self.keeps.ledger.require_majority()?;
         let marked = match self.keeps.cluster() {
@@ -238,7 +238,7 @@ impl Artifacts {
         marked
     }
 
-    /// A purge, and those of the other spellings and forms which a mirror keeps of it.
+    /// Expands `what` into purges that also cover a mirror's related keys: equivalent spellings of the URL, and keys with a `#` suffix.
     fn forms_of(&self, what: Purge) -> Vec<Purge> {
         let Some(routes) = self.keeps.proxy().map(|proxy| proxy.routes.load()) else {
             return vec![what];

@@ -25,17 +25,18 @@ use crate::service::Artifacts;
 /// A record, and its mirror.
 pub(crate) type RoutedRecord = (Arc<Route>, ArtifactRecord);
 
-/// The additions of one command.
+/// The entries that one command adds to the ledger.
 #[derive(Debug, Default)]
 pub(crate) struct LedgerAdditions {
     pub(crate) all: Vec<Addition>,
     addresses: BTreeSet<(MirrorId, Address)>,
-    /// The position of the ledger when the first earlier record was read.
+    /// The ledger position at which this command first looked up an existing record to merge with.
     as_of: Option<Position>,
 }
 
 impl Artifacts {
-    /// Answers `POST /api/choices`: these models count as complete with the files that are stored or kept.
+    /// Handles `POST /api/choices`. Marks the files of these models that are neither stored nor kept as deliberately omitted, so that the
+    /// models count as complete.
     ///
     /// # Errors
     /// A cache cannot be read, or the ledger cannot take a change now.
@@ -71,7 +72,7 @@ impl Artifacts {
         })
     }
 
-    /// Commits additions that set no hold, and so need no lease.
+    /// Commits ledger additions that keep nothing. Their files need no eviction protection, so no lease is taken.
     pub(crate) async fn commit_additions(
         &self,
         additions: LedgerAdditions,
@@ -86,8 +87,8 @@ impl Artifacts {
         Ok(())
     }
 
-    /// The records of these versions, as far as they are stored. The files of a model that are neither kept nor `wanted` count as
-    /// left out by choice. If none is `wanted`, the stored ones count as chosen.
+    /// Builds records for the stored versions among `names`. Model files that are neither kept nor in `wanted` are marked as deliberately
+    /// omitted. If `wanted` has no file of a model, all its stored files count as wanted.
     pub(crate) async fn describe(
         &self,
         operator: &BundleOperator,
@@ -128,7 +129,7 @@ impl Artifacts {
         Ok(records)
     }
 
-    /// The listed versions with these names, from one look at the keys for each kind.
+    /// Finds the stored versions that match `names` and whose file lists are known. Scans the cache keys once per mirror kind.
     async fn find_all(&self, names: Vec<ArtifactName>) -> Result<Vec<Artifact>, KeepError> {
         let listing = self.with_inventory(move |inventory| {
             let mut found = Vec::new();
@@ -167,7 +168,8 @@ impl Artifacts {
 }
 
 impl LedgerAdditions {
-    /// Adds a record together with the one that the ledger has for its version and index. Its tags become the newest.
+    /// Adds `record`, merged with the ledger's existing record for the same version and package index. The record's tags move to this
+    /// version.
     pub(crate) fn add_record(
         &mut self,
         ledger: &Ledger,
@@ -204,7 +206,7 @@ impl LedgerAdditions {
         })
     }
 
-    /// The item of a version at the mirror of a route.
+    /// Returns the ledger ID of a version at the mirror `route`, and records the address of that mirror.
     pub(crate) fn version_at(
         &mut self,
         route: &Route,
@@ -217,7 +219,7 @@ impl LedgerAdditions {
         RepositoryId::new(mirror, repository).version(version)
     }
 
-    /// Notes where a route is, if it is a mirror.
+    /// Records the path and origin of `route` for the ledger, if the route is a mirror.
     pub(crate) fn add_route(&mut self, route: &Route) {
         self.addresses.extend(mirror_of(route).map(|mirror| (mirror, address_of(route))));
     }
@@ -253,7 +255,7 @@ fn omit_pulled_files(
     }
 }
 
-/// The paths of those files of a record that `is_stored` chooses, and those of its list and tags.
+/// Lists the URL paths that clients need for `record`: the files that satisfy `is_stored`, the file list, and the tags.
 pub(super) fn paths_of(
     route: &Arc<Route>,
     host: &str,
@@ -287,7 +289,7 @@ pub(super) fn paths_of(
     }
 }
 
-/// A name as `warm` writes it.
+/// Normalizes an artifact name to the spelling that `warm` uses.
 pub(super) fn spelled(name: String) -> String {
     name.parse::<ArtifactName>().map_or(name, |parsed| parsed.to_string())
 }

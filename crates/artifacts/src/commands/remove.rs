@@ -20,32 +20,35 @@ use crate::keep::add_removed;
 use crate::ledger::{Requester, cache_purges, ledger_purge};
 use crate::service::Artifacts;
 
-/// Purges that are under way at a time, so that they share their flushes.
+/// Concurrency limit for purges. Concurrent purges share disk flushes.
 const TOGETHER: usize = 32;
 
-/// The answer to a removal.
+/// The result of removing artifacts.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ArtifactRemoval {
-    /// The name of each version.
+    /// The names of the removed versions.
     pub removed: Vec<String>,
-    /// The number of purged objects: names, documents and bodies.
+    /// The number of purged cache objects, counting file bodies, metadata documents and URL-to-file mappings.
     pub purged: usize,
-    /// The members for which the removal has to be repeated. Other absent ones follow it when they return.
+    /// The unreachable members for which the operator must repeat the removal. Unreachable members that are not listed apply it when they
+    /// rejoin.
     pub missing_members: Vec<MissingMember>,
-    /// Whether a running command uses some of the files. They go when it ends, unless it keeps them.
+    /// Whether a running command still uses some of the files. Those files are removed when the command ends, unless the command keeps
+    /// them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_leased: bool,
-    /// Whether parts may stay under their commits or digests, because only a member that is away knows that they belong to the version.
+    /// Whether some files may remain reachable by commit or digest, because only an unreachable member knows that they belong to the
+    /// removed version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_leave_parts: bool,
-    /// The versions that were kept.
+    /// The removed versions that had been kept.
     #[serde(flatten)]
     pub kept: KeptNames,
 }
 
 impl Artifacts {
-    /// Removes all that `name` selects, with its holds, in one change. A file stays if anything else uses it. With `is_soft` its
-    /// responses only become stale, and stay kept.
+    /// Atomically removes all artifacts that match `name`, even kept ones. Files shared with other artifacts remain. With `is_soft`, the
+    /// responses are only marked as stale, and stay kept.
     ///
     /// # Errors
     /// [`KeepError::NotFound`] if nothing matches, [`KeepError::Conflict`] if a branch or tag no longer tells which kept version is
@@ -138,7 +141,7 @@ impl Artifacts {
         })
     }
 
-    /// The kept artifacts that [`Self::remove`] would take now. Changes nothing.
+    /// Returns the kept artifacts that [`Self::remove`] would affect now, without changing anything.
     ///
     /// # Errors
     /// The cache cannot be listed, or this member may lack changes of its cluster's ledger.
@@ -159,7 +162,8 @@ impl Artifacts {
         })
     }
 
-    /// Has `members` remove the responses of which only they know.
+    /// Builds an instruction for the unreachable `members` to find and remove their responses for `name` when they rejoin. Their keys
+    /// cannot be listed now.
     pub(super) fn named_discard(
         &self,
         name: &ArtifactName,
@@ -181,7 +185,7 @@ impl Artifacts {
         }))
     }
 
-    /// Frees those of these blobs for which no member has a name.
+    /// Removes each blob in `blobs` that no stored URL on any member refers to.
     ///
     /// # Errors
     /// A member does not answer.
@@ -197,7 +201,8 @@ impl Artifacts {
         self.keeps.ledger.commit(stamp, Action::Commit(None, command)).await.map(drop)
     }
 
-    /// Purges the discards that the ledger does not use. Only for a cluster that has no ledger yet.
+    /// Purges the responses in `discards`, except those that the local ledger copy still refers to. Used only while the cluster has no
+    /// shared ledger yet.
     async fn purge_unused(&self, discards: &[Discard]) -> Result<(), KeepError> {
         let is_used = |what: &Purge| {
             ledger_purge(what)
@@ -210,8 +215,8 @@ impl Artifacts {
     }
 }
 
-/// Turns a plan into a removal from the ledger. The plan may be outdated by the time of the change, so the ledger decides which of its keys
-/// are free.
+/// Converts `plan` into a ledger removal. The plan may be outdated by commit time, so the ledger makes the final decision on which keys are
+/// unused.
 fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Removal {
     let mut removal = Removal::default();
     for records in &plan.records {
@@ -225,7 +230,7 @@ fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Remov
     with_discards(removal, ledger, plan)
 }
 
-/// Adds the responses that go with the items and tags of a removal, and those that stay.
+/// Fills in from `plan` which cached responses `removal` deletes (`discards`), and which it must leave (`spared_stems`).
 pub(super) fn with_discards(mut removal: Removal, ledger: &Ledger, plan: &RemovalPlan) -> Removal {
     let discard = |what: &Purge| match what {
         // Another version may have the path of a branch or tag, but its response leads to this one.

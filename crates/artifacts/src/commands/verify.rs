@@ -17,7 +17,7 @@ use crate::inventory::{Artifact, ArtifactFile, MissingMember, MissingReason};
 use crate::keep::KeptVersions;
 use crate::service::Artifacts;
 
-/// Stems that are checked at a time, so that the disks read while others are hashed.
+/// The number of files verified concurrently, so that disk reads overlap with hashing.
 const AT_ONCE: usize = 4;
 
 /// The progress of `verify`, in bytes of one replica of each file. The total rises if files have to be checked again.
@@ -29,7 +29,7 @@ pub struct VerifyProgress {
     pub total_bytes: AtomicU64,
 }
 
-/// A run of `verify` whose artifacts are chosen.
+/// A `verify` command that has selected its artifacts and is ready to run.
 #[derive(Debug)]
 pub struct Verification {
     artifacts: Arc<Artifacts>,
@@ -40,11 +40,11 @@ pub struct Verification {
     histories: HashMap<String, StemHistory>,
 }
 
-/// Artifacts by the name of their version and of their mirror.
+/// Artifacts, keyed by `(versioned name, mirror name)`.
 type Versions = BTreeMap<(String, Arc<str>), Artifact>;
 
 impl Artifacts {
-    /// Chooses all stored versions that these names or beginnings of names select.
+    /// Prepares the verification of all stored versions that match these names or name prefixes.
     ///
     /// # Errors
     /// A name is malformed or matches nothing, or this member is not in touch with a majority.
@@ -86,13 +86,13 @@ impl Artifacts {
 }
 
 impl Verification {
-    /// Checks and mends the chosen artifacts. Takes as long as the disks need to read all replicas twice.
+    /// Verifies and repairs the selected artifacts. Takes as long as the disks need to read all replicas twice.
     ///
     /// # Errors
     /// The caches cannot be listed after the checks.
     ///
     /// # Cancel safety
-    /// The node mends the kept files by itself that were dropped until then.
+    /// If the future is dropped, background repair restores the kept files that were already discarded as damaged.
     #[inline(never)]
     pub fn run(
         mut self,
@@ -116,7 +116,7 @@ impl Verification {
         })
     }
 
-    /// The chosen versions as they are now.
+    /// Lists the selected versions again to get their current state. Also returns the members that did not respond.
     async fn list(&self) -> Result<(Versions, Vec<MissingMember>), KeepError> {
         let mut present = Versions::new();
         let mut missing_members = BTreeMap::new();
@@ -129,7 +129,7 @@ impl Verification {
         Ok((present, missing_members.into_values().collect()))
     }
 
-    /// The stems of some versions that have had no clean check yet, with their bytes.
+    /// Returns the stems (key prefixes) in `versions` that have not passed a check yet, each with its size in bytes.
     fn due_stems(&self, versions: &Versions) -> BTreeMap<String, u64> {
         let stems = versions.values().flat_map(|artifact| self.stems_of(artifact));
         stems.filter(|(stem, _)| !self.is_clean(stem)).collect()
@@ -139,7 +139,8 @@ impl Verification {
         self.histories.get(stem).is_some_and(|history| history.last.is_clean())
     }
 
-    /// The stems of a version's stored responses and of those that its keeps have had, with their bytes.
+    /// Returns the stems (key prefixes) to verify for a version, each with its size in bytes. Includes kept files that were stored once and
+    /// are now missing.
     fn stems_of(&self, artifact: &Artifact) -> BTreeMap<String, u64> {
         let mut stems = BTreeMap::new();
         for File { key, blob, stored, .. } in
@@ -195,7 +196,7 @@ impl Verification {
         }
     }
 
-    /// Fetches files without a keep again. Fetches only the damaged files, because no client may ever have wanted the missing ones.
+    /// Downloads the damaged files that are not kept again. Skips missing files, because possibly no client ever requested them.
     async fn refetch_unkept(&self, artifact: &Artifact) {
         let Some(proxy) = self.artifacts.keeps.proxy() else { return };
         let files = artifact.files.iter().filter_map(|file| Some((file.stem()?, &file.path)));
@@ -218,8 +219,8 @@ impl Verification {
         self.histories.get(file.stem()?)
     }
 
-    /// Whether a missing file counts as a fault of this version. Clients often pull only some files. That is no fault of a version which
-    /// only the beginning of a name has selected.
+    /// Whether `verify` reports missing files of this version as a failure. Clients often pull only some files, so a partly pulled version
+    /// is exempt if it is neither kept nor recorded, and was matched only by a name prefix.
     fn must_be_complete(&self, artifact: &Artifact) -> bool {
         let mut whole_names =
             self.names.iter().filter_map(|typed| typed.parse::<ArtifactName>().ok());
@@ -231,7 +232,8 @@ impl Verification {
             })
     }
 
-    /// The verdict on one version. `after` is `None` if nothing of the version is left.
+    /// Builds the report for one version from its state `before` and `after` the checks. `after` is `None` if nothing of the version is
+    /// left.
     fn judge(
         &self,
         before: &Artifact,
@@ -315,7 +317,7 @@ impl Verification {
     }
 }
 
-/// Adds listed artifacts to `versions`. An image with several tags counts once, by its worst row.
+/// Adds `found` to `versions`. An image is listed once per tag but added only once, and an incomplete listing takes precedence.
 fn add_versions(versions: &mut Versions, found: Vec<Artifact>) {
     for artifact in found {
         let id = (artifact.versioned_name().to_string(), artifact.route.name().clone());

@@ -22,24 +22,24 @@ pub struct VerifyReport {
 pub struct VerifiedArtifact {
     /// The name, with its commit, digest or version.
     pub name: String,
-    /// The worst state of its files, lists and manifests.
+    /// The worst state among the version's files, file lists and manifests.
     pub state: CheckState,
-    /// What is wrong, and what to do. `None`: it is sound now.
+    /// A message that says what is wrong and what to do, or `None` if the version is now intact.
     pub advice: Option<String>,
-    /// Its chosen files.
+    /// The results for the version's files, excluding deliberately omitted files.
     pub files: Vec<VerifiedFile>,
 }
 
 /// One file of a version.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct VerifiedFile {
-    /// Its path in the repository, or the digest of a layer.
+    /// The file's path in the repository, or the digest of an image layer.
     pub name: String,
     /// The length of the file in bytes.
     pub bytes: Option<u64>,
-    /// The digest that its service states.
+    /// The file's digest according to the origin.
     pub digest: Option<String>,
-    /// Its state after the command.
+    /// The file's state after verification and repair.
     pub state: CheckState,
     /// The IDs of the members whose replicas were damaged. A single node has the ID 0.
     pub damaged_on: BTreeSet<u64>,
@@ -55,7 +55,7 @@ pub enum CheckState {
     Mended,
     /// A replica could not be read.
     Unchecked,
-    /// A replica could not be made again.
+    /// A damaged or missing replica could not be restored.
     Degraded,
     /// The file does not match its digest, and nothing tells which of its slices are wrong.
     Damaged,
@@ -63,11 +63,11 @@ pub enum CheckState {
     Missing,
 }
 
-/// The checks of one stem.
+/// The verification results for one stem (key prefix), before and after repair.
 #[derive(Debug, Clone)]
 pub(super) struct StemHistory {
     pub(super) first: StemCheck,
-    /// The check after the mending, or else the first one.
+    /// The result of the check after the repair. Equal to `first` if there was only one check.
     pub(super) last: StemCheck,
 }
 
@@ -77,7 +77,7 @@ impl CheckState {
         self <= Self::Mended
     }
 
-    /// The state's word in the JSON.
+    /// Returns the state's name as it appears in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Sound => "sound",
@@ -89,7 +89,7 @@ impl CheckState {
         }
     }
 
-    /// The state of a file or a version, by whether the inventory has found all of it before and after the checks.
+    /// Derives a state from whether a file or version was fully stored before (`was_whole`) and after (`is_whole`) the checks.
     pub(super) fn of_presence(was_whole: bool, is_whole: bool) -> Self {
         match (was_whole, is_whole) {
             (_, false) => Self::Missing,
@@ -100,7 +100,8 @@ impl CheckState {
 }
 
 impl StemHistory {
-    /// The state that follows from the checks. A gap is left to the inventory, because another response may stand in.
+    /// Derives the state from the first and last check. Ignores missing data, which the inventory judges, because another stored response
+    /// may serve the same file.
     pub(super) fn state(&self) -> CheckState {
         let is_flawed = |check: &StemCheck| !check.damaged.is_empty() || check.lacks_replicas;
         match () {

@@ -1,4 +1,4 @@
-//! [`HistoryFilter`]: which entries of the history a text stands for. It does no I/O.
+//! [`HistoryFilter`]: matches history entries against a search text. It does no I/O.
 use http::Uri;
 use straightway_ledger::{HistoryEntry, HistoryItem, HistoryTarget, Purge};
 use straightway_mirrors::{ArtifactName, NameError};
@@ -8,18 +8,19 @@ use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::StoredKey;
 use straightway_proxy::route::KeyOwners;
 
-/// Fewest digits by which a commit or a digest can be named, as in git.
+/// Minimum number of hex digits in an abbreviated commit or digest, as in git.
 const MIN_DIGITS: usize = 7;
 
 pub(super) enum HistoryFilter {
     Name(ArtifactName),
-    /// A part of names and keys in lower case, with the key that it has as a path of the node.
+    /// A lowercase substring to search for in names and keys. If the text is also a URL path that the node serves, the second field is that
+    /// path's cache key.
     Text(String, Option<String>),
 }
 
 impl HistoryFilter {
-    /// Parses the text that `history` was given. A name is only read as a beginning if no entry has that repository, so `org/model` does
-    /// not bring `org/model-large` along.
+    /// Parses the argument of `history`. A name is treated as a prefix only if no entry has exactly that repository, so `org/model` does
+    /// not match `org/model-large`.
     pub(super) fn read(
         typed: &str,
         is_exact: bool,
@@ -42,7 +43,8 @@ impl HistoryFilter {
         Ok(Self::Name(whole.filter(|name| is_exact || is_known(name)).unwrap_or(beginning)))
     }
 
-    /// Leaves only the selected items in an entry. Returns whether it is about the selection.
+    /// Removes the items that do not match the filter from `entry`. Returns whether the entry matches, through an item or through its
+    /// target.
     pub(super) fn narrow(&self, entry: &mut HistoryEntry, routes: &Routes) -> bool {
         let has_all_items = !entry.items.is_empty() && entry.omitted_items == 0;
         entry.items.retain(|item| match self {
@@ -65,7 +67,7 @@ impl HistoryFilter {
         !entry.items.is_empty() || entry.target.as_ref().is_some_and(is_named)
     }
 
-    /// Whether an entry is a purge of a prefix that all of the selection begins with.
+    /// Whether `entry` is a prefix purge broad enough to cover everything that this filter selects.
     pub(super) fn is_covered_by(&self, entry: &HistoryEntry, routes: &Routes) -> bool {
         let Some(HistoryTarget::Purge(Purge::Prefix(prefix))) = &entry.target else { return false };
         match self {
@@ -119,8 +121,8 @@ fn purged_text(entry: &HistoryEntry) -> Option<&str> {
     }
 }
 
-/// Whether a purged key or prefix lies within a name. The ledger does not know the artifacts that clients have merely pulled, so the key or
-/// the prefix of a purge has to tell.
+/// Whether the key or prefix `purged` belongs to the artifact `name`. This is decided from the key text, because the ledger does not list
+/// artifacts that clients have only pulled.
 fn is_within(purged: &str, name: &ArtifactName, routes: &Routes) -> bool {
     let path = format!("{purged}/").to_lowercase();
     is_key_of(purged, name, routes)
@@ -128,7 +130,7 @@ fn is_within(purged: &str, name: &ArtifactName, routes: &Routes) -> bool {
             && folders_of(name, routes).iter().any(|folder| path.starts_with(folder))
 }
 
-/// How the keys of a name may begin, in lower case.
+/// Returns the possible cache key prefixes of the artifact `name`, in lower case.
 fn folders_of(name: &ArtifactName, routes: &Routes) -> Vec<String> {
     let long_name = name.kind.long_name(&name.repository);
     let end = if name.is_beginning { "" } else { "/" };

@@ -12,19 +12,19 @@ use self::filter::HistoryFilter;
 use crate::error::KeepError;
 use crate::service::Artifacts;
 
-/// Stands for the key, prefix or tag of a purge.
+/// The placeholder that replaces a purged key, prefix or tag for users who may not see it.
 const WITHHELD: &str = "(withheld)";
 
-/// Which entries are wanted.
+/// A query for entries of the change history.
 #[derive(Debug, Clone, Default)]
 pub struct HistoryRequest {
-    /// A name, the beginning of names, a path, or any part of a name. An empty one selects all.
+    /// The search text: an artifact name, a name prefix, a path, or a substring of a name. An empty string matches all entries.
     pub name: String,
-    /// Whether a whole name is never read as a beginning.
+    /// Whether a complete artifact name must match exactly, with no fallback to prefix matching.
     pub is_exact: bool,
-    /// Most entries of the answer.
+    /// Maximum number of entries to return.
     pub limit: usize,
-    /// Whether the answer has tokens, addresses, kept paths, and the keys of purges.
+    /// Whether the response includes sensitive details: token names, client addresses, kept paths and purged keys.
     pub shows_clients: bool,
 }
 
@@ -35,13 +35,14 @@ pub struct ChangeList {
     pub changes: Vec<ListedChange>,
     /// The number of matching changes, without the limit.
     pub total: usize,
-    /// The latest purge that covers the name and is not among `changes`. Nothing tells whether it has taken pulled files of that name.
+    /// The latest prefix purge that covers the requested name but is not in `changes`. It is unknown whether that purge removed any pulled
+    /// files of the artifact.
     pub wider_purge: Option<ListedChange>,
     /// The time of the latest entry that the history has dropped.
     pub dropped_until_ms: Option<u64>,
     /// The value of [`HistoryRequest::shows_clients`].
     pub shows_clients: bool,
-    /// `false`: this member may lack the latest changes of its cluster.
+    /// Whether this member is known to have the cluster's latest changes.
     pub is_current: bool,
 }
 
@@ -58,11 +59,11 @@ pub struct ListedChange {
     pub token: Option<String>,
     /// The address of the operator's client.
     pub client: Option<String>,
-    /// What a removal or a purge has named.
+    /// The name, key, prefix or tag that was given to a removal or purge.
     pub target: Option<String>,
-    /// The change's versions and held paths that the request selects.
+    /// The versions and kept paths that the change affected, filtered by the request.
     pub artifacts: Vec<HistoryItem>,
-    /// The number of artifacts for which the entry had no room.
+    /// The number of affected artifacts that were omitted because of the entry's size limit.
     pub more_artifacts: usize,
 }
 
@@ -117,7 +118,7 @@ fn select(
     Ok((changes, wider_purge.map(listed)))
 }
 
-/// The part of an entry that needs no token. A URL may have been purged to make it unknown.
+/// Redacts `entry` for users without a token. Purged keys are hidden too, because a URL may have been purged to keep it secret.
 fn public(mut entry: HistoryEntry) -> HistoryEntry {
     entry.token = None;
     entry.client = None;

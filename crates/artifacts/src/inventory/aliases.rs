@@ -1,4 +1,5 @@
-//! Finds the former names of models. The node follows a hub's redirect, so it stores a description with the new `id` under the former name.
+//! Finds the former names of renamed models. The node follows a hub's redirect, so the description cached under the former name contains
+//! the new `id`.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::Deserialize;
@@ -10,24 +11,24 @@ use super::batch::ask;
 use super::repository::StoredRepository;
 use super::service::Inventory;
 
-/// Most repositories whose description is read.
+/// Maximum number of repositories whose description is read in one search.
 const MAX_CANDIDATES: usize = 10_000;
-/// Descriptions that are in memory at a time.
+/// Maximum number of model descriptions held in memory at once.
 const TOGETHER: usize = 64;
 
 /// The search for the former names of some models.
 pub(crate) struct AliasSearch {
     scope: ArtifactName,
-    /// How the keys of the descriptions and lists of their mirrors begin.
+    /// The key prefixes under which the models' mirrors store API responses, such as descriptions and file lists.
     prefixes: Vec<String>,
     commits: HashSet<String>,
 }
 
-/// Former names, by the root of their mirror and the present name in lower case.
+/// The former names of models, keyed by `(mirror's key prefix, current name in lower case)`.
 pub(crate) struct FoundAliases(BTreeMap<(Option<String>, String), BTreeSet<String>>);
 
 impl AliasSearch {
-    /// The search for these artifacts. `None`: none of them comes from a hub.
+    /// Prepares a search for the former names of `artifacts`. Returns `None` if no artifact comes from a model hub.
     pub(crate) fn of(artifacts: &[Artifact]) -> Option<Self> {
         let models = || artifacts.iter().filter(|artifact| is_of_hub(artifact));
         let prefixes: BTreeSet<_> =
@@ -94,7 +95,8 @@ fn description_key(repository: &StoredRepository) -> Option<String> {
     Some(descriptions.max_by_key(|key| key.target().ends_with("/revision/main"))?.key.clone())
 }
 
-/// The new name that a description gives a model. `None`: it still has this name, or the description is unreadable.
+/// Extracts a renamed model's new name from its JSON `description`. Returns `None` if the model is still called `name`, or the JSON is
+/// invalid.
 fn present_name(name: &str, description: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct Description {

@@ -10,10 +10,10 @@ use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{PullCount, StoredKey};
 use straightway_proxy::route::Route;
 
-/// Fewest digits by which a commit can be named, as in git.
+/// Minimum number of hex digits in an abbreviated commit, as in git.
 const MIN_COMMIT_DIGITS: usize = 7;
 
-/// One stored version. An image with several tags is one artifact for each.
+/// One stored version of a model, image or package. An image with several tags yields one `Artifact` per tag.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Artifact {
@@ -25,86 +25,90 @@ pub struct Artifact {
     pub revision: Option<String>,
     /// The branches and tags that lead to this version.
     pub pointers: Vec<String>,
-    /// The branches and tags that lead here only without the service, because their present version is incomplete.
+    /// The branches and tags that fall back to this version while the origin is unavailable, because their current version is not fully
+    /// stored.
     pub fallback_for: Vec<String>,
-    /// The signatures and referrers of an image. The files and manifests of the complete ones count as its own.
+    /// The signatures and OCI referrers of an image. Fully stored attachments are also included in `files` and `documents`.
     pub attachments: Vec<Attachment>,
-    /// Whether this is a signature or referrer of another version, and is only shown if it is named.
+    /// Whether this is a signature or OCI referrer of another image. Such an artifact is listed only when requested by tag or digest.
     pub(super) is_attached: bool,
-    /// Its stored records, one for each index.
+    /// The ledger's records of this version, one per package index.
     pub(crate) records: Vec<ArtifactRecord>,
     /// The former names of a model. Only an export looks for them.
     pub(crate) aliases: Vec<String>,
     /// The digests of the lock files that need a package. Only an export looks for them.
     pub(crate) locks: BTreeSet<String>,
-    /// The platforms of an image with several, as far as they were pulled.
+    /// The platforms that have been pulled, for a multi-platform image.
     pub platforms: Vec<String>,
-    /// Whether the list, the manifests or the index page are stored. Otherwise `files` has only those that the node has names for.
+    /// Whether the version's file list, manifests or index page are stored. If not, `files` contains only the files whose URLs are cached.
     pub is_listed: bool,
     /// Whether a list, a manifest, an index page, a branch or a tag is missing although it is kept.
     pub has_lost_lists: bool,
-    /// Whether only its tag leads to the manifest of an image. Docker and containerd go on to the URL with its digest, and fail there.
+    /// Whether the image's manifest is stored under its tag but not under its digest URL. Docker and containerd request both, so an offline
+    /// pull would fail.
     pub lacks_digest_url: bool,
-    /// The files, in the order of their names. Those of an image are its layers and configurations.
+    /// The artifact's files, sorted by name. For an image, these are the layers and configurations.
     pub files: Vec<ArtifactFile>,
-    /// The stored lists, descriptions, manifests and index pages. A manifest stands before those that it refers to.
+    /// The stored file lists, descriptions, manifests and index pages. A manifest precedes the manifests that it refers to.
     pub documents: Vec<ArtifactDocument>,
-    /// When a cache has stored the first of the responses that name it, in milliseconds since the Unix epoch.
+    /// When the first response for this version was stored, in milliseconds since the Unix epoch.
     pub(crate) stored_ms: Option<u64>,
     /// The pulls by clients.
     pub pulls: PullCount,
-    /// The keys of its names and documents, of the bodies that lie beside them, and of what it needs from other versions.
+    /// The cache keys that this version uses, other than blobs: name entries (URL-to-file mappings), documents, and bodies keyed by URL.
+    /// Includes keys shared with other versions.
     pub(super) keys: Vec<String>,
-    /// The URLs of its keep that no cache has a response for. One that is away may have some.
+    /// The kept URLs of this version that no reachable cache has a response for. An unreachable member or disk may still have them.
     pub(super) absent: Vec<StoredKey>,
-    /// The keys of the blobs that its keep names.
+    /// The cache keys of the blobs that are kept for this version.
     pub(super) kept_blobs: Vec<String>,
 }
 
-/// A manifest that says something about an image.
+/// A manifest attached to an image, such as a signature or another OCI referrer.
 #[derive(Debug, Clone)]
 pub struct Attachment {
     /// The digest of the manifest.
     pub digest: String,
     /// The tag of the manifest. `None`: clients find it among the referrers.
     pub tag: Option<String>,
-    /// Whether all its layers are stored.
+    /// Whether all layers of the attachment are stored.
     pub is_complete: bool,
-    /// The digests of its configuration and layers.
+    /// The digests of the attachment's configuration and layers.
     pub(crate) files: Vec<String>,
 }
 
 /// A file of an artifact.
 #[derive(Debug, Clone)]
 pub struct ArtifactFile {
-    /// Its path in the repository, or the digest of a layer.
+    /// The file's path in the repository, or the digest of an image layer.
     pub name: String,
-    /// A path below the mirror's that leads to the file. If its body lies beside a name, it is the path of that name.
+    /// A URL path for the file, relative to the mirror's path. If the body is keyed by URL instead of by digest, this is the path under
+    /// which it is stored.
     pub path: String,
-    /// Its length in bytes.
+    /// The file's length in bytes, if known.
     pub len: Option<u64>,
-    /// The digest that the service states.
+    /// The file's digest according to the origin.
     pub digest: Option<Digest>,
-    /// The bytes that a client would get without the service.
+    /// The number of bytes that the cache can serve without contacting the origin.
     pub stored_bytes: u64,
     /// Why the file is missing. `None`: it is stored whole.
     pub missing: Option<MissingReason>,
-    /// Whether the keep of its version covers it.
+    /// Whether the file is kept (protected from eviction) as part of its version.
     pub is_kept: bool,
-    /// The key of its body. That of a blob is known even if it is not stored.
+    /// The cache key of the file's body. A blob's key follows from its digest, so it is set even if the blob is not stored.
     pub body_key: Option<String>,
-    /// Whether the repository has a name for the file.
+    /// Whether a cached URL of this repository maps to the file. Without one, clients cannot reach the body.
     pub(super) is_named: bool,
-    /// Whether a cache has its body, with or without a name.
+    /// Whether a cache has the file's body, even if no cached URL maps to it.
     pub(super) has_body: bool,
 }
 
 /// A stored document that describes an artifact.
 #[derive(Debug, Clone)]
 pub struct ArtifactDocument {
-    /// Its path and query below the mirror's.
+    /// The document's path and query, relative to the mirror's path.
     pub path: String,
-    /// The key of its bytes, for [`Inventory::document`](super::Inventory::document).
+    /// The cache key of the document's body, to pass to [`Inventory::document`](super::Inventory::document).
     pub key: String,
     /// For a manifest: the digest that its registry states.
     pub(crate) digest: Option<Digest>,
@@ -118,16 +122,16 @@ pub enum MissingReason {
     NeverFetched,
     /// The file was evicted to make room for other objects.
     Evicted,
-    /// The file is longer than the largest object.
+    /// The file exceeds the cache's maximum object size.
     TooLarge,
-    /// The file is kept, and was damaged or lies on a disk or member that is away.
+    /// The file is kept, but was damaged or is on an unreachable disk or member.
     Lost,
     /// `--include` or `--exclude` has left the file out, so its artifact is complete without it.
     NotChosen,
 }
 
 impl MissingReason {
-    /// Completes "the file is missing, because it".
+    /// Returns the reason as a phrase for messages, such as `"was evicted"`.
     pub fn cause(self) -> &'static str {
         match self {
             Self::NeverFetched => "was never fetched",
@@ -140,31 +144,33 @@ impl MissingReason {
 }
 
 impl ArtifactFile {
-    /// The stem under which the file's body lies.
+    /// Returns the key prefix shared by the cache objects of the file's body, or `None` if the body's key is unknown.
     pub fn stem(&self) -> Option<&str> {
         Some(ResponseKey::parse(self.body_key.as_ref()?).kept_stem())
     }
 
-    /// Why the file keeps its artifact from being complete. `None`: it is stored, or was not chosen.
+    /// Returns why this file is missing, if that makes its artifact incomplete. Returns `None` if the file is stored or deliberately
+    /// omitted.
     pub fn fault(&self) -> Option<MissingReason> {
         self.missing.filter(|why| *why != MissingReason::NotChosen)
     }
 }
 
 impl Artifact {
-    /// The name of this version alone.
+    /// Returns the artifact name including its exact commit, digest or version.
     pub fn versioned_name(&self) -> ArtifactName {
         ArtifactName { version: self.revision.clone(), ..self.name.clone() }
     }
 
-    /// The ID that this version has in the ledger, or would have. `None`: it is no version of a kind with records.
+    /// Returns this version's ledger ID, whether or not the ledger contains it. Returns `None` if the revision is unknown, or the ledger
+    /// does not record this kind of artifact.
     pub(crate) fn item_id(&self) -> Option<ItemId> {
         let kind = RecordKind::of(self.name.kind.about().name)?;
         let mirror = MirrorId::new(kind.name(), &self.route.root()?);
         Some(RepositoryId::new(mirror, &self.name.repository).version(self.revision.as_deref()?))
     }
 
-    /// Whether a name with this version, or with none, stands for this artifact.
+    /// Whether `version` matches this artifact's revision, or one of its branches or tags. `None` matches every artifact.
     pub fn has_version(&self, version: Option<&str>) -> bool {
         let Some(version) = version else { return true };
         let is_short = self.name.kind.is_hub() && version.len() >= MIN_COMMIT_DIGITS;
@@ -174,7 +180,7 @@ impl Artifact {
             || self.pointers.iter().any(|pointer| pointer == version)
     }
 
-    /// Whether the model was imported from a folder, so that no service has it.
+    /// Whether the model was imported from a local folder, and so exists at no origin.
     pub fn is_own_model(&self) -> bool {
         self.records.iter().any(|record| record.is_own)
     }
@@ -184,24 +190,26 @@ impl Artifact {
         self.name.kind.default_version().is_some_and(|default| self.has_version(Some(default)))
     }
 
-    /// Whether each client can pull the artifact without the service. `ls`, `stat` and health go by this.
+    /// Whether every client can pull the artifact while the origin is unavailable. `ls`, `stat` and the health check use this definition.
     pub fn is_complete(&self) -> bool {
         self.has_all_parts() && !self.lacks_digest_url
     }
 
-    /// Whether the artifact's lists and files are all stored. That is enough for an export, and for its tag to stay with it.
+    /// Whether the artifact's file lists and files are all stored. Such an artifact can be exported, and its tags do not fall back to an
+    /// earlier version.
     pub(crate) fn has_all_parts(&self) -> bool {
         self.is_listed
             && !self.has_lost_lists
             && self.files.iter().all(|file| file.fault().is_none())
     }
 
-    /// The number of its kept files that are missing.
+    /// Returns the number of kept files that are missing.
     pub fn lost_files(&self) -> usize {
         self.files.iter().filter(|file| file.missing == Some(MissingReason::Lost)).count()
     }
 
-    /// The length of all its chosen files. `None`: that is not known.
+    /// Returns the total size of the artifact's files, excluding deliberately omitted files. Returns `None` if the file list or a length is
+    /// unknown.
     pub fn bytes(&self) -> Option<u64> {
         let chosen =
             self.files.iter().filter(|file| file.missing != Some(MissingReason::NotChosen));
@@ -209,7 +217,7 @@ impl Artifact {
         lens.try_fold(0_u64, |sum, len| Some(sum.saturating_add(len?))).filter(|_| self.is_listed)
     }
 
-    /// The key of each of its stored objects, with the bytes of a file if that is its body.
+    /// Iterates over the artifact's cache objects as `(key, stored bytes)`. The size is 0 for objects other than file bodies.
     pub fn objects(&self) -> impl Iterator<Item = (&str, u64)> {
         let files = self
             .files
@@ -219,7 +227,7 @@ impl Artifact {
         files.filter(|(_, bytes)| *bytes > 0).chain(others.map(|key| (key.as_str(), 0)))
     }
 
-    /// The stored bytes of all its files.
+    /// Returns the number of stored bytes, summed over the artifact's files.
     pub fn stored_bytes(&self) -> u64 {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.stored_bytes))
     }

@@ -9,17 +9,17 @@ use tokio::sync::oneshot;
 
 use super::caches::SiteCaches;
 
-/// Limit on the [weight](Probe::weight) of a question. A call to a member has 64 KiB.
+/// Limit on the total [weight](Probe::weight) of the probes in one request, so that it fits the 64 KiB of a call to a member.
 const MAX_QUESTION_WEIGHT: usize = 40 << 10;
 
 type Waiting = (Vec<Probe>, oneshot::Sender<Vec<ProbeResult>>);
 
-/// The probes that wait for their turn.
+/// A queue of probes (cache lookups) that are sent together.
 #[derive(Default)]
 pub(super) struct ProbeBatch(RefCell<Vec<Waiting>>);
 
 impl ProbeBatch {
-    /// The finding of each probe. Only for a task of [`Self::run`].
+    /// Queues cache lookups and waits for their results. Must be called from a task driven by [`Self::run`].
     pub(super) async fn probe(&self, probes: impl IntoIterator<Item = Probe>) -> Vec<ProbeResult> {
         let probes = probes.into_iter().collect::<Vec<_>>();
         let (sender, findings) = oneshot::channel();
@@ -30,7 +30,7 @@ impl ProbeBatch {
         findings.await.unwrap_or_default()
     }
 
-    /// Runs tasks that wait for nothing but probes. Blocks.
+    /// Drives `tasks` to completion, and sends their cache lookups in batches. The tasks may await only [`Self::probe`]. Blocks the thread.
     pub(super) fn run<T>(
         &self,
         caches: &SiteCaches,
@@ -51,7 +51,7 @@ impl ProbeBatch {
     }
 }
 
-/// The best finding of all caches for each probe.
+/// Sends the lookups in `probes` to all caches, and returns the best result for each lookup.
 pub(super) fn ask(
     caches: &SiteCaches,
     probes: &[Probe],

@@ -20,14 +20,14 @@ pub(crate) struct SiteCaches {
     missing: RefCell<Vec<MissingMember>>,
 }
 
-/// A member of the cluster whose answer is missing, as clients are shown it.
+/// A cluster member that did not respond, as reported to API clients.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingMember {
-    /// The member's number.
+    /// The member's ID.
     pub id: u64,
     /// The member's name.
     pub name: String,
-    /// Why its answer is missing.
+    /// Why the request to the member failed.
     pub reason: String,
 }
 
@@ -36,15 +36,15 @@ impl SiteCaches {
         Self { local, cluster, missing: RefCell::default() }
     }
 
-    /// The members that have left a question unanswered.
+    /// Returns the members that have failed to respond so far.
     pub(crate) fn missing(&self) -> Vec<MissingMember> {
         self.missing.borrow().clone()
     }
 
-    /// The answer of each cache that gives one. Blocks, so it must be called on a blocking thread of the runtime.
+    /// Sends a request to every cache, and returns the responses that arrive. Must be called on a blocking thread of the runtime.
     ///
     /// # Errors
-    /// No cache has given one.
+    /// No cache responded.
     pub(super) fn ask(&self, question: &CacheQuestion) -> Result<Vec<CacheAnswer>, InventoryError> {
         let Some(cluster) = self.cluster.as_deref() else {
             return Ok(vec![self.local.answer(question)?]);

@@ -6,7 +6,7 @@ use super::artifact::{ArtifactFile, MissingReason};
 use super::batch::ProbeBatch;
 use super::repository::StoredRepository;
 
-/// Most names of one file beside which its body is looked for.
+/// Maximum number of URLs under which the body of one file is looked up.
 const MAX_PLACES: usize = 32;
 
 /// A file whose body has to be looked for.
@@ -15,17 +15,17 @@ pub(super) struct UnmeasuredFile<'a> {
     /// The path, relative to the mirror's path.
     pub(super) path: String,
     pub(super) content: FileContent,
-    /// How the URLs of its service begin.
+    /// The URL prefix of the file's origin.
     pub(super) root: &'a str,
-    /// Whether a stored name leads to the file.
+    /// Whether a stored name entry (URL-to-file mapping) points to the file.
     pub(super) is_named: bool,
-    /// The names beside which its body may lie.
+    /// The keys of the URLs under which the file's body may be stored.
     pub(super) places: Vec<&'a StoredKey>,
-    /// A response that has the file without a name.
+    /// An ordinary cached response that contains the file directly, without a separate name entry (URL-to-file mapping).
     pub(super) whole: Option<(&'a StoredKey, ProbeResult)>,
 }
 
-/// What a list, a manifest or a name says about the bytes of a file.
+/// A file's expected length and digest, taken from a file list, a manifest or stored response headers.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FileContent {
     pub(super) len: Option<u64>,
@@ -41,7 +41,8 @@ impl FileContent {
         Self { len: probed.len, digest, etag: head.and_then(|head| head.etag.clone()) }
     }
 
-    /// The key of the body, if the service shares it among its repositories.
+    /// Returns the digest-based cache key of the body. Returns `None` if the SHA-256 is unknown, or the origin does not share blobs between
+    /// repositories.
     pub(super) fn blob_key(&self, preset: &dyn Preset, root: &str) -> Option<String> {
         let digest =
             self.digest.as_ref().filter(|digest| digest.algorithm() == Algorithm::Sha256)?;
@@ -67,7 +68,7 @@ impl UnmeasuredFile<'_> {
     }
 }
 
-/// The state of each file.
+/// Looks up how much of each file in `wanted` is stored.
 pub(super) async fn measure(
     repository: &StoredRepository,
     batch: &ProbeBatch,

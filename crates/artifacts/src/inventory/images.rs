@@ -14,7 +14,7 @@ use super::files::{FileContent, UnmeasuredFile, measure};
 use super::repository::StoredRepository;
 use super::tags;
 
-/// The keys of an image, sorted out.
+/// The cache keys of an image repository, grouped by what they store.
 #[derive(Default)]
 struct ImageKeys<'a> {
     /// The keys of layers, by digest.
@@ -30,9 +30,9 @@ struct ImageKeys<'a> {
     /// When each manifest was first stored, by its digest.
     stored_ms: HashMap<String, u64>,
     recorded: HashMap<&'a str, &'a ArtifactRecord>,
-    /// The manifests that have a name, by their digests.
+    /// The manifests that are cached under a tag or digest URL, keyed by digest.
     manifests: BTreeMap<String, NamedManifest>,
-    /// The digests to which only a tag leads.
+    /// The digests of the manifests that are cached under a tag, but not under their digest URL.
     unreachable: BTreeSet<String>,
 }
 
@@ -205,7 +205,8 @@ impl ImageKeys<'_> {
         (artifact, seen.into_iter().cloned().collect())
     }
 
-    /// The manifests of an index whose layers were wanted. Clients also read others, only to look at them.
+    /// Selects the manifests in an image index whose layers were pulled. A stored manifest alone does not count, because clients also fetch
+    /// manifests just to inspect them.
     fn pulled<'p>(
         &self,
         parts: &'p [ImagePart],
@@ -238,7 +239,7 @@ impl ImageKeys<'_> {
         if pulled.iter().any(|part| part.attested().is_none()) { pulled } else { named }
     }
 
-    /// Gives each image its signatures and referrers, and theirs. `manifests` has those of each version.
+    /// Attaches signatures and OCI referrers to their images, recursively. `manifests[i]` lists the manifest digests of `versions[i]`.
     fn attach(
         &self,
         repository: &StoredRepository,
@@ -297,7 +298,7 @@ impl ImageKeys<'_> {
         }
     }
 
-    /// The layers of an image whose manifests are gone, so that they can be seen and removed.
+    /// Collects the layers of an image without manifests into a placeholder artifact, so that operators can list and remove them.
     async fn loose_layers(
         &self,
         repository: &StoredRepository,

@@ -1,4 +1,5 @@
-//! [`KeptVersion`]: what a keep says about an artifact. It is known even while the lists and names are on a disk or member that is away.
+//! [`KeptVersion`]: the ledger's view of a kept artifact. It is available even while the artifact's responses are on an unreachable disk or
+//! member.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -11,41 +12,41 @@ use straightway_proxy::route::{KeyOwners, Route, Routes, place_of};
 
 /// What a node knows about artifacts besides the responses in its caches. All methods may block.
 pub trait Holdings {
-    /// At least the keeps of the repositories that a name selects.
+    /// Returns the kept versions of the repositories that match `name`. May also return versions of other repositories.
     fn keeps(&self, name: &ArtifactName) -> Vec<KeptVersion>;
 
-    /// The repositories that a name selects and that have records.
+    /// Returns the names of the repositories that match `name` and have records in the ledger.
     fn recorded(&self, name: &ArtifactName) -> Vec<String>;
 
     /// The records of one repository.
     fn records(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>>;
 }
 
-/// The keep of one version.
+/// A version that is protected from eviction, with the responses that belong to it.
 #[derive(Debug)]
 pub struct KeptVersion {
     /// The name, with its commit, digest or version.
     pub name: ArtifactName,
-    /// Its files and documents.
+    /// The version's kept files and metadata documents.
     pub responses: Vec<KeptResponse>,
 }
 
-/// One path of a keep.
+/// One kept URL of a version.
 #[derive(Debug)]
 pub struct KeptResponse {
-    /// The URL with which its keys begin.
+    /// The origin URL, which is the prefix of the response's cache keys.
     pub stem: String,
-    /// The path by which clients ask the node.
+    /// The path that clients request from the node.
     pub path: String,
-    /// The key of its body, if that lies under its digest.
+    /// The cache key of the body, if the body is stored by digest.
     pub blob: Option<String>,
-    /// The length of its body.
+    /// The length of the response body in bytes.
     pub bytes: u64,
     /// Whether the response was stored when the keep was made. Only then can it be lost.
     pub was_stored: bool,
 }
 
-/// The part of a keep that lies in one repository of one mirror.
+/// The paths of a kept version that belong to one repository at one mirror.
 pub(super) struct RepositoryKeep {
     pub(super) route: Arc<Route>,
     /// The name of the repository, as in [`Subject::repository`].
@@ -56,16 +57,16 @@ pub(super) struct RepositoryKeep {
     pub(super) places: Vec<KeptPlace>,
 }
 
-/// A path of a keep, with what it stands for.
+/// A kept path, with the repository, version and file that it refers to.
 pub(super) struct KeptPlace {
     pub(super) response: KeptResponse,
     pub(super) subject: Subject,
-    /// Its stem. The base is 0 if no route leads to its origin any more.
+    /// The path's cache key prefix. `key.base` is 0 if no route serves the origin any more.
     pub(super) key: StoredKey,
 }
 
 impl KeptVersion {
-    /// Sorts the keep's paths by their mirrors.
+    /// Groups the version's kept paths by mirror and repository.
     pub(super) fn split(self, routes: &Routes, owners: &mut KeyOwners<'_>) -> Vec<RepositoryKeep> {
         let name = self.name;
         let mut parts = BTreeMap::<_, Vec<_>>::new();
@@ -109,7 +110,7 @@ impl KeptVersion {
 }
 
 impl RepositoryKeep {
-    /// The paths that can be lost.
+    /// Returns the paths that were stored when the version was kept. Only these can count as lost.
     pub(super) fn stored(&self) -> impl Iterator<Item = &KeptPlace> {
         self.places.iter().filter(|place| place.response.was_stored)
     }

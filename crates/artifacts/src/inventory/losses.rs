@@ -14,13 +14,13 @@ use super::repository::StoredRepository;
 
 struct LossSearch<'a> {
     repository: &'a StoredRepository,
-    /// The stored keys by their URLs.
+    /// The repository's stored keys, grouped by URL.
     keys: HashMap<&'a str, Vec<&'a StoredKey>>,
     is_image: bool,
 }
 
-/// Adds the lost versions, files and tags to `versions`. `targets` says where the branches of a model point, also if nothing of that commit
-/// is stored.
+/// Adds the kept versions, files and tags that are missing from the caches to `versions`. `targets` maps a model's branches to commits,
+/// including commits with no stored files.
 pub(super) async fn add(
     repository: &StoredRepository,
     batch: &ProbeBatch,
@@ -52,7 +52,8 @@ pub(super) async fn add(
 }
 
 impl LossSearch<'_> {
-    /// Whether a path has a name or a response. A body alone answers no client.
+    /// Whether a kept path has a stored response or name entry (URL-to-file mapping). A body alone does not count, because clients cannot
+    /// reach it.
     fn has(&self, place: &KeptPlace) -> bool {
         self.keys_of(place).iter().any(|key| key.form() != KeyForm::Body)
     }
@@ -79,7 +80,8 @@ impl LossSearch<'_> {
         versions.push(artifact);
     }
 
-    /// Gives a version a branch or tag by which it was kept, unless that may have moved to another one.
+    /// Adds `pointer`, a branch or tag under which the version was kept, to that version. Does not add a pointer that may have moved to
+    /// another version.
     fn add_pointer(
         &self,
         keep: &RepositoryKeep,
@@ -117,7 +119,7 @@ impl LossSearch<'_> {
         versions[at].has_lost_lists |= is_lost;
     }
 
-    /// The kept files that no stored list or name has brought into an artifact.
+    /// Returns the files of `keep` that are missing from `artifact.files`, because no stored response mentions them.
     fn unlisted_files<'a>(
         &self,
         keep: &'a RepositoryKeep,
@@ -149,7 +151,8 @@ impl LossSearch<'_> {
         places.filter_map(wanted).collect()
     }
 
-    /// Whether a record or another response can answer for a kept path that has none. The rest of the inventory finds out whether one does.
+    /// Whether a kept path with no stored response might still be served from a ledger record or another response. Other parts of the
+    /// inventory check whether it actually can.
     fn may_have_stand_in(&self, keep: &RepositoryKeep, subject: &Subject) -> bool {
         let StoredRepository { preset, records, .. } = self.repository;
         let mut records = records.iter().filter(|record| record.artifact.version == keep.version);
@@ -164,7 +167,7 @@ impl LossSearch<'_> {
             || !is_digest && records.next().is_some()
     }
 
-    /// Notes which files of an artifact are kept and lost, and gives it the keys that its keep names.
+    /// Flags the files of `artifact` as kept or lost according to `keep`, and adds the kept cache keys to the artifact.
     fn mark(&self, keep: &RepositoryKeep, artifact: &mut Artifact) {
         for place in &keep.places {
             let KeptPlace { response, subject, key } = place;

@@ -1,4 +1,4 @@
-//! The versions of a repository at a hub: one for each commit that a record, a list or a name speaks of.
+//! Derives the versions of a model repository: one for each commit that appears in a record, a file list or a stored file response.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use http::header::LINK;
@@ -15,20 +15,21 @@ use super::kept::is_commit;
 use super::repository::StoredRepository;
 use super::tags::{self, TagSightings};
 
-/// The bytes of a file's name that [`spelling::path`] would misread.
+/// The characters to percent-encode in a file name, because [`spelling::path`] would treat them as URL syntax.
 const DELIMITERS: &AsciiSet = &CONTROLS.add(b'%').add(b';').add(b'\\');
 
-/// A name of a file, or its body, in one revision.
+/// The cache key of a file's body or name entry (URL-to-file mapping) in one revision.
 struct FileKey<'a> {
     key: &'a StoredKey,
     /// The commit, branch or tag, as the client has named it.
     revision: String,
-    /// The commit that the name belongs to. `None`: it leads to no file, or another name of the file stands for it.
+    /// The commit that this key belongs to. `None` if the key maps to no file, or was not read because another key already describes the
+    /// file.
     commit: Option<String>,
     content: FileContent,
 }
 
-/// The stored pages of the list of one commit.
+/// The file list of one commit, assembled from its stored pages.
 #[derive(Default)]
 struct CommitList<'a> {
     pages: Vec<&'a StoredKey>,
@@ -38,7 +39,7 @@ struct CommitList<'a> {
     is_recorded: bool,
 }
 
-/// The keys of a repository, sorted out.
+/// The cache keys of a model repository, grouped by what they store.
 #[derive(Default)]
 struct ModelKeys<'a> {
     /// The keys of files, by the path of the file.
@@ -46,15 +47,16 @@ struct ModelKeys<'a> {
     /// The keys of documents, each with the revision that it is about.
     documents: Vec<(&'a StoredKey, String)>,
     lists: BTreeMap<String, CommitList<'a>>,
-    /// The newest word on where each branch or tag points: its time, and the commit.
+    /// The latest known target of each branch or tag, as `(time in milliseconds, commit)`.
     pointers: BTreeMap<String, (u64, String)>,
-    /// Where the service has said that branches and tags point.
+    /// All targets of each branch and tag that appear in stored origin responses.
     sightings: TagSightings,
-    /// When the first list or name of each commit was stored.
+    /// For each commit, when its first file list or file response was stored.
     stored_ms: BTreeMap<String, u64>,
 }
 
-/// The versions of a repository. Also returns the commit of each branch and tag, and their earlier ones.
+/// Derives the stored versions of a model repository. Also returns the current commit of each branch and tag, and all commits that they
+/// were seen to point to.
 pub(super) async fn versions(
     repository: &StoredRepository,
     batch: &ProbeBatch,
@@ -111,7 +113,7 @@ pub(super) async fn versions(
     (without_remains(repository, versions), targets.collect(), keys.sightings)
 }
 
-/// Leaves out the commits of which nothing is stored but what a listed one needs, as after their removal.
+/// Filters out the leftovers of removed commits, that is, commits whose only stored keys are still used by another version.
 fn without_remains(repository: &StoredRepository, versions: Vec<Artifact>) -> Vec<Artifact> {
     let is_kept = |artifact: &Artifact| {
         repository.keeps.iter().any(|keep| artifact.has_version(Some(&keep.version)))
@@ -157,8 +159,8 @@ impl<'a> ModelKeys<'a> {
         }
     }
 
-    /// Finds the commit and the content of each stored name. The path of most names tells their commit, and its list their digest. Only the
-    /// other heads are read.
+    /// Determines the commit, length and digest for each stored name entry (URL-to-file mapping). Usually the path contains the commit, and
+    /// that commit's file list has the digest. Stored headers are read only for the remaining entries.
     async fn read_names(&mut self, batch: &ProbeBatch) {
         let mut unread = Vec::new();
         let mut branches = HashSet::new();
@@ -214,7 +216,8 @@ impl<'a> ModelKeys<'a> {
         }
     }
 
-    /// The body of a file, the names beside it, and those that open it if its commit has none. Those of an unchanged file lie in another revision.
+    /// Returns the keys in other revisions that `commit` needs to serve `file`, because an unchanged file is stored only once. These are
+    /// the body with its name entries (URL-to-file mappings) and, if `commit` has no such entry, all entries with the same digest.
     fn needed_for(&self, commit: &str, file: &ArtifactFile) -> impl Iterator<Item = &'a StoredKey> {
         let keys = self.files.get(&file.name).map_or(&[][..], Vec::as_slice);
         let stem = file.body_key.as_ref().map(|key| ResponseKey::parse(key).stem);
@@ -232,7 +235,7 @@ impl<'a> ModelKeys<'a> {
         keys.iter().filter(is_needed).map(|file_key| file_key.key)
     }
 
-    /// One version, and the files whose bodies are still to be looked for.
+    /// Builds the artifact for `commit`. Also returns its files, whose bodies the caller still has to look up.
     fn version(
         &self,
         repository: &StoredRepository,
@@ -311,7 +314,7 @@ fn note_stored(times: &mut BTreeMap<String, u64>, commit: &str, probed: &ProbeRe
     *first_ms = probed.stored_ms().min(*first_ms);
 }
 
-/// Notes where a branch or a tag points, unless a newer response has said so.
+/// Records that the branch or tag `revision` points to `commit`. In `pointers`, the most recently stored response wins.
 fn point(
     pointers: &mut BTreeMap<String, (u64, String)>,
     sightings: &mut TagSightings,
@@ -328,7 +331,7 @@ fn point(
     }
 }
 
-/// The name of a repository in the case that a key has.
+/// Returns the repository name with the capitalization that `key` uses.
 fn spelled_name(repository: &StoredRepository, key: &StoredKey) -> String {
     let path = key.target();
     let path = path.strip_prefix("api/models/").or(path.strip_prefix("api/")).unwrap_or(path);

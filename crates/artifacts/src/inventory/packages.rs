@@ -1,4 +1,4 @@
-//! The versions of a package: one for each that has a stored file. No client needs all files of a version, so only those count.
+//! Derives the versions of a package from its stored files. No client needs all files of a version, so only stored files count.
 use std::collections::{BTreeMap, HashSet};
 
 use straightway_mirrors::record::RecordReason;

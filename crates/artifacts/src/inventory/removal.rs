@@ -1,4 +1,4 @@
-//! [`RemovalPlan`]: the purges that remove artifacts, and leave what others share with them.
+//! [`RemovalPlan`]: the purges that remove artifacts, while leaving files that other artifacts share.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use straightway_cache::Purge;
@@ -18,42 +18,45 @@ use super::service::Inventory;
 /// The purges and the changes of the ledger that remove some artifacts.
 #[derive(Debug, Default)]
 pub struct RemovalPlan {
-    /// The artifacts that go.
+    /// The artifacts to remove.
     pub artifacts: Vec<Artifact>,
-    /// The purges of the artifacts' names and documents, and the bodies that lie beside those.
+    /// The purges for everything that the artifacts store by URL: name entries (URL-to-file mappings), documents, and bodies other than
+    /// blobs.
     pub names: Vec<Purge>,
-    /// The number of objects that these purges cover.
+    /// The number of cache objects that the purges in `names` cover.
     pub objects: usize,
-    /// The keys of their blobs that no other stored name has. The ledger may still use some.
+    /// The keys of the artifacts' blobs that no other cached URL refers to. Some may still be in use according to the ledger.
     pub blobs: BTreeSet<String>,
-    /// The versions that were kept by the named branch or tag, if that leads to no artifact now.
+    /// If the requested branch or tag matches no artifact now, the versions that were once kept under it. The error message suggests them.
     pub candidates: Vec<String>,
     /// The keys among `names` whose responses say where a branch or tag leads.
     pub(crate) pointers: HashSet<String>,
-    /// The stems of the selected repositories that stay, and the blobs that other names have.
+    /// The key prefixes that must not be removed: the remaining URLs of the selected repositories, and blobs that other URLs refer to.
     pub(crate) spared_stems: HashSet<String>,
-    /// If the name has a version: the revisions, tags and digests that go, by which a member that is away finds its responses.
+    /// The revisions, tags and digests to remove, if a single version was requested. An unreachable member uses them to find its own
+    /// responses when it rejoins.
     pub(crate) references: BTreeSet<String>,
-    /// As `references`, for each model or image that `prune` takes versions from, with the name of one of those.
+    /// The equivalent of `references` for `prune`. Has one entry per model or image repository, identified by the name of one pruned
+    /// version.
     pub(crate) pruned_references: Vec<(ArtifactName, BTreeSet<String>)>,
     /// The versions and tags to remove from the ledger.
     pub records: Vec<RecordRemoval>,
 }
 
-/// What a removal takes from the ledger for one repository at one mirror.
+/// The versions and tags to remove from the ledger for one repository at one mirror.
 #[derive(Debug, Clone)]
 pub struct RecordRemoval {
     /// The repository.
     pub name: ArtifactName,
-    /// The versions that go.
+    /// The versions to remove.
     pub versions: BTreeSet<String>,
     pub(crate) repository: RepositoryId,
-    /// The tags to remove. Their earlier targets go too, or the tags would lead to an earlier version.
+    /// The tags to remove. Each tag's history is removed too, so that the tag does not fall back to an earlier version.
     pub(crate) tags: BTreeSet<String>,
 }
 
 impl RecordRemoval {
-    /// The removal of these versions and tags. `None`: it would take nothing.
+    /// Creates a removal of `versions` and `tags`. Returns `None` if there is nothing to remove from the ledger.
     fn of(
         stored: &StoredRepository,
         versions: BTreeSet<String>,
@@ -79,19 +82,19 @@ impl RecordRemoval {
 
 struct RemovalPlanner<'a> {
     name: &'a ArtifactName,
-    /// Whether a member is away, which may have other versions.
+    /// Whether a member is unreachable. That member may store versions that the plan does not know about.
     lacks_member: bool,
-    /// For `prune`: the revisions that go from the present repository. Nothing else goes then.
+    /// For `prune`, the only revisions to remove from the repository being processed. `None` for an ordinary removal by name.
     chosen: Option<HashSet<String>>,
     plan: RemovalPlan,
-    /// The blobs that other names have.
+    /// The keys of the blobs that must remain, because URLs outside the removal refer to them.
     shared: HashSet<String>,
-    /// By folder, the purges that one purge of the whole folder can replace.
+    /// Single-key purges, grouped by key prefix. Each group can be replaced by one purge of its prefix.
     folders: BTreeMap<String, Vec<Purge>>,
 }
 
 impl Inventory<'_> {
-    /// The records of the versions that are neither stored nor kept.
+    /// Finds the ledger records of versions that are neither stored nor kept.
     pub(crate) fn unused_records(
         &self,
         kind: &'static dyn Preset,
@@ -112,8 +115,8 @@ impl Inventory<'_> {
         Ok(unused)
     }
 
-    /// Plans the removal of all that a name selects. It also reads the other repositories of that kind that have names
-    /// which are not kept, because they may share a blob. The ledger knows that of the kept ones.
+    /// Plans the removal of all artifacts that match `name`. To find shared blobs, also scans other repositories of the same kind that have
+    /// unkept files. Fully kept repositories need no scan, because the ledger tracks their blobs.
     ///
     /// # Errors
     /// A cache cannot be read.
@@ -151,8 +154,8 @@ impl Inventory<'_> {
         if is_soft || self.caches.missing().is_empty() { Ok(plan) } else { plan_with(true) }
     }
 
-    /// Adds the removal of some versions to a plan. `choose` sees each repository that one of `names` selects, and returns the revisions
-    /// that go. The names are of one kind.
+    /// Extends `plan` with the versions to prune. `choose` is called with the versions of each repository that matches `names`, and returns
+    /// the revisions to remove. All `names` must be of the same kind.
     pub(crate) fn plan_pruning(
         &self,
         plan: RemovalPlan,
@@ -191,7 +194,7 @@ impl Inventory<'_> {
         Ok(plan)
     }
 
-    /// The keys of the blobs that have a name which is not kept, and perhaps others. The ledger knows those of the kept names.
+    /// Returns the keys of all blobs that an unkept URL refers to, and possibly more. The ledger tracks the blobs of kept URLs.
     pub(crate) fn named_blobs(&self) -> Result<HashSet<String>, InventoryError> {
         let mut named = HashSet::new();
         for kind in self.kinds().into_iter().filter(|kind| kind.has_blobs()) {
@@ -203,8 +206,8 @@ impl Inventory<'_> {
 }
 
 impl RemovalPlan {
-    /// Whether the members that have answered know which responses belong to a name. Otherwise only one that is away may know where its
-    /// branch or tag leads, or which manifests and layers its image has.
+    /// Whether the reachable members could identify all responses that belong to `name`. If not, only an unreachable member may know the
+    /// target of the branch or tag, or the image's manifests and layers.
     pub(crate) fn resolves(&self, name: &ArtifactName) -> bool {
         let Some(version) = name.version.as_ref().filter(|_| name.kind.has_blobs()) else {
             return true;
@@ -323,8 +326,8 @@ impl RemovalPlanner<'_> {
         self.plan.artifacts.extend(going);
     }
 
-    /// Plans the removal of the going versions' records. A record also leads to the files of a version whose list or manifest is gone.
-    /// Returns their URLs.
+    /// Plans the removal of the ledger records of the versions being removed. Returns the file URLs that are known only from those records,
+    /// because the version's file list or manifest is no longer cached.
     fn add_records(
         &mut self,
         repository: &StoredRepository,
@@ -367,7 +370,8 @@ impl RemovalPlanner<'_> {
         urls
     }
 
-    /// Keeps the purge of a folder from covering a key. The image `app/blobs` lies in a folder of `app`, and is visited after it.
+    /// Protects `key` from a planned prefix purge, by falling back to single-key purges. For example, the keys of an image named
+    /// `app/blobs` share a prefix with the layers of the image `app`, which is planned first.
     fn spare(&mut self, key: &StoredKey) {
         let folder = self.folders.range_mut::<String, _>(..=&key.key).next_back();
         if let Some((_, purges)) = folder.filter(|(prefix, _)| key.key.starts_with(*prefix)) {
@@ -375,7 +379,8 @@ impl RemovalPlanner<'_> {
         }
     }
 
-    /// Where the purge of a key belongs.
+    /// Returns the list to add a purge of `key` to: the group for its prefix if the whole repository is removed (`is_whole`), or else the
+    /// plan's own list.
     fn purges_for(
         &mut self,
         repository: &StoredRepository,
@@ -399,7 +404,7 @@ fn references_of(artifact: &Artifact) -> impl Iterator<Item = &str> {
     artifact.revision.iter().chain(&artifact.pointers).map(String::as_str).chain(digests)
 }
 
-/// The keys of the blobs of an artifact's manifests and keep, and of those of its files that count.
+/// Returns the keys of an artifact's blobs: its manifests, its kept blobs, and the files for which `counts` returns `true`.
 fn blobs_of(
     artifact: &Artifact,
     counts: fn(&ArtifactFile) -> bool,
@@ -417,14 +422,16 @@ fn blobs_of(
         .cloned()
 }
 
-/// The blob of a name whose path has the digest, such as a layer or an object of Git LFS. No list or manifest may speak of it.
+/// Returns the blob key for a URL that contains the digest, such as an image layer or a Git LFS object. Such a blob may appear in no stored
+/// file list or manifest.
 fn blob_in_path(repository: &StoredRepository, key: &StoredKey) -> Option<String> {
     let may_have = key.form() == KeyForm::Name && !key.target().contains("/resolve/");
     let digest = may_have.then(|| repository.preset.classify(&key.place().path, ""))??.digest;
     FileContent { digest, ..FileContent::default() }.blob_key(repository.preset, key.root())
 }
 
-/// The beginning of a key that only its repository has, such as `ROOT/ORG/MODEL/resolve/`. Its purge also reaches members that are away.
+/// Returns the prefix of `key` that is unique to its repository, such as `ROOT/ORG/MODEL/resolve/`. Purging by prefix also covers keys that
+/// only unreachable members have.
 fn folder_of(repository: &StoredRepository, key: &StoredKey) -> Option<String> {
     let name = repository.preset.repository(key.target())?;
     let (action, _) = key.target().strip_prefix(name)?.split_once('/')?;

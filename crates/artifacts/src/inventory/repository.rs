@@ -27,7 +27,7 @@ pub(super) struct StoredRepository {
 }
 
 impl StoredRepository {
-    /// Each key with its subject.
+    /// Iterates over the keys, each with the repository, version and file that it refers to.
     pub(super) fn subjects(&self) -> impl Iterator<Item = (&StoredKey, Subject)> {
         self.keys.iter().filter_map(|key| Some((key, self.preset.subject(&key.place())?)))
     }
@@ -36,12 +36,12 @@ impl StoredRepository {
         self.records.iter().any(|record| record.artifact.is_own)
     }
 
-    /// A record of each version that has one.
+    /// Maps each version that is recorded in the ledger to one of its records.
     pub(super) fn recorded(&self) -> HashMap<&str, &ArtifactRecord> {
         self.records.iter().map(|record| (&*record.artifact.version, &record.artifact)).collect()
     }
 
-    /// A version that has no files yet.
+    /// Creates an artifact for `revision`, with no files yet.
     pub(super) fn artifact(&self, revision: Option<String>) -> Artifact {
         let pulls = revision.as_ref().and_then(|revision| self.pulls.get(revision));
         Artifact {
@@ -74,12 +74,12 @@ impl StoredRepository {
         }
     }
 
-    /// The path and query of a key below the mirror's path.
+    /// Returns the path and query of `key`, relative to the mirror's path.
     pub(super) fn path_of(&self, key: &StoredKey) -> String {
         self.path_beside(key, key.target())
     }
 
-    /// The path below the mirror's for a target on the server of a key.
+    /// Returns the mirror-relative path for `target`, which is a path on the same origin server as `key`.
     pub(super) fn path_beside(&self, key: &StoredKey, target: &str) -> String {
         let host = place_of(key.root(), key.base, key.is_elsewhere).host;
         host.map_or_else(|| target.to_owned(), |host| self.preset.path_on(&host, target))

@@ -20,24 +20,24 @@ use super::repository::StoredRepository;
 use super::tags::TagSightings;
 use super::{images, losses, models, packages, tags};
 
-/// Repositories whose lists are in memory at a time.
+/// The number of repositories processed per batch, which bounds the file lists held in memory.
 const TOGETHER: usize = 128;
 
 /// The times of the last pulls in milliseconds since the Unix epoch, by repository and version.
 pub(crate) type LastPulls = HashMap<(String, String), u64>;
 
-/// The artifacts in the caches of a node or a cluster. All its methods block, and count no object as used.
+/// A view of the artifacts in the caches of a node or cluster. All methods block, and none affects the eviction order.
 #[derive(Clone, Copy)]
 pub struct Inventory<'a> {
     pub(super) caches: &'a SiteCaches,
     holdings: &'a dyn Holdings,
-    /// How all keys of interest begin, if that is known.
+    /// The key prefixes to restrict the scan to. Empty means no restriction.
     pub(crate) prefixes: &'a [String],
-    /// Whether a repository is of interest.
+    /// A filter that returns `true` for the names of the repositories to include.
     pub(crate) is_wanted: &'a dyn Fn(&str) -> bool,
 }
 
-/// The file that a name stands for.
+/// The size of the file that a cached URL maps to, and how much of the file is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileState {
     /// The file's length in bytes.
@@ -120,7 +120,7 @@ impl<'a> Inventory<'a> {
         Ok(found.and_then(|probed| probed.head?.text))
     }
 
-    /// For each key, the file that it stands for if it is the name of one.
+    /// Looks up the file that each key maps to. The result is `None` for a key that is not a mirror's name entry (URL-to-file mapping).
     ///
     /// # Errors
     /// A cache cannot be read.
@@ -190,7 +190,8 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// The selected repositories that have a name which is not kept. Of a package, each response counts as a name. It reads only keys.
+    /// Returns the repositories that match `name` and have a name entry (URL-to-file mapping) that is not kept. For packages, any unkept
+    /// response counts. Reads only keys, not bodies.
     ///
     /// # Errors
     /// A cache cannot be read, or has too many keys below the name.
@@ -206,7 +207,8 @@ impl<'a> Inventory<'a> {
         Ok(found)
     }
 
-    /// The last pull of each repository and version of a kind, and the coverage of each cache that has answered.
+    /// Returns when each version of this kind was last pulled. Also returns, for each responding cache, the period during which it has
+    /// tracked pulls.
     pub(crate) fn last_pulls(
         &self,
         kind: &'static dyn Preset,
@@ -224,7 +226,7 @@ impl<'a> Inventory<'a> {
         Ok((last, coverages))
     }
 
-    /// Whether a member has left a question unanswered so far.
+    /// Whether any member has failed to respond so far, so that the results may be incomplete.
     pub fn lacks_member(&self) -> bool {
         !self.caches.missing().is_empty()
     }

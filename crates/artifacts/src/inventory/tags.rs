@@ -7,7 +7,7 @@ use straightway_mirrors::record::{RecordReason, TagTarget};
 use super::artifact::Artifact;
 use super::repository::StoredRepository;
 
-/// For each branch and tag, the versions that stored responses of the service give it, with the time of the last one.
+/// The tag targets seen in stored origin responses. Maps a branch or tag to its versions, and each version to the time it was last seen.
 #[derive(Debug, Default)]
 pub(super) struct TagSightings(HashMap<String, BTreeMap<String, u64>>);
 
@@ -26,7 +26,7 @@ impl TagSightings {
             .collect()
     }
 
-    /// The versions that a tag has named after a time, the newest first.
+    /// Returns the versions that `tag` was seen to point to after `time_ms`, the newest first.
     fn since(&self, tag: &str, time_ms: u64) -> impl Iterator<Item = &String> {
         let mut later: Vec<_> = self
             .0
@@ -40,7 +40,7 @@ impl TagSightings {
     }
 }
 
-/// For each branch and tag, the versions that it has named, the newest first. Each says whether it was imported.
+/// Returns the recorded targets of each branch and tag, the newest first. The flag is `true` if the target version was imported.
 fn histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget, bool)>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     let is_own = repository.is_own_model();
@@ -59,8 +59,8 @@ fn histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget
     all
 }
 
-/// The recorded tags and their versions, unless the service has spoken of them since, at the times in `sent_ms`. Only an import can know
-/// more than the service's last answer.
+/// Returns the `(tag, version)` pairs for which the ledger overrides the cache. `sent_ms` has the time of the last origin response for each
+/// tag. Such a response wins, unless the tag was imported later or the model comes from a local folder.
 pub(super) fn newest(
     repository: &StoredRepository,
     sent_ms: &HashMap<String, u64>,
@@ -74,7 +74,8 @@ pub(super) fn newest(
     newest.collect()
 }
 
-/// Finds a complete version for each tag whose own one is not. `targets` has the branches of a model, also those that no version has.
+/// Finds a fully stored fallback version for each tag whose current version is incomplete. `targets` maps a model's branches to commits,
+/// including commits that are not in `versions`.
 pub(super) fn settle(
     repository: &StoredRepository,
     versions: &mut Vec<Artifact>,

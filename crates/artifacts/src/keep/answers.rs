@@ -22,7 +22,8 @@ impl Keeps {
         cluster.members().into_iter().filter(|member| cluster.answers(*member)).collect()
     }
 
-    /// Calls this node or another member. `timeout` holds only for the others, because each wait of this node has its own limit.
+    /// Sends a request to `member`, which may be this node. `timeout` applies only to remote members, because local operations have their
+    /// own timeouts.
     pub(super) async fn call(
         &self,
         member: u64,
@@ -35,7 +36,7 @@ impl Keeps {
         }
     }
 
-    /// Carries out a call.
+    /// Executes a request from a cluster member on this node, and returns the response.
     pub(crate) async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
         let members = &self.members;
         let failed = |error: KeepError| CallError(error.to_string());

@@ -10,7 +10,7 @@ use crate::error::KeepError;
 use crate::ledger::Requester;
 
 impl Keeps {
-    /// Begins or renews a lease for a client that fetches the files itself.
+    /// Starts or renews a lease, which protects files from eviction while a client downloads them through the node.
     ///
     /// # Errors
     /// The files do not fit, or a lease that is renewed without files has ended.
@@ -54,7 +54,7 @@ impl Keeps {
         })
     }
 
-    /// Gives up a lease of [`Self::lease`], unless it has ended.
+    /// Releases a lease created by [`Self::lease`]. Does nothing if the lease has already ended.
     #[inline(never)]
     pub fn end_lease<'a>(&'a self, lease: u64, requester: &'a Requester) -> BoxFuture<'a, ()> {
         Box::pin(async move {

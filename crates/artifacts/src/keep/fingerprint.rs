@@ -8,12 +8,12 @@ use crate::cluster::Fingerprint;
 
 #[derive(Debug, Default)]
 pub(super) struct PartHasher {
-    /// The hasher of the whole body, which has had all parts so far. `None`: no digest is wanted.
+    /// The running hash of the whole body, across all parts read so far. `None` if the caller needs no digest of the whole body.
     pub(super) body: Option<Hasher>,
 }
 
 impl PartHasher {
-    /// Takes the next part. `None`: the node is stopping.
+    /// Hashes the next part of the body, and returns that part's fingerprint. Returns `None` if the node is shutting down.
     pub(super) async fn read(
         &mut self,
         mut bytes: impl Stream<Item = Bytes> + Unpin,

@@ -15,23 +15,23 @@ use crate::ledger::{Requester, SiteLedger};
 
 /// How often a command renews its lease, which lasts [`LEASE_TIME`](straightway_ledger::LEASE_TIME).
 pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_mins(1);
-/// How long a command that has failed waits for the end of its lease.
+/// How long a failed command waits for the release of its lease to be committed.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The leases of the commands that run at this node, and of its clients.
+/// Tracks the leases (temporary protection of files) that this node's commands and clients hold.
 #[derive(Debug)]
 pub(super) struct LocalLeases {
     ledger: Arc<SiteLedger>,
     running: Mutex<BTreeSet<LeaseId>>,
 }
 
-/// The lease of one running command. Dropping it ends the lease.
+/// A lease that protects the files of one running command. Dropping this value ends the lease.
 #[derive(Debug)]
 pub(crate) struct CommandLease {
     leases: Arc<LocalLeases>,
     requester: Requester,
     pub(crate) id: LeaseId,
-    /// The key of the body that is being stored. Its slices go if the command ends before that is whole.
+    /// The key of the body that is being stored. If the command ends before the body is complete, the slices written so far are removed.
     pub(crate) unfinished: Mutex<Option<String>>,
     is_over: bool,
 }
@@ -52,7 +52,7 @@ impl LocalLeases {
         Ok(self.resume(requester, LeaseId(effects.number)))
     }
 
-    /// A lease that a client has begun.
+    /// Returns a handle for the existing lease `id`, and marks the lease as in use.
     pub(super) fn resume(self: &Arc<Self>, requester: &Requester, id: LeaseId) -> CommandLease {
         self.running.lock().insert(id);
         CommandLease {
@@ -64,8 +64,8 @@ impl LocalLeases {
         }
     }
 
-    /// This node's leases without a command: the command has left or was killed, or its end did not reach the log. No lease may begin
-    /// meanwhile.
+    /// Returns this node's leases that no running command holds, because the command was cancelled or killed, or the release did not reach
+    /// the Raft log. The caller must prevent new leases from starting during the call.
     pub(super) fn abandoned(&self) -> Vec<Expiry> {
         let ledger = self.ledger.copy.read();
         let mut running = self.running.lock();
@@ -113,7 +113,8 @@ impl CommandLease {
             .map(drop)
     }
 
-    /// Renews the lease for as long as some work takes. The commit reports a failure that lasts.
+    /// Runs `work`, and renews the lease periodically meanwhile. Renewal errors are ignored, because the commit fails if the lease has
+    /// expired.
     pub(crate) async fn during<T>(&self, work: impl Future<Output = T>) -> T {
         let renewing = async {
             loop {
@@ -130,7 +131,7 @@ impl CommandLease {
         }
     }
 
-    /// Carries out the command. Its holds count from `time_ms`.
+    /// Commits `command` to the ledger and ends the lease. Keep durations are measured from `time_ms`.
     pub(crate) async fn commit(&mut self, time_ms: u64, command: Command) -> Result<(), KeepError> {
         self.leases
             .ledger

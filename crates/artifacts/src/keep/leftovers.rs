@@ -1,4 +1,4 @@
-//! Frees the room that earlier imports and downloads take under the stems of a new lease.
+//! Frees the space that leftovers of earlier imports and downloads occupy under the stems (key prefixes) of a new lease.
 //!
 //! The lease protects those bytes wherever they lie, but the placement does not count them. A small member would thus have no room for
 //! its share, or would evict a file that the command has skipped.
@@ -14,17 +14,18 @@ use super::service::Keeps;
 use crate::error::KeepError;
 use crate::placement::{Placement, at_offset};
 
-/// What becomes of a body that lacks slices.
+/// How to treat a partly stored body that an earlier import or download has left behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IncompleteBodies {
     /// Drop the body, because an import brings all slices anyway.
     Drop,
-    /// Move the body to its holders, because a download fetches only the missing slices.
+    /// Move the stored slices to their assigned members, because a download fetches only the missing slices.
     Move,
 }
 
 impl Keeps {
-    /// Drops stray slices, and moves the stored bodies to their holders. Files that are kept already stay where they are.
+    /// Cleans up earlier copies of the leased files: drops orphaned slices, and moves stored bodies to their assigned members. Files that
+    /// are already kept are not moved.
     ///
     /// # Errors
     /// The cluster cannot take a change now.
@@ -60,13 +61,14 @@ impl Keeps {
         Ok(())
     }
 
-    /// The number of the ledger's last change. `None`: another command is running.
+    /// Returns the sequence number of the last ledger change, if the caller's lease is the only one. Returns `None` if another command is
+    /// running.
     fn change_with_one_lease(&self) -> Option<u64> {
         let ledger = self.ledger.copy.read();
         (ledger.leases().len() == 1).then(|| ledger.number())
     }
 
-    /// The stems of a lease's bodies that no pass covers yet.
+    /// Returns the stems (key prefixes) of the leased bodies that are worth moving, but that background replication does not handle yet.
     fn newly_placed(&self, lease: &CommandLease, placement: &Placement) -> Vec<String> {
         let ledger = self.ledger.copy.read();
         let Some(lease) = ledger.leases().get(&lease.id) else { return Vec::new() };

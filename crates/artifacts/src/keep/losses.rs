@@ -1,4 +1,4 @@
-//! [`KnownLosses`]: the losses that health names.
+//! [`KnownLosses`]: the lost kept files that the health check reports.
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
@@ -6,16 +6,16 @@ use tokio::sync::watch;
 
 use super::messages::KeepLoss;
 
-/// The results of the last censuses.
+/// The results of the latest scans for lost kept files, on this node and on the other members.
 #[derive(Debug, Default)]
 pub(super) struct KnownLosses {
-    /// The losses that this node has found. `None` until the first census has ended.
+    /// The lost files that this node has found. `None` until its first scan has finished.
     pub(super) local: watch::Sender<Option<Vec<KeepLoss>>>,
     pub(super) of_others: Mutex<Vec<KeepLoss>>,
 }
 
 impl KnownLosses {
-    /// The losses of all members together, by name.
+    /// Returns the lost files of each keep, summed over all members and sorted by keep name.
     pub(super) fn all(&self) -> Vec<KeepLoss> {
         let mut all = BTreeMap::<String, KeepLoss>::new();
         for loss in self.local.borrow().iter().flatten().chain(&*self.of_others.lock()) {

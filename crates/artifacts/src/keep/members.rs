@@ -24,19 +24,19 @@ use crate::units::human_bytes;
 
 /// How long a member waits for responses that are being stored.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a command waits until a member either answers or counts as away, and how often it asks.
+/// How long a command waits for a member to either respond or be marked unreachable. `ABSENCE_CHECK` is the retry interval.
 const ABSENCE_TIMEOUT: Duration = Duration::from_secs(10);
 const ABSENCE_CHECK: Duration = Duration::from_millis(250);
-/// Most bytes of keys in a call, which has 64 KiB, and in a page of tagged keys.
+/// Maximum total size of the keys in one request to a member, which is limited to 64 KiB. Also the page size for listing tagged keys.
 const KEYS_BYTES: usize = 24 << 10;
-/// Most stems in one call.
+/// Maximum number of stems (key prefixes) in one request to a member.
 const STEMS_AT_ONCE: usize = 100;
-/// Stems or files whose responses are looked up side by side, because each may wait for the disk.
+/// Concurrency limit for looking up stored responses. Lookups run concurrently because each may wait for the disk.
 pub(super) const READS_AT_ONCE: usize = 16;
-/// The name and the stem of a keep that only finds out whether there is room.
+/// The name and key prefix of a dummy keep, which is submitted to the cache only to test whether there is room.
 const PROBE: &str = "\u{1}room";
 
-/// The keeps and the cache of this node, and the way to those of the other members.
+/// Gives commands access to the caches of this node and of the other members.
 #[derive(Debug)]
 pub(super) struct KeepMembers {
     pub(super) ledger: Arc<SiteLedger>,
@@ -44,18 +44,18 @@ pub(super) struct KeepMembers {
     /// The node's proxy, set once the node has routes.
     pub(super) proxy: OnceLock<Arc<Proxy>>,
     pub(super) losses: KnownLosses,
-    /// For each import that runs at this node, the stem of the body that it is storing.
+    /// For each import running on this node, the stem (key prefix) of the body that it is currently storing.
     pub(super) imported_stems: Mutex<Vec<Weak<str>>>,
 }
 
 impl KeepMembers {
-    /// Whether an import at this node is storing a body under a stem, on any member.
+    /// Whether an import running on this node is writing a body under the key prefix `stem`, to any member.
     pub(super) fn is_importing(&self, stem: &str) -> bool {
         self.imported_stems.lock().iter().filter_map(Weak::upgrade).any(|other| *other == *stem)
     }
 
-    /// Returns once the responses that clients have received are stored. One slow download makes this take [`SETTLE_TIMEOUT`], so a
-    /// request does it only once.
+    /// Waits until all members have finished storing the responses that clients have received. One slow download makes this take
+    /// [`SETTLE_TIMEOUT`], so call it only once per request.
     pub(super) async fn wait_for_stores(&self) {
         tokio::join!(self.wait_for_local_stores(), self.ask_others(|| MemberCall::Stores));
     }
@@ -66,7 +66,8 @@ impl KeepMembers {
         }
     }
 
-    /// Waits until the heartbeats of the members that have just failed are missed, so that a command does not count on them.
+    /// Waits until each other member has either responded or been marked unreachable, so that a command does not rely on a member that has
+    /// just failed.
     pub(super) async fn notice_absences(&self) {
         let Some(cluster) = self.ledger.cluster().map(Arc::as_ref) else { return };
         let until_known = |member| async move {
@@ -79,7 +80,8 @@ impl KeepMembers {
         drop(timeout(ABSENCE_TIMEOUT, join_all(self.others().into_iter().map(until_known))).await);
     }
 
-    /// The merged content of all members under each stem. The answers do not say which slices of a striped body each one has.
+    /// Returns a summary of the stored responses under each stem (key prefix), merged over all members. For a body spread over several
+    /// members, the summary does not show which slices exist.
     pub(super) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
         let mut all = Vec::new();
         for stems in batches(stems) {
@@ -109,7 +111,7 @@ impl KeepMembers {
         contents
     }
 
-    /// The losses of the other members.
+    /// Asks the other members which kept files they have found to be lost.
     pub(super) async fn losses_of_others(&self) -> Vec<KeepLoss> {
         let answers = self.ask_others(|| MemberCall::Losses).await.into_iter();
         let losses = answers.filter_map(|answer| match answer {
@@ -119,7 +121,7 @@ impl KeepMembers {
         losses.flatten().collect()
     }
 
-    /// The kept keys with a tag.
+    /// Collects the kept keys that carry the purge tag `tag` from all reachable members.
     pub(super) async fn tagged(&self, tag: &str) -> Vec<String> {
         let of_member = |member| async move {
             let mut all = Vec::new();
@@ -170,7 +172,7 @@ impl KeepMembers {
         Ok(MemberAnswer::Tagged { keys, cursor: None })
     }
 
-    /// The message for the operator, if the cache has refused a keep for its size.
+    /// Returns an error message for the operator if `error` means that the cache has no room for a keep, and `None` otherwise.
     pub(super) fn refusal(&self, error: &CacheError) -> Option<String> {
         let member = self.ledger.cluster().and_then(|cluster| cluster.member(cluster.id()));
         let cache =
@@ -192,14 +194,14 @@ impl KeepMembers {
         }
     }
 
-    /// The error of a change, with the message of [`Self::refusal`] if there is one.
+    /// Converts a cache capacity error into [`KeepError::NoRoom`] with advice from [`Self::refusal`]. Returns other errors unchanged.
     pub(super) fn explained(&self, error: KeepError) -> KeepError {
         let KeepError::Cache(cause) = &error else { return error };
         self.refusal(cause).map_or(error, KeepError::NoRoom)
     }
 
-    /// As [`Self::lack_of_room`], for the records of an import without a keep. They may exceed the limit by a part, so that a site whose
-    /// keeps are full can still import.
+    /// Like [`Self::lack_of_room`], but for the ledger records of an import without `--keep`. These may exceed the keep limit by one
+    /// eighth, so that a site at its limit can still import.
     pub(super) async fn lack_of_room_for_records(&self, bytes: u64) -> Option<String> {
         let disks = &self.storage.disks;
         if disks.kept_bytes().saturating_add(bytes) <= disks.keep_limit() + disks.keep_limit() / 8 {
@@ -208,7 +210,7 @@ impl KeepMembers {
         Some(format!("the records of the bundle do not fit: {}", self.lack_of_room(bytes).await?))
     }
 
-    /// The refusal, if this node cannot keep that much more.
+    /// Returns an error message if this node has no room to keep `bytes` more, or `None` if they fit.
     pub(super) async fn lack_of_room(&self, bytes: u64) -> Option<String> {
         let storage = &self.storage;
         if bytes == 0
@@ -228,7 +230,7 @@ impl KeepMembers {
         cluster.members().into_iter().filter(|member| *member != cluster.id()).collect()
     }
 
-    /// The answers of the other members that give one.
+    /// Sends a request to all other members, and returns the successful responses.
     async fn ask_others(&self, call: impl Fn() -> MemberCall) -> Vec<MemberAnswer> {
         let Some(cluster) = self.ledger.cluster().map(Arc::as_ref) else { return Vec::new() };
         let asked: Vec<_> =
@@ -237,7 +239,7 @@ impl KeepMembers {
     }
 }
 
-/// Runs of keys that fit into a call.
+/// Splits `keys` into chunks that each fit into one request to a member.
 pub(super) fn batches(keys: &[String]) -> Vec<&[String]> {
     let longest = keys.iter().map(String::len).max().unwrap_or_default();
     keys.chunks((KEYS_BYTES / longest.max(1)).clamp(1, STEMS_AT_ONCE)).collect()

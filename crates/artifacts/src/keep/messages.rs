@@ -4,21 +4,21 @@ use serde::{Deserialize, Serialize};
 pub use crate::cluster::{KeepLoss, ReplicaShortage};
 use crate::error::KeepError;
 
-/// Longest name in bytes.
+/// Maximum length of a keep's name in bytes.
 const MAX_NAME_BYTES: usize = 2000;
-/// Longest path in bytes.
+/// Maximum length of a path in bytes.
 const MAX_PATH_BYTES: usize = 8192;
-/// Longest `Host` (RFC 1035 §2.3.4), with its port.
+/// Maximum length of a `Host` value (RFC 1035 §2.3.4), including the port.
 const MAX_HOST_BYTES: usize = 260;
 
-/// The body of `POST /api/keeps`. Its keeps are all made or all refused. The answer is a [`KeepList`] of them.
+/// The body of `POST /api/keeps`. The keeps are created atomically, and the response is a [`KeepList`].
 ///
-/// Fetch the files under a [lease](LeaseRequest), and then send it. It may also come before the files, and again when they are stored: the
-/// node then reads the digests and lengths that were left out, and from then on fetches a file again that gets lost.
+/// Fetch the files under a [lease](LeaseRequest), and then send this request. Alternatively, send it once before fetching and again
+/// afterwards. The second time, the node fills in omitted digests and lengths, and from then on refetches any file that gets lost.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeepRequest {
-    /// The `Host` with which the files are fetched from the node. Routes for one host need it, and so do documents with links.
+    /// The `Host` header used to fetch the files from the node. Needed for host-specific routes, and for documents that contain links.
     #[serde(default)]
     pub host: String,
     /// The versions and paths to keep.
@@ -46,18 +46,20 @@ pub struct LeaseRequest {
 /// A lease that is in force.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct LeaseAnswer {
-    /// The lease's number.
+    /// The lease ID, which is used to renew or end the lease.
     pub lease: u64,
 }
 
-/// One version of a model, image or package, or one path. If it is kept already, the files are added, and the time of the same owner is
-/// replaced. The owner is its lock file, or else its typed name. A keep with neither replaces the times of all owners.
+/// A request to keep one artifact version or one path.
+///
+/// If the version is already kept, the files are added to it. A kept version has one expiry time per owner, and this request replaces the
+/// time of its owner: `lock` if set, or else `typed_name`. With neither, it replaces the times of all owners.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WantedKeep {
     /// `huggingface:org/m@COMMIT`, `docker:team/app@sha256:HEX`, or the path.
     pub name: String,
-    /// The name as it was typed, such as `docker:team/app:3`. It releases the keep too.
+    /// The name as the user typed it, such as `docker:team/app:3`. This name can also be used to release the keep.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub typed_name: Option<String>,
     /// How long the keep lasts from now, in milliseconds. Give either this or `forever`.
@@ -73,32 +75,32 @@ pub struct WantedKeep {
     pub lock: Option<String>,
 }
 
-/// A path at the node.
+/// A file to keep or lease, identified by its URL path on the node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WantedFile {
     /// The path with its query, percent-encoded as in a request.
     pub path: String,
-    /// `sha256:HEX`, for a file that a hub or registry stores under its digest. Others are ignored.
+    /// `sha256:HEX`, for a file that a hub or registry stores under its digest. Other algorithms are ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
-    /// The length of its body.
+    /// The length of the file in bytes, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
-    /// Whether it is the path of a tag that the command sets. What is stored there may belong to another version, so it is ignored.
+    /// Whether this is the path of a tag that the command sets. The response cached there is ignored, because it may belong to another
+    /// version.
     #[serde(skip)]
     pub(crate) is_tag: bool,
 }
 
-/// The answer of `/api/keeps`: to `GET` all keeps, to `POST` those that were made, to `DELETE ?name=` those that were released, which may
-/// be none.
+/// The response of `/api/keeps`. `GET` lists all keeps, `POST` the created keeps, and `DELETE ?name=` the released keeps, if any.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct KeepList {
     /// The keeps, sorted by name.
     pub keeps: Vec<KeepSummary>,
 }
 
-/// One keep.
+/// A summary of one keep: a version or path that is protected from eviction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct KeepSummary {
     /// The name of the version or path, as in [`WantedKeep::name`].
@@ -107,7 +109,7 @@ pub struct KeepSummary {
     pub typed_names: Vec<String>,
     /// The end of the keep, in milliseconds since the Unix epoch. `None`: forever.
     pub kept_until_ms: Option<u64>,
-    /// The number of its paths.
+    /// The number of URL paths that the keep protects.
     pub paths: usize,
     /// The total length of the keep's files in bytes.
     pub bytes: u64,
@@ -116,12 +118,12 @@ pub struct KeepSummary {
     pub shortage: Option<ReplicaShortage>,
 }
 
-/// One hold of a version.
+/// One hold on a version: an owner, such as a tag or a lock file, that keeps the version until some time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct HoldSummary {
     /// The kind of the hold's owner: `exact`, `name`, `lock`, `bundle` or `unknown`.
     pub kind: &'static str,
-    /// The name, or the digest of the lock file or bundle.
+    /// The hold's owner: an artifact name, or the digest of a lock file or bundle. `None` for the kinds `exact` and `unknown`.
     pub owner: Option<String>,
     /// The end of the hold, in milliseconds since the Unix epoch. `None`: forever.
     pub until_ms: Option<u64>,
@@ -143,7 +145,7 @@ pub struct ChoiceRequest {
     /// The `Host` of the requests, as in [`KeepRequest::host`].
     #[serde(default)]
     pub host: String,
-    /// Commits of models, of which just the wanted files are stored.
+    /// The model versions, named by commit, that should count as complete with the files that are stored now.
     pub names: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Which holds a name stands for. It does no I/O.
+//! Finds the holds (the ledger entries that keep a version) that a name refers to. It does no I/O.
 use straightway_ledger::{Hold, HoldSelector, Item, ItemId, Ledger, Owner, Removal};
 use straightway_mirrors::ArtifactName;
 
@@ -6,11 +6,12 @@ use super::views::versions_of;
 use crate::inventory::Artifact;
 use crate::ledger::tag_owner;
 
-/// Fewest digits by which a commit can be named, as in git.
+/// Minimum number of hex digits in an abbreviated commit, as in git.
 const MIN_COMMIT_DIGITS: usize = 7;
 const COMMIT_DIGITS: usize = 40;
 
-/// The owner of the hold that a command sets on the version `name`.
+/// Determines on whose behalf the version `name` is kept: the lock file if given, or else the typed branch or tag, or else the exact
+/// version.
 pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>) -> Owner {
     match (lock, typed_name) {
         (Some(lock), _) => Owner::Lock(lock.into()),
@@ -19,10 +20,10 @@ pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>)
     }
 }
 
-/// The holds that `--keep 0` ends for a name, which may come from a lock file.
+/// Selects the holds (the ledger entries that keep a version) that `--keep 0` releases for `name`.
 ///
-/// A lock file ends only its own holds, and the exact version ends all. A branch or tag ends its own ones. If it has none, it ends those
-/// that an import or a lock file has set by that name.
+/// With `lock`, only that lock file's holds are released. An exact version releases all its holds. A branch or tag releases the holds that
+/// it owns or, if it owns none, the holds that an import or a lock file created under that name.
 pub(super) fn released_by(ledger: &Ledger, name: &str, lock: Option<&str>) -> Vec<HoldSelector> {
     let parsed = name.parse::<ArtifactName>().ok();
     let is_typed = |hold: &Hold| hold.typed_names.iter().any(|typed| is_same_name(typed, name));
@@ -57,7 +58,7 @@ pub(super) fn released_by(ledger: &Ledger, name: &str, lock: Option<&str>) -> Ve
     named.into_iter().map(selector).collect()
 }
 
-/// Adds the items and holds that end with the removal of a name, which selects the artifacts `going`.
+/// Adds to `removal` the ledger items and holds to delete when `name` is removed. `going` lists the stored artifacts that match `name`.
 pub(crate) fn add_removed(
     removal: &mut Removal,
     ledger: &Ledger,
@@ -94,7 +95,8 @@ pub(crate) fn add_removed(
     }
 }
 
-/// The holds that end with the removal of one listed artifact. An image has a row for each tag, and its other tags keep their holds.
+/// Selects the holds (the ledger entries that keep a version) to release when `artifact` is removed. Removing one tag of an image leaves
+/// the holds of its other tags.
 fn holds_of_row(
     id: &ItemId,
     item: &Item,

@@ -12,7 +12,7 @@ use crate::ledger::SiteLedger;
 
 /// Bytes of memory for all parsed records together.
 const RECENT_BYTES: u64 = 64 << 20;
-/// Estimates of the memory for a version, for each of its files, and for each byte of JSON that it holds as values.
+/// Estimated memory use of one parsed version. The next two constants add the cost per file and per byte of embedded JSON.
 const VERSION_BYTES: usize = 1024;
 const FILE_BYTES: usize = 400;
 const VALUE_BYTES: usize = 10;
@@ -38,7 +38,8 @@ impl RecentRecords {
         Self { ledger, by_name: Cache::with_weighter(32, RECENT_BYTES, ByBytes) }
     }
 
-    /// The records of a repository, for a client. `None`: it has none, or this member lacks changes.
+    /// Returns a repository's parsed records, and caches them for later client requests. Returns `None` if the repository has no records,
+    /// or this member's ledger is out of date.
     pub(crate) async fn get(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
         if !self.ledger.await_changes().await {
             return None;
@@ -61,7 +62,8 @@ impl RecentRecords {
         Some(records)
     }
 
-    /// As [`Self::get`], on a thread that may block. A run over all repositories does not displace those of clients.
+    /// Like [`Self::get`], but blocks and bypasses the in-memory cache, so that a scan of all repositories does not evict the records that
+    /// clients use.
     pub(crate) fn read(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
         let generation = self.ledger.copy.revision.count();
         Some(parse(&self.items(name)?, generation))

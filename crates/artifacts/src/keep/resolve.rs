@@ -1,4 +1,5 @@
-//! Turns the paths of a command into files of the ledger, with what is stored under them and what the node stores beside them.
+//! Resolves a command's URL paths into ledger file entries, which record what is stored. Also adds related paths, such as the further pages
+//! of a file list.
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -12,39 +13,40 @@ use super::stored::parts_under_key;
 use crate::ledger::role_of;
 use crate::placement::MAX_WHOLE_BYTES;
 
-/// Most steps from a path to its companions. Each page of a list is one.
+/// Maximum depth when following a path to its related paths. Each page of a paginated file list adds one level.
 const MAX_STEPS: usize = 1024;
 
-/// The paths of one keep.
+/// The URL paths that a command wants to keep under one name.
 #[derive(Debug)]
 pub(crate) struct WantedPaths {
     pub(crate) name: String,
-    /// The `Host` of their requests.
+    /// The `Host` header with which clients request the paths.
     pub(crate) host: String,
     /// The mirror that has the paths, if the command has chosen one.
     pub(crate) route: Option<Arc<Route>>,
     pub(crate) files: Vec<WantedFile>,
 }
 
-/// The files of the ledger that the paths of one keep stand for.
+/// The ledger file entries resolved from one [`WantedPaths`].
 #[derive(Debug, Default)]
 pub(crate) struct ResolvedPaths {
     /// The files, by key.
     pub(crate) files: BTreeMap<Text, File>,
-    /// The keys of the files whose lengths the command has given, because it has their bodies.
+    /// The keys of the files whose bodies must be stored. A command signals this by stating the file's length.
     pub(crate) with_bodies: BTreeSet<Text>,
-    /// The places of the given paths.
+    /// The requested paths, each resolved to its route. Excludes related paths that were added automatically.
     pub(crate) places: Vec<KeepablePath>,
 }
 
-/// Asks the members about each stem once.
+/// Memoizes what the members store under each stem (key prefix), so that each stem is queried only once.
 struct Contents<'a> {
-    /// The way to ask the members. `None`: everything counts as not stored.
+    /// The handle for querying the members. If `None`, every file is treated as not stored.
     keeps: Option<&'a Keeps>,
     known: HashMap<String, StemContent>,
 }
 
-/// Turns the paths of each keep into files. Leaves out the paths whose responses no route stores. With `keeps`, it reads what is stored.
+/// Resolves the URL paths in `wanted` into ledger file entries, and skips paths that no route caches. If `keeps` is given, also looks up
+/// which files are stored.
 pub(crate) async fn resolve(
     keeps: Option<&Keeps>,
     routes: &Routes,
@@ -142,8 +144,8 @@ impl WantedPaths {
 }
 
 impl ResolvedPaths {
-    /// A file whose body the command has had, and that no client would get now. A document need not be stored, because a record stands
-    /// in for it.
+    /// Finds a file that the command has stored, but that the cache can no longer serve. Ignores metadata documents, because they can be
+    /// generated from the version's record.
     pub(crate) fn first_missing(&self) -> Option<&File> {
         let files = || {
             self.with_bodies

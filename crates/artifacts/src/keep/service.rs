@@ -30,12 +30,12 @@ use crate::error::KeepError;
 use crate::ledger::{ItemSelection, Requester, SiteLedger};
 use crate::storage::KeepStorage;
 
-/// The bytes that the ledger takes in the cache for a command, and for each of its files.
+/// Estimated cache space that the ledger needs per command. `FILE_BYTES` is added for each of the command's files.
 const COMMAND_BYTES: u64 = 32 << 10;
 const FILE_BYTES: u64 = 1536;
-/// How long a start waits for the first survey.
+/// How long startup waits for the first scan for lost files.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The largest ledger for whose first survey a start waits. A larger one would exceed [`SURVEY_TIMEOUT`].
+/// Maximum ledger size for which startup waits for the first scan for lost files. Scanning a larger ledger would exceed [`SURVEY_TIMEOUT`].
 const MAX_AWAITED_SIZE: usize = 50_000;
 
 /// The kept files of a node or its cluster.
@@ -47,7 +47,7 @@ pub struct Keeps {
     /// Copies kept files between members. `None`: the node is in no cluster.
     pub(super) replicas: Option<Arc<Replicator>>,
     pub(super) scrubber: Scrubber,
-    /// Held by a command from its check of the room until its lease claims that.
+    /// Makes a command's free-space check and the reservation of that space atomic with respect to other commands.
     leasing: Mutex<()>,
     leases: Arc<LocalLeases>,
 }
@@ -90,7 +90,7 @@ impl Keeps {
             .collect()
     }
 
-    /// The longest time for which this node has not read one of its kept objects back from the disk.
+    /// Returns the longest time that any kept object on this node has gone without being verified on disk.
     pub fn oldest_check(&self) -> Duration {
         if self.ledger.copy.protects_any() { self.scrubber.oldest_age() } else { Duration::ZERO }
     }
@@ -100,10 +100,10 @@ impl Keeps {
         self.ledger.is_behind()
     }
 
-    /// Has the other voters take over the kept files of a member that is to be removed. Takes as long as the copies do.
+    /// Moves the kept files of a member that is about to be removed to the other voters. Returns when copying has finished.
     ///
     /// # Errors
-    /// It answers, and has files that the others could not take.
+    /// The member is reachable, and has files that the other voters could not take over.
     #[inline(never)]
     pub fn drain(&self, member: u64) -> BoxFuture<'_, Result<(), KeepError>> {
         Box::pin(async move {
@@ -114,7 +114,7 @@ impl Keeps {
         })
     }
 
-    /// Returns once this member has copied its share of the kept files, or has got no further for a minute. Cancel-safe.
+    /// Waits until this member has fetched the replicas assigned to it, or has made no progress for a minute. Cancel-safe.
     #[inline(never)]
     pub fn fetch_share(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -124,7 +124,7 @@ impl Keeps {
         })
     }
 
-    /// Waits a moment for the first search for lost files, so that a node does not begin with the wrong health.
+    /// Waits briefly for the first scan for lost files, so that a starting node does not report a wrong health status.
     pub async fn first_survey(&self) {
         if self.ledger.copy.protects_any() && self.ledger.copy.read().size() <= MAX_AWAITED_SIZE {
             let mut losses = self.members.losses.local.subscribe();
@@ -132,7 +132,7 @@ impl Keeps {
         }
     }
 
-    /// The kept versions, for looking up many artifacts.
+    /// Returns a view for looking up whether and how long artifacts are kept. Reuse the view for many lookups.
     pub fn versions(&self) -> KeptVersions {
         KeptVersions::new(self.ledger.clone(), self.all_shortages())
     }
@@ -147,7 +147,7 @@ impl Keeps {
         KeepList { keeps }
     }
 
-    /// The keep with exactly this name, without its shortage.
+    /// Returns a summary of the keep with exactly this name. The `shortage` field is not filled in.
     pub(crate) fn find(&self, name: &str) -> Option<KeepSummary> {
         let ledger = self.ledger.copy.read();
         Some(held_named(&ledger, name))
@@ -155,8 +155,8 @@ impl Keeps {
             .map(|items| summary(name, &items))
     }
 
-    /// Ends the holds of a version, of a name as it was typed, or of a path, and returns their keeps as they were. With the digest of a
-    /// lock file, it ends only those of that file.
+    /// Stops keeping `name`, which is an exact version, a name as originally typed, or a path. If `lock` is the digest of a lock file,
+    /// releases only the holds made for that file. Returns the affected keeps as they were before.
     ///
     /// # Errors
     /// The cache or the cluster cannot take a change now.
@@ -194,7 +194,7 @@ impl Keeps {
 
 /// The steps of a command that adds files.
 impl Keeps {
-    /// Begins the lease of a command for its files.
+    /// Takes a lease, which registers `files` in the ledger as in use by a running command.
     ///
     /// # Errors
     /// [`KeepError::NoRoom`] if the files are to be protected, and do not fit.
@@ -223,7 +223,7 @@ impl Keeps {
         self.leases.resume(requester, id)
     }
 
-    /// Ends the leases that would only hold back `rm` and eviction until their time is over.
+    /// Ends this node's leases whose commands are gone. They would otherwise block `rm` and eviction until they expire.
     pub(crate) async fn end_abandoned_leases(&self) -> Result<(), KeepError> {
         let abandoned = self.leasing.try_lock().map(|_leasing| self.leases.abandoned());
         if let Some(leases) = abandoned.ok().filter(|leases| !leases.is_empty()) {
@@ -237,11 +237,11 @@ impl Keeps {
         Ok(())
     }
 
-    /// Brings all files under the lease, and returns once those that were stored are durable on a majority of their replicas. Returns
-    /// the stems that have fewer than all.
+    /// Adds `files` to the lease, and waits until each stored file has a majority of its replicas on disk. Returns the files that are not
+    /// fully replicated.
     ///
     /// # Errors
-    /// One of the files `with_bodies` is gone, or too few members have confirmed a file.
+    /// A file listed in `with_bodies` is no longer stored, or too few members have confirmed a file.
     pub(crate) async fn secure(
         &self,
         lease: &CommandLease,
@@ -271,7 +271,8 @@ impl Keeps {
         Ok(StemShortages::default())
     }
 
-    /// Where an import stores the files that are kept or leased, and these `unkept` ones. `None`: the node is in no cluster.
+    /// Decides which members receive an import's files: the kept or leased files, and those in `unkept`. Returns `None` on a standalone
+    /// node.
     pub(crate) async fn import_placement(
         &self,
         unkept: Vec<File>,
@@ -279,19 +280,19 @@ impl Keeps {
         Some(self.replicas.as_ref()?.import_placement(unkept).await)
     }
 
-    /// Has the members count the replicas of new keeps under their names.
+    /// Recomputes this member's per-keep replica shortages after a commit, so that they include the new keeps.
     pub(crate) async fn note_commit(&self) {
         if let Some(replicas) = &self.replicas {
             replicas.sum_shortages().await;
         }
     }
 
-    /// Returns once each other member has answered or counts as away, or after some seconds.
+    /// Waits until each other member has responded or been marked unreachable. Times out after some seconds.
     pub(crate) async fn notice_absences(&self) {
         self.members.notice_absences().await;
     }
 
-    /// Returns once the responses that clients have received are stored, or after a moment.
+    /// Waits, with a short timeout, until the responses that clients have received are stored.
     pub(crate) async fn wait_for_stores(&self) {
         self.members.wait_for_stores().await;
     }
@@ -313,7 +314,7 @@ impl Keeps {
         Ok(())
     }
 
-    /// Fails unless the files fit. Judges the files together, so that a refusal names a size for all of them.
+    /// Checks that there is room for `files`. Checks them together, so that the error message can suggest a cache size that fits them all.
     async fn check_room(&self, phase: LeasePhase, files: &[File]) -> Result<(), KeepError> {
         let ledger_bytes = COMMAND_BYTES + files.len() as u64 * FILE_BYTES;
         let refusal = match &self.replicas {
@@ -330,7 +331,7 @@ impl Keeps {
         refusal.map_or(Ok(()), |why| Err(KeepError::NoRoom(why)))
     }
 
-    /// The bytes that files would claim besides those that are protected already.
+    /// Returns how many more bytes the cache must reserve to keep `files`, beyond the existing reservations.
     fn further_claim(&self, files: &[File]) -> u64 {
         let mut stems = BTreeMap::<_, u64>::new();
         for (stem, bytes) in files.iter().flat_map(File::keys) {
@@ -373,7 +374,7 @@ impl Keeps {
         &self.members.storage
     }
 
-    /// The combined content of the members that answer, under each stem.
+    /// Returns a summary of the stored responses under each stem (key prefix), merged over all reachable members.
     pub(crate) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
         let mut contents = self.members.contents(stems).await;
         let Some(replicas) = &self.replicas else { return contents };
@@ -388,7 +389,7 @@ impl Keeps {
         contents
     }
 
-    /// The stems that all members together lack.
+    /// Filters `stems` to the files that cannot be assembled from the caches of the reachable members.
     pub(super) async fn lost_everywhere<'a>(
         &self,
         mut stems: Vec<StoredStem<'a>>,
@@ -401,18 +402,20 @@ impl Keeps {
         stems
     }
 
-    /// The kept keys with a tag, on all members that answer.
+    /// Collects the kept keys that carry the purge tag `tag` from all reachable members.
     pub(crate) async fn tagged(&self, tag: &str) -> Vec<String> {
         self.members.tagged(tag).await
     }
 
-    /// Whether this node is the one of its cluster that reports the loss of a stem and fetches it again, or that does a chore.
+    /// Whether the key `stem` hashes to this member. For a file's key, that member reports the file's loss and refetches it. For a task
+    /// name, it runs the task. Always `true` on a standalone node.
     pub(super) fn owns(&self, stem: &str) -> bool {
         self.cluster()
             .is_none_or(|cluster| cluster.keeper(stem, KeeperChoice::LastingFirst).is_none())
     }
 
-    /// Whether this node is the one of its cluster that does a chore, and is up to date.
+    /// Whether this node should run the background task `chore` now: the task is assigned to this node, and the node's ledger is up to
+    /// date.
     pub(crate) fn has_chore(&self, chore: &str) -> bool {
         self.owns(chore)
             && self.ledger.standing() == Standing::Current
@@ -421,7 +424,7 @@ impl Keeps {
             })
     }
 
-    /// The selection's next held item after `earlier`, or its first.
+    /// Returns the next kept ledger item in `items` after the ID `earlier`, or the first if `earlier` is `None`.
     pub(super) fn held_after(
         &self,
         items: &ItemSelection,
@@ -430,7 +433,7 @@ impl Keeps {
         HeldItem::after(&self.ledger.copy.read(), items, earlier)
     }
 
-    /// The stems of all held items, read one item at a time. A stem that they share is repeated.
+    /// Iterates over the stems (key prefixes) of all kept files, locking the ledger for one item at a time. May yield duplicates.
     pub(super) fn held_stems(&self) -> impl Iterator<Item = Text> {
         let all = ItemSelection::All;
         let first = self.held_after(&all, None);

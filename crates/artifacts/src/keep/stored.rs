@@ -3,17 +3,18 @@ use straightway_ledger::{File, FileParts, Text};
 use straightway_proxy::Routes;
 use straightway_proxy::keep::{KeepablePath, StemContent, StoredPart};
 
-/// One stem of a file, under which a command has seen a part of it stored.
+/// A stem (key prefix) under which part of a kept file was stored, and is expected to remain. A file has up to two: its URL key and its
+/// blob key.
 #[derive(Clone, Copy)]
 pub(super) struct StoredStem<'a> {
     pub(super) file: &'a File,
     pub(super) stem: &'a Text,
-    /// Whether the stem is that of the file's blob, and not the file's key.
+    /// Whether `stem` is the file's digest-based blob key, as opposed to its URL key.
     pub(super) is_blob: bool,
 }
 
 impl StoredStem<'_> {
-    /// The parts that have to lie under the stem.
+    /// Returns which parts of the file (URL mapping, body) must be stored under this key prefix.
     pub(super) fn needed(&self) -> FileParts {
         if self.is_blob {
             FileParts { body: true, ..FileParts::default() }
@@ -32,7 +33,7 @@ impl StoredStem<'_> {
     }
 }
 
-/// Where clients ask for a file. `None`: no route leads to its key any more.
+/// Finds the route and path at which clients request `file`. Returns `None` if no route maps to the file's key any more.
 pub(super) fn place_of(routes: &Routes, file: &File) -> Option<KeepablePath> {
     let (host, path) = file.host_and_path();
     let at = |host, path| {
@@ -46,7 +47,7 @@ pub(super) fn place_of(routes: &Routes, file: &File) -> Option<KeepablePath> {
     })
 }
 
-/// The stems of a file that can be lost.
+/// Returns the stems (key prefixes) under which the ledger records `file` as stored. Only these can count as lost.
 pub(super) fn stored_parts(file: &File) -> impl Iterator<Item = StoredStem<'_>> {
     let blob = file.blob.as_ref().filter(|_| file.stored.blob).map(|stem| StoredStem {
         file,
@@ -61,7 +62,7 @@ pub(super) fn stored_parts(file: &File) -> impl Iterator<Item = StoredStem<'_>> 
     blob.into_iter().chain(key)
 }
 
-/// The parts of a file that lie under its own key.
+/// Returns which parts of a file (URL mapping, body) are stored under its URL key, according to `content`.
 pub(super) fn parts_under_key(content: &StemContent) -> FileParts {
     FileParts { name: content.opens_path(), body: content.part == StoredPart::Body, blob: false }
 }

@@ -1,6 +1,7 @@
-//! Frees the slices under leased stems that will never get a head, as after a node was killed during an import.
+//! Frees orphaned body slices of leased files. A slice is orphaned if its response headers will never be stored, as after a node was killed
+//! during an import.
 //!
-//! Those of held files stay: their head may only be unreadable for a while, or lie on a disk that is away.
+//! Slices of kept files are never freed, because their headers may be only temporarily unreadable, or on a disconnected disk.
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -15,7 +16,8 @@ use crate::cluster::{ANSWER_TIMEOUT, MemberCall};
 use crate::error::KeepError;
 
 impl Keeps {
-    /// Has all members spare the slices under a stem, until the result is dropped.
+    /// Registers a running import under the key prefix `stem`, so that no member frees its slices as orphans. The registration lasts until
+    /// the returned value is dropped.
     #[must_use]
     pub(crate) fn announce_import(&self, stem: &str) -> Arc<str> {
         let stem = Arc::from(stem);
@@ -25,7 +27,7 @@ impl Keeps {
         stem
     }
 
-    /// Has all members free the stray slices under the stems of a lease.
+    /// Asks all members to free the orphaned slices (body slices without stored headers) of the leased files.
     pub(super) async fn drop_leased_strays(&self, lease: &CommandLease) {
         let slice_len = self.storage().responses.slice_len();
         let stems: Vec<_> = {
@@ -43,7 +45,7 @@ impl Keeps {
         }
     }
 
-    /// Frees this node's stray slices under these stems. Cancel-safe.
+    /// Frees this node's orphaned slices (body slices without stored headers) under the key prefixes `stems`. Cancel-safe.
     ///
     /// # Errors
     /// The cache cannot list its keys in time.
@@ -75,7 +77,8 @@ impl Keeps {
     }
 }
 
-/// Whether some slices may still get their head. An import stores its heads last, and a pass may copy that of another member.
+/// Whether the response headers for `slices` may still arrive, in which case the slices must stay. An import stores headers last, and
+/// replication may copy them from another member.
 fn may_get_head(slices: &StraySlices, census: &StemCensus, members: &[u64]) -> bool {
     members.iter().any(|member| {
         census.0.get(member).is_none_or(|holding| {

@@ -11,12 +11,12 @@ use super::views::{end_ms, hold_summary, keep_name, versions_of};
 use crate::inventory::{Artifact, KeptResponse, KeptVersion};
 use crate::ledger::SiteLedger;
 
-/// A view of the ledger for looking up the holds of many artifacts.
+/// A view of the ledger for looking up whether and how long artifacts are kept.
 #[derive(Debug)]
 pub struct KeptVersions {
     ledger: Arc<SiteLedger>,
-    /// The held paths that are named as an artifact, by its repository in lower case. Their kind has no records, or their mirror is
-    /// not known.
+    /// The kept artifacts that the ledger stores as plain path lists instead of versions, keyed by lowercase repository name. This happens
+    /// if their kind has no records, or their mirror is unknown.
     named_paths: HashMap<String, Vec<ItemId>>,
     /// The shortages of replicas, by the name of the keep.
     shortages: Arc<BTreeMap<String, ReplicaShortage>>,
@@ -44,7 +44,8 @@ impl KeptVersions {
         self.ledger.copy.read().number()
     }
 
-    /// The end of an artifact's longest hold, in milliseconds since the Unix epoch. `u64::MAX`: forever. `None`: it is not held.
+    /// Returns the time until which `artifact` is kept, in milliseconds since the Unix epoch. `u64::MAX` means forever, and `None` means
+    /// that the artifact is not kept.
     pub fn until_ms(&self, artifact: &Artifact) -> Option<u64> {
         self.of(&self.ledger.copy.read(), artifact)
             .into_iter()
@@ -71,7 +72,7 @@ impl KeptVersions {
             .copied()
     }
 
-    /// An artifact's holds, by their owners.
+    /// Lists for which owners (such as tags or lock files) `artifact` is kept, and until when. Sorted by owner.
     pub fn hold_summaries(&self, artifact: &Artifact) -> Vec<HoldSummary> {
         let ledger = self.ledger.copy.read();
         let items = self.of(&ledger, artifact);
@@ -89,7 +90,7 @@ impl KeptVersions {
         self.of(&ledger, artifact).into_iter().filter_map(keep).collect()
     }
 
-    /// The keeps that a name may select, for the inventory.
+    /// Returns the kept versions that may match `name`. The result can include non-matching versions, which the inventory filters out.
     pub(crate) fn near(&self, name: &ArtifactName) -> Vec<KeptVersion> {
         let ledger = self.ledger.copy.read();
         let response = |file: &File| KeptResponse {

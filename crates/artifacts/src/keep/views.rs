@@ -11,7 +11,7 @@ use straightway_mirrors::record::{StoredRecord, TagTarget};
 use super::messages::{HoldSummary, KeepSummary};
 use crate::ledger::ItemSelection;
 
-/// A held item, which can be read while the ledger changes.
+/// A snapshot of one kept ledger item (a version or a set of paths), usable without holding the ledger's lock.
 #[derive(Debug)]
 pub(super) struct HeldItem {
     pub(super) id: ItemId,
@@ -22,12 +22,12 @@ pub(super) struct HeldItem {
 /// The versions of one repository at one mirror, whose records are yet to be parsed.
 pub(super) struct RepositoryItems {
     root: Text,
-    /// The versions, each with the tags that it has brought.
+    /// The versions, each with the tags that were recorded for it.
     versions: Vec<(Item, BTreeMap<String, TagTarget>)>,
 }
 
 impl HeldItem {
-    /// The selection's next held item after `earlier`, or its first.
+    /// Returns the next kept ledger item in `items` after the ID `earlier`, or the first if `earlier` is `None`.
     pub(super) fn after(
         ledger: &Ledger,
         items: &ItemSelection,
@@ -51,12 +51,12 @@ impl HeldItem {
     }
 }
 
-/// The name by which operators know a held item. `None`: it is not held.
+/// Returns the name under which a kept ledger item is shown to operators, or `None` if the item is not kept.
 pub(super) fn keep_name(item: &Item) -> Option<&Text> {
     item.holds().max_by_key(|hold| hold.end).map(|hold| &hold.name)
 }
 
-/// The end of a hold in milliseconds since the Unix epoch. `u64::MAX`: it has no end.
+/// Converts an expiry time to milliseconds since the Unix epoch. Returns `u64::MAX` for never.
 pub(super) fn end_ms(end: HoldEnd) -> u64 {
     match end {
         HoldEnd::At { time_ms, .. } => time_ms,
@@ -64,7 +64,7 @@ pub(super) fn end_ms(end: HoldEnd) -> u64 {
     }
 }
 
-/// The keep of these held items, which are one version at several mirrors.
+/// Builds the summary of the keep `name`. There are several `items` if the same version is kept at several mirrors.
 pub(super) fn summary(name: &str, items: &[&Item]) -> KeepSummary {
     let holds = || items.iter().flat_map(|item| item.holds());
     let files = || items.iter().flat_map(|item| item.files());
@@ -95,7 +95,7 @@ pub(super) fn hold_summary(hold: &Hold) -> HoldSummary {
     HoldSummary { kind, owner: owner.map(ToString::to_string), until_ms }
 }
 
-/// The keeps of those items that are held, by name.
+/// Builds one summary per keep from `items`, sorted by name. Skips items that are not kept.
 pub(super) fn summaries<'a>(items: impl Iterator<Item = &'a Item>) -> Vec<KeepSummary> {
     let mut by_name = BTreeMap::<_, Vec<_>>::new();
     for item in items {
@@ -132,7 +132,7 @@ pub(crate) fn versions_of<'a>(
     })
 }
 
-/// The held items with exactly this name.
+/// Returns the ledger items that are kept under exactly this name.
 pub(super) fn held_named<'a>(ledger: &'a Ledger, name: &str) -> Vec<&'a Item> {
     let mut ids = vec![ItemId::Paths(name.into())];
     if let Ok(parsed) = name.parse::<ArtifactName>()
@@ -162,7 +162,7 @@ fn mirrors_of<'a>(
 }
 
 impl RepositoryItems {
-    /// The items of the repository with exactly this name, at each mirror that has records of it.
+    /// Collects the recorded versions of the repository `name`, with one entry for each mirror that has any.
     pub(super) fn all(ledger: &Ledger, name: &ArtifactName) -> Vec<Self> {
         let repositories = mirrors_of(ledger, name)
             .map(|mirror| RepositoryId::new(mirror.clone(), &name.repository));

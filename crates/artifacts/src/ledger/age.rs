@@ -1,7 +1,7 @@
-//! [`AgeFile`]: how far the cluster's ledger had come when this member last saw it.
+//! [`AgeFile`]: records the log position of the last ledger change that this member has seen.
 //!
-//! It lies in the data folder, beside the log. The copy in the cache says how far it has come itself, so a start notices a cache that
-//! was restored, replaced or not written.
+//! The file is in the data folder, beside the Raft log. The ledger copy in the cache records its own position. Comparing the two at startup
+//! reveals a cache that was restored, replaced or not written.
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -19,17 +19,17 @@ const FILE_BYTES: usize = 128;
 pub struct MemberFolder {
     /// The folder's path.
     pub path: PathBuf,
-    /// Whether the operator has given up the content of the cache, by `--format`.
+    /// Whether the operator has deliberately erased the cache with `--format`.
     pub is_cache_given_up: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CopyAge {
-    /// The place in the log that a copy must have reached to have all changes.
+    /// The Raft log position that the ledger copy in the cache must have reached to be up to date.
     pub(super) place: LogPlace,
-    /// Whether the cluster's ledger has had no change, so that no copy is stored.
+    /// Whether the cluster's ledger has never been changed. If so, the cache is not expected to contain a copy.
     pub(super) is_blank: bool,
-    /// Whether the cluster's ledger has had holds.
+    /// Whether the ledger protected any files from eviction at that log position.
     pub(super) has_holds: bool,
 }
 
@@ -41,7 +41,8 @@ impl AgeFile {
         Self(folder.join(FILE_NAME))
     }
 
-    /// Reads the file. `None`: the member has not seen a ledger in its cluster. A damaged file gives an age that no copy has.
+    /// Reads the recorded ledger position. Returns `None` if the member has never seen a ledger in its cluster. A damaged file yields a
+    /// position that matches no ledger copy, which forces the member to catch up.
     pub(super) async fn read(&self) -> Option<CopyAge> {
         let bytes = tokio::fs::read(&self.0).await;
         if bytes.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {

@@ -9,11 +9,11 @@ use straightway_proxy::keep::StemContent;
 use straightway_proxy::key::{KeyForm, ResponseKey};
 use straightway_proxy::route::place_of;
 
-/// Most blobs that wait to be freed. Further ones are left to eviction.
+/// Maximum number of blobs queued for removal. Blobs beyond this limit are left to normal eviction.
 const MAX_UNNAMED_BLOBS: usize = 200_000;
 
-/// The keys of the blobs whose names were removed while a member was away, which may have other names for them. A restart leaves them
-/// to eviction, and no client can read them meanwhile.
+/// The keys of the blobs of removed artifacts, which cannot be freed yet because an unreachable member may still refer to them. Clients
+/// cannot read them meanwhile. The set is lost on restart, which leaves the blobs to normal eviction.
 #[derive(Debug, Default)]
 pub(crate) struct UnnamedBlobs(Mutex<BTreeSet<String>>);
 
@@ -32,13 +32,14 @@ impl UnnamedBlobs {
 /// A response that a [`NamedDiscard`] covers.
 pub(super) struct CoveredResponse {
     pub(super) key: String,
-    /// The key of the blob that the response names.
+    /// The key of the blob that the response refers to, if any.
     pub(super) blob: Option<String>,
-    /// Whether the response leads from a branch or tag to a version that goes. A version that stays may have kept its path.
+    /// Whether the response maps a branch or tag to a removed version. Such a response is deleted even if a remaining version keeps the
+    /// same path.
     pub(super) is_pointer: bool,
 }
 
-/// The stored responses that a discard covers. `None`: the cache cannot tell now.
+/// Finds the stored responses of the artifact that `discard` removes. Returns `None` if the cache cannot list its keys now.
 pub(super) async fn covered_responses(
     responses: &ResponseStore,
     discard: &NamedDiscard,
@@ -98,7 +99,8 @@ pub(super) async fn covered_responses(
     Some(covered)
 }
 
-/// The root of a key's service and what the key is about, if that is a repository which `name` selects.
+/// Parses `key` into its origin's URL prefix and the repository, version and file that it refers to. Returns `None` unless the repository
+/// matches `name`.
 fn subject_of<'a>(
     key: &ResponseKey<'a>,
     name: &ArtifactName,

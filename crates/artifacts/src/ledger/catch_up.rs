@@ -24,10 +24,10 @@ use crate::error::KeepError;
 
 /// How long a member waits for a majority, and for the status of another member.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a member may take to begin with its copy.
+/// Timeout for another member to start sending its ledger copy.
 const COPY_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A member's part in its cluster's ledger.
+/// The components that a member needs to synchronize its ledger copy with the cluster.
 #[derive(Clone, Copy)]
 pub(super) struct MemberLedger<'a> {
     pub(super) copy: &'a LedgerCopy,
@@ -35,28 +35,30 @@ pub(super) struct MemberLedger<'a> {
     pub(super) cluster: &'a Arc<dyn ClusterLink>,
 }
 
-/// What another member has said about its copy.
+/// The result of asking another member for the status of its ledger copy.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum PeerStanding {
     Answering(LedgerStatus),
-    /// The member's release has no ledger.
+    /// The member runs an older release, which has no ledger.
     Older,
-    /// The member does not answer. `true`: it is [lasting](ClusterLink::is_lasting).
+    /// The member did not respond. The flag is `true` if the member is a [voter](ClusterLink::is_lasting).
     Silent(bool),
 }
 
-/// The next step of a member that is not current.
+/// The next action for a member whose ledger copy is not up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     TakeCopyOf(u64),
     Found,
-    /// The cluster has no ledger yet, and another member has to found it or to be upgraded.
+    /// Serve from the keeps of the earlier release, because the cluster has no ledger yet. Another member must first create the ledger or
+    /// be upgraded.
     ServeUnswitched,
-    /// A member that does not answer may be current, or another one has to found the ledger.
+    /// Try again later, because an unreachable member may have the up-to-date ledger, or another member should create it.
     Wait,
 }
 
-/// Decides the next step of a member that is not current. `was_current`: the member's copy has been the cluster's ledger.
+/// Decides the next action for a member whose ledger copy is not up to date. `was_current` is `true` if the copy was once in sync with this
+/// cluster.
 fn next_step(
     member: u64,
     status: LedgerStatus,
@@ -111,7 +113,7 @@ pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus 
 }
 
 impl MemberLedger<'_> {
-    /// Makes one attempt to become current, and to decide which responses outlast missed purges.
+    /// Makes one attempt to bring the ledger copy up to date. Then drops any cached responses that missed purges may have covered.
     pub(super) async fn catch_up(self) -> Result<(), KeepError> {
         let mut legacy = self.follower.legacy.lock().await;
         if self.follower.standing() != Standing::Current {
@@ -123,7 +125,8 @@ impl MemberLedger<'_> {
         self.sort_out(Standing::Current).await
     }
 
-    /// Ends a doubt about the responses by a copy that has seen every purge, if the member has this standing.
+    /// Recovers from possibly missed purges: drops the responses that the ledger does not list, and resumes serving. Acts only if the
+    /// member is in the state `standing`, in which its ledger copy must reflect every purge.
     async fn sort_out(self, standing: Standing) -> Result<(), KeepError> {
         let responses = &self.copy.storage.responses;
         // A member falls behind before its responses fall into doubt, so the doubt is read first.
@@ -137,7 +140,7 @@ impl MemberLedger<'_> {
         Ok(())
     }
 
-    /// The answer to [`MemberCall::LedgerCopy`]. `None`: this member is not current.
+    /// Takes a ledger snapshot for [`MemberCall::LedgerCopy`]. Returns `None` if this member's copy is not up to date.
     pub(super) async fn transfer(self) -> Option<LedgerTransfer> {
         let applied = self.cluster.applied();
         let state = self.follower.state.lock().await;
@@ -162,14 +165,15 @@ impl MemberLedger<'_> {
         join_all(others.into_iter().map(ask).collect::<Vec<_>>()).await
     }
 
-    /// Puts a change into the log, and perhaps a purge into its last entry. Returns the number of objects that this has purged.
+    /// Appends a ledger change to the Raft log, split over several entries if needed. The last entry also carries `purge`, if given.
+    /// Returns the number of purged objects.
     pub(super) async fn propose(
         self,
         number: u64,
         json: &[u8],
         purge: Option<&straightway_cache::Purge>,
     ) -> Result<u64, KeepError> {
-        /// Parts that are on their way at a time.
+        /// Maximum number of log entries appended concurrently.
         const AT_ONCE: usize = 8;
         let (parts, last) = entry::of_change(number, json);
         for some in parts.chunks(AT_ONCE) {
@@ -257,7 +261,7 @@ impl MemberLedger<'_> {
         Ok(())
     }
 
-    /// Makes a provisional copy from the keeps that the members of an earlier release have agreed on.
+    /// Builds a provisional ledger from the keep records that an earlier release wrote to the Raft log.
     async fn follow_legacy(
         self,
         legacy: &mut LegacyRecords,
@@ -289,7 +293,8 @@ impl MemberLedger<'_> {
         Ok(())
     }
 
-    /// Replaces this member's copy with another ledger. The responses are judged first, because that needs the earlier ledger.
+    /// Replaces this member's ledger copy with `ledger`. If purges may have been missed (`doubt`), first drops the affected responses,
+    /// which are found by comparing the old and new ledgers.
     async fn replace(
         self,
         turn: &mut WriteTurn<'_>,
@@ -305,7 +310,7 @@ impl MemberLedger<'_> {
         Ok(())
     }
 
-    /// The ledger of a current member, with the index up to which it has the changes.
+    /// Downloads the ledger from an up-to-date member. Returns it with the last log index that it includes.
     async fn fetch(self, member: u64) -> Result<(u64, Ledger), KeepError> {
         match self.cluster.call(member, MemberCall::LedgerCopy, COPY_TIMEOUT).await {
             Ok(MemberAnswer::LedgerCopy(transfer)) => {

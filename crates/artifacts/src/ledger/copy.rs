@@ -1,4 +1,4 @@
-//! [`LedgerCopy`]: the ledger of this node in memory, and its way into the cache.
+//! [`LedgerCopy`]: this node's in-memory ledger, and its persistence in the cache.
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{OnceLock, Weak};
@@ -25,7 +25,8 @@ use crate::error::KeepError;
 use crate::placement::MemberClaims;
 use crate::storage::KeepStorage;
 
-/// Most keeps of an earlier release that are ended in one turn. Each takes a flush, and changes wait meanwhile.
+/// Maximum number of legacy keeps deleted per acquisition of the write lock. Each deletion needs a disk flush, and blocks ledger changes
+/// meanwhile.
 const RELEASES_IN_A_TURN: usize = 16;
 
 #[derive(Debug)]
@@ -34,7 +35,8 @@ pub(crate) struct LedgerCopy {
     pub(crate) claims: RwLock<MemberClaims>,
     /// Notified after each change.
     pub(crate) changed: watch::Sender<()>,
-    /// Rises with each change that may concern records, and when a member falls behind or catches up.
+    /// A counter for invalidating cached artifact records. Incremented on each change that may affect records, and when the member falls
+    /// behind or catches up.
     pub(crate) revision: ChangeCounter,
     pub(crate) unnamed_blobs: UnnamedBlobs,
     pub(super) proxy: OnceLock<Weak<Proxy>>,
@@ -43,9 +45,9 @@ pub(crate) struct LedgerCopy {
     ledger: RwLock<Ledger>,
     /// The items that have changed since the last [`Self::take_edited`].
     edited: Mutex<ItemSelection>,
-    /// One change for each call of [`Self::record_purge`] that waits for its turn.
+    /// The history entries queued by [`Self::record_purge`] calls that are waiting for the write lock.
     unrecorded_purges: Mutex<Vec<Change>>,
-    /// Held from the check of a change until the cache has followed it.
+    /// The write lock. Held from the validation of a change until the change has been applied to the cache.
     writer: tokio::sync::RwLock<Writer>,
     summary: Summary,
 }
@@ -63,22 +65,24 @@ struct Summary {
 struct Writer {
     store: LedgerStore,
     protection: EvictionProtection,
-    /// The names of the keeps of an earlier release. They go once the store has what they say.
+    /// The names of the cache keeps that an earlier release created. They are deleted once the ledger that replaces them is persisted.
     legacy_names: Vec<String>,
-    /// Whether the ledger only stands in for that of a cluster, or for a damaged one. The store does not have such a one.
+    /// Whether the ledger is a temporary substitute for the cluster's ledger or for a damaged ledger. A provisional ledger is not
+    /// persisted.
     is_provisional: bool,
-    /// Whether the ledger has branched in this process.
+    /// Whether this process has already given the ledger a new ID with [`WriteTurn::branch`].
     has_branched: bool,
 }
 
-/// The right to change the ledger.
+/// A guard for exclusive write access to the ledger.
 pub(crate) struct WriteTurn<'a> {
     copy: &'a LedgerCopy,
     writer: tokio::sync::RwLockWriteGuard<'a, Writer>,
 }
 
 impl LedgerCopy {
-    /// Reads the copy in the cache, and completes what a crash or an earlier release has left. Also returns the keeps of that release.
+    /// Loads the ledger from the cache, finishes work that a crash interrupted, and migrates the keeps of an earlier release. Also returns
+    /// the ledger's source and those legacy keeps.
     pub(super) async fn open(
         storage: KeepStorage,
         is_member: bool,
@@ -162,17 +166,17 @@ impl LedgerCopy {
         self.summary.may_have_own_names.load(Ordering::Acquire)
     }
 
-    /// Whether the cache has the ledger as it is in memory.
+    /// Whether the ledger persisted in the cache matches the in-memory ledger.
     pub(super) fn is_stored(&self) -> bool {
         self.summary.is_stored.load(Ordering::Acquire)
     }
 
-    /// Whether there is a hold, or a lease that protects files.
+    /// Whether any file is protected from eviction, because it is kept or leased.
     pub(crate) fn protects_any(&self) -> bool {
         self.summary.protects_any.load(Ordering::Acquire)
     }
 
-    /// Returns once [`Self::protects_any`] holds.
+    /// Waits until [`Self::protects_any`] returns `true`.
     pub(crate) async fn until_protecting(&self) {
         let mut changed = self.changed.subscribe();
         while !self.protects_any() {
@@ -180,7 +184,7 @@ impl LedgerCopy {
         }
     }
 
-    /// Adds a purge that has touched no item to the history of a single node. Those that wait together share one write.
+    /// Adds a history entry on a standalone node for a purge that affected nothing in the ledger. Concurrent calls share one disk write.
     pub(crate) async fn record_purge(&self, stamp: Stamp) -> Result<(), KeepError> {
         let command = Command::Purge { purges: Vec::new(), tagged_keys: Vec::new() };
         self.unrecorded_purges.lock().push(Change { stamp, action: Action::Commit(None, command) });
@@ -195,7 +199,7 @@ impl LedgerCopy {
         changes.into_iter().try_for_each(|change| turn.apply(change).map(drop))
     }
 
-    /// Replaces the stored changes by a snapshot if that saves enough. Changes go on while it is written.
+    /// Replaces the persisted change log with a snapshot, if that saves enough space. Writing the snapshot does not block new changes.
     pub(super) async fn compact(&self) -> Result<(), KeepError> {
         let mut turn = self.turn().await;
         let size = self.read().stored_size();
@@ -214,10 +218,11 @@ impl LedgerCopy {
 
 /// Making changes.
 impl WriteTurn<'_> {
-    /// Makes a change on a single node, durably. [`Self::finish`] has to follow with its discards.
+    /// Persists and applies a change on a standalone node. The caller must then pass the returned `discards` to [`Self::finish`].
     ///
     /// # Errors
-    /// The ledger is as it was, although a restart before the next change may find this one.
+    /// The in-memory ledger is unchanged. The change may still have reached the disk, and takes effect if the node restarts before the next
+    /// change.
     pub(crate) async fn write(&mut self, change: Change) -> Result<Effects, KeepError> {
         self.branch().await?;
         self.copy.read().check(&change.action)?;
@@ -241,7 +246,7 @@ impl WriteTurn<'_> {
         Ok(effects)
     }
 
-    /// Carries out the discards of the last change.
+    /// Deletes the cached responses that the last change has discarded, and records that this is done.
     pub(crate) async fn finish(&mut self, discards: &BTreeSet<Discard>) {
         if !discards.is_empty() {
             self.discard(discards, 0).await;
@@ -249,13 +254,13 @@ impl WriteTurn<'_> {
         }
     }
 
-    /// Notes that the caller has carried out the discards itself. Call it in place of [`Self::finish`].
+    /// Records that the caller has already deleted the responses which the last change discarded. Call this instead of [`Self::finish`].
     pub(crate) async fn note_finished(&mut self) {
         self.writer.store.finish().await.unwrap_or_else(|error| note_failure(&error));
     }
 
-    /// Applies a change of the cluster's log. A blank ledger first branches to `id`. The log has the change until the next start,
-    /// so it is stored last.
+    /// Applies a change from the Raft log. If this is the ledger's first change, the ledger gets the ID `id`. The change is persisted last,
+    /// because the Raft log can replay it after a crash.
     pub(super) async fn follow(
         &mut self,
         change: Change,
@@ -286,7 +291,7 @@ impl WriteTurn<'_> {
         Ok(effects)
     }
 
-    /// Goes on with another ledger, which the store does not have yet.
+    /// Replaces the in-memory ledger, and marks the persisted ledger as outdated.
     pub(super) fn replace(&mut self, ledger: Ledger, is_provisional: bool) {
         let _replaced = std::mem::replace(&mut *self.copy.ledger.write(), ledger);
         self.copy.edited.lock().add(ItemSelection::All);
@@ -295,7 +300,7 @@ impl WriteTurn<'_> {
         self.publish(true);
     }
 
-    /// Continues the ledger under a new ID, with all changes so far and no leases.
+    /// Gives the ledger the new ID `id`. Retains its content, but ends all leases.
     pub(super) async fn branch_to(&mut self, id: LedgerId) -> Result<(), KeepError> {
         let effects = self.apply(Change { stamp: Stamp::default(), action: Action::Branch(id) })?;
         self.writer.is_provisional = false;
@@ -304,7 +309,8 @@ impl WriteTurn<'_> {
         Ok(())
     }
 
-    /// Continues the ledger under a new ID. A single node's file may be a copy or a backup, so it branches once in each process.
+    /// Gives the ledger a new random ID, once per process. A standalone node's cache file may be a copy or a backup, and copies that
+    /// diverge must not share an ID.
     pub(super) async fn branch(&mut self) -> Result<(), KeepError> {
         if self.writer.has_branched && self.writer.store.is_current() {
             return Ok(());
@@ -344,7 +350,7 @@ impl WriteTurn<'_> {
         discarder.discard_all(discards).await;
     }
 
-    /// Whether the cache protects any key. The keeps of an earlier release protect their files themselves.
+    /// Whether the cache protects any key from eviction, through the ledger or through keeps that an earlier release left.
     fn protects_any(&self) -> bool {
         !self.writer.protection.is_empty() || !self.writer.legacy_names.is_empty()
     }
@@ -384,12 +390,13 @@ impl WriteTurn<'_> {
         self.writer.store.is_current()
     }
 
-    /// How far the stored copy has followed a log.
+    /// Returns the Raft log position of the persisted ledger. Returns `None` if that ledger is outdated, or was last changed outside a
+    /// cluster.
     pub(super) fn stored_place(&self) -> Option<LogPlace> {
         self.writer.store.head().place.filter(|_| self.is_stored())
     }
 
-    /// Writes the whole ledger, and has the cache protect exactly its keys.
+    /// Persists a full snapshot of the ledger, and updates the cache's eviction protection to match.
     pub(super) async fn store(&mut self, place: Option<LogPlace>) -> Result<(), KeepError> {
         let snapshot = self.copy.read().snapshot().clone();
         let size = self.copy.read().stored_size();
@@ -402,7 +409,8 @@ impl WriteTurn<'_> {
         Ok(self.protect_all().await?)
     }
 
-    /// Has the cache protect exactly the keys of the ledger, with the bytes that this node claims now.
+    /// Updates the cache so that exactly the ledger's protected keys are exempt from eviction, each with this node's current space
+    /// reservation.
     pub(crate) async fn protect_all(&mut self) -> Result<(), CacheError> {
         {
             let ledger = self.copy.read();
@@ -418,7 +426,8 @@ impl WriteTurn<'_> {
         self.protect().await
     }
 
-    /// Writes the protected keys that the cache lacks, or has to charge anew because its disks have changed.
+    /// Writes pending changes of the eviction protection to the cache. Rewrites all protected keys if the set of disks has changed, so that
+    /// their space is reserved again.
     pub(super) async fn protect(&mut self) -> Result<(), CacheError> {
         let writer = &mut *self.writer;
         writer.protection.write(&self.copy.storage).await?;
@@ -432,7 +441,8 @@ impl WriteTurn<'_> {
         Ok(())
     }
 
-    /// Ends a few keeps of an earlier release, if the ledger and its protected keys are stored. Returns whether there are more.
+    /// Deletes a batch of the cache keeps that an earlier release created, once the ledger that replaces them is persisted. Returns `true`
+    /// if it should be called again.
     pub(super) async fn release_legacy_keeps(&mut self) -> Result<bool, CacheError> {
         if !self.is_stored() || !self.writer.store.head().replaces_legacy_keeps {
             return Ok(false);
@@ -449,13 +459,14 @@ impl WriteTurn<'_> {
         Ok(true)
     }
 
-    /// As [`Self::protect_all`], for a ledger that follows the keeps of an earlier release.
+    /// Like [`Self::protect_all`], for a provisional ledger built from an earlier release's keeps.
     pub(super) async fn protect_provisionally(&mut self) -> Result<(), CacheError> {
         self.writer.store.mark_provisional().await?;
         self.protect_all().await
     }
 
-    /// Protects the files of an action before it is stored, and returns their stems.
+    /// Reserves space and eviction protection for the files of `action`, before the action is persisted. Returns the files' stems (key
+    /// prefixes).
     fn raise_claims(&mut self, action: &Action) -> Vec<Text> {
         let files: Vec<&File> = match action {
             Action::BeginLease(phase, files) | Action::RenewLease(_, phase, files)
@@ -485,7 +496,7 @@ impl WriteTurn<'_> {
         stems
     }
 
-    /// Gives these stems the claims that the ledger has for them.
+    /// Resets the space reservations of these stems (key prefixes) to match the ledger.
     fn update_claims<'s>(&mut self, stems: impl IntoIterator<Item = &'s Text>) {
         let ledger = self.copy.read();
         let claims = self.copy.claims.read();
@@ -497,7 +508,8 @@ impl WriteTurn<'_> {
     }
 }
 
-/// Reads the keeps of the cache, and the ledger in them. The other keeps are read while the ledger is replayed.
+/// Reads all keeps (durable entries) from the cache, and rebuilds the ledger from the keeps that store it. Reads the other keeps
+/// concurrently with that replay.
 async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), KeepError> {
     let (record_names, other_names): (Vec<_>, Vec<_>) =
         storage.disks.keep_names().into_iter().partition(|name| StoredRecords::is_record(name));

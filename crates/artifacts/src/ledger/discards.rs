@@ -10,10 +10,10 @@ use straightway_proxy::{MissedPurges, Proxy, may_cover_responses};
 use super::by_name::{CoveredResponse, UnnamedBlobs, covered_responses};
 use crate::storage::KeepStorage;
 
-/// Removals that are under way at a time, so that they share their flushes.
+/// Concurrency limit for removals. Concurrent removals share disk flushes.
 const AT_ONCE: usize = 32;
 
-/// Removes discarded responses from a node's cache, while its ledger takes no change.
+/// Deletes the cached responses that a ledger change has discarded. The ledger must not change meanwhile.
 pub(super) struct Discarder<'a> {
     pub(super) storage: &'a KeepStorage,
     pub(super) ledger: &'a RwLock<Ledger>,
@@ -27,7 +27,7 @@ pub(super) struct Discarder<'a> {
 }
 
 impl Discarder<'_> {
-    /// Carries out discards. When this returns, the responses are not served any more, not even after a restart.
+    /// Deletes the responses that `discards` select. On return they are no longer served, even after a restart.
     pub(super) async fn discard_all(&self, discards: &BTreeSet<Discard>) {
         // First, because only the names tell which blobs they have had.
         let mut named = Vec::new();
@@ -98,7 +98,8 @@ impl Discarder<'_> {
         self.outdating(std::slice::from_ref(&what), self.storage.responses.purge(&what)).await;
     }
 
-    /// Keeps the covered responses in flight from being stored. A request to the origin may start from one that is found meanwhile.
+    /// Runs `purging`, and prevents in-flight responses that match `purges` from being stored. Invalidates them both before and after,
+    /// because a revalidation may start from a response that is not deleted yet.
     async fn outdating(&self, purges: &[Purge], purging: impl Future<Output = ()>) {
         self.outdate(purges);
         purging.await;
@@ -114,7 +115,8 @@ impl Discarder<'_> {
     }
 }
 
-/// The purges that cover the same responses, if nothing uses them. No purge stands for those of a login or of a name.
+/// Converts `discard` into cache purges, without checking whether the responses are still in use. Returns an empty list for a discard by
+/// login or by artifact name, which no purge can express.
 pub(crate) fn cache_purges(discard: &Discard) -> Vec<Purge> {
     match discard {
         Discard::Key(key) | Discard::Purge(ledger::Purge::Key(key)) => {
@@ -132,7 +134,7 @@ pub(crate) fn cache_purges(discard: &Discard) -> Vec<Purge> {
     }
 }
 
-/// A purge of the cache in the ledger's terms. `None`: it covers no responses of origins.
+/// Converts a cache purge into a ledger purge. Returns `None` if the purge cannot match any origin response.
 pub(crate) fn ledger_purge(what: &Purge) -> Option<ledger::Purge> {
     may_cover_responses(what).then(|| match what {
         Purge::Key(key) => ledger::Purge::Key(key.as_str().into()),

@@ -13,20 +13,22 @@ use straightway_ledger::Change;
 const FOUNDING: u8 = b'F';
 const PART: u8 = b'P';
 const COMMIT: u8 = b'C';
-/// Most bytes of a change in one entry, which has to fit into a call to the leader.
+/// Maximum payload of one log entry, which must fit into one request to the leader. Larger changes are split.
 const PART_BYTES: usize = 48 << 10;
-/// Most bytes of all unfinished changes, and the most of them. A member that has dropped parts catches up as after a snapshot.
+/// Limits on the total size and the number of partly received changes. Beyond them the oldest change is dropped, and the member catches up
+/// as it does after a Raft snapshot.
 const MAX_STAGED_BYTES: usize = 1 << 30;
 const MAX_STAGED_CHANGES: usize = 64;
 
-/// What an entry asks of a member.
+/// A decoded Raft log entry that concerns the ledger.
 #[derive(Debug, PartialEq)]
 pub(super) enum LogEntry {
-    /// The copy of the member that has drawn the number is the cluster's ledger from now on.
+    /// The proposer's ledger copy becomes the cluster's ledger. The value is a random number by which the proposer recognises its own
+    /// entry.
     Founding(u64),
-    /// A whole change, with the random number of its entries.
+    /// A fully reassembled change, with the random ID that its log entries share.
     Change(u64, Box<Change>),
-    /// A change of which this member lacks a part, or which a later release has written.
+    /// A change that cannot be decoded, because a fragment is missing or a later release wrote it.
     Unreadable,
 }
 
@@ -34,7 +36,8 @@ pub(super) fn founding(number: u64) -> Bytes {
     encode(FOUNDING, number, 0, &[])
 }
 
-/// The parts of a change, which may be committed in any order, and then its last entry.
+/// Splits a change into log entries. Returns the leading fragments, which may be committed in any order, and the final entry, which must be
+/// committed last.
 pub(super) fn of_change(number: u64, json: &[u8]) -> (Vec<Bytes>, Bytes) {
     let (staged, last) = json.split_at(json.len().saturating_sub(PART_BYTES));
     let parts = staged
@@ -48,16 +51,16 @@ fn encode(kind: u8, number: u64, offset: usize, bytes: &[u8]) -> Bytes {
     [&[kind][..], &number.to_le_bytes(), &(offset as u64).to_le_bytes(), bytes].concat().into()
 }
 
-/// Reads entries in the order of the log.
+/// Decodes Raft log entries in order, and reassembles changes that span several entries.
 #[derive(Debug, Default)]
 pub(super) struct EntryReader {
-    /// The unfinished changes, the oldest first, each with its number and its parts by their offsets.
+    /// The partly received changes, the oldest first, as `(change ID, fragments by byte offset)`.
     staged: Vec<(u64, BTreeMap<u64, Vec<u8>>)>,
     staged_bytes: usize,
 }
 
 impl EntryReader {
-    /// Reads the next entry. `None`: it is only a part of a change, and was staged.
+    /// Decodes the next log entry. Returns `None` if the entry is only a fragment of a change, which is buffered.
     pub(super) fn read(&mut self, mut bytes: &[u8]) -> Option<LogEntry> {
         let (Ok(kind), Ok(number), Ok(offset)) =
             (bytes.try_get_u8(), bytes.try_get_u64_le(), bytes.try_get_u64_le())

@@ -1,9 +1,9 @@
-//! What commands and the migration both make of a path and of a typed name.
+//! Classifies kept paths and user-typed names. Shared by commands and by the migration of legacy keeps.
 use straightway_ledger::{FileRole, Owner};
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::redacted;
 
-/// The role of a path in the keep with this name.
+/// Classifies a path of the keep `keep_name` as specific to that version, as shared between versions, or as a metadata document.
 pub(crate) fn role_of(keep_name: &str, stem: &str, path: &str, is_document: bool) -> FileRole {
     let version = keep_name.rsplit(['@', ':']).next().filter(|_| !keep_name.starts_with('/'));
     if redacted(path) == keep_name {
@@ -17,7 +17,8 @@ pub(crate) fn role_of(keep_name: &str, stem: &str, path: &str, is_document: bool
     }
 }
 
-/// The owner for a name as it was typed. All spellings of a branch or tag are one owner.
+/// Returns the [`Owner`] for a keep requested as `typed`. Normalizes the name, so that all spellings of a branch or tag give the same
+/// owner.
 pub(crate) fn tag_owner(typed: &str) -> Owner {
     let Ok(mut name) = typed.parse::<ArtifactName>() else { return Owner::Name(typed.into()) };
     if let Some(short_name) = name.kind.short_name(&name.repository) {

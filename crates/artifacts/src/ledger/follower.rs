@@ -23,7 +23,8 @@ use super::store::LogPlace;
 use crate::cluster::{ClusterLink, RecordEntry, Standing};
 use crate::error::KeepError;
 
-/// Most changes that wait for a copy. After more, the copy has to include them.
+/// Maximum number of changes buffered while this member waits for another member's ledger copy. On overflow the buffer is cleared, and the
+/// fetched copy must include those changes.
 const MAX_SKIPPED: usize = 1024;
 
 const UNSTORED: KeepError = KeepError::Busy(
@@ -43,27 +44,29 @@ pub(super) struct LogFollower {
     is_at_stake: AtomicBool,
     /// The follower's state. Lock it before taking the [`WriteTurn`].
     pub(super) state: tokio::sync::Mutex<FollowerState>,
-    /// The keeps of an earlier release. The running attempt to catch up holds this lock.
+    /// The keep records that an earlier release wrote to the Raft log. This lock also serializes attempts to catch up.
     pub(super) legacy: tokio::sync::Mutex<LegacyRecords>,
-    /// Why the last attempt has failed, if that has been logged.
+    /// The last logged error from catching up, so that the same error is not logged repeatedly.
     pub(super) last_failure: Mutex<Option<String>>,
-    /// The commands of this member, by the numbers of their changes.
+    /// The channels on which local commands wait for the outcome of their changes, by change ID.
     waiting: Mutex<HashMap<u64, oneshot::Sender<ChangeOutcome>>>,
 }
 
 #[derive(Debug)]
 pub(super) struct FollowerState {
     file: AgeFile,
-    /// How far the cluster's ledger has come. While the member is not current, its index is that of the last change that it has missed.
+    /// The latest known log position of the cluster's ledger. While this member is out of date, that is the position of the last change it
+    /// missed.
     pub(super) age: CopyAge,
     entries: EntryReader,
-    /// The index up to which a copy must have the changes, so that `skipped` can complete it.
+    /// The minimum log index that a fetched ledger copy must include. Later changes can be replayed from `skipped`.
     pub(super) gap: u64,
-    /// The changes after the gap, each with its index and its number.
+    /// The buffered changes after the index `gap`, as `(log index, change ID, change)`.
     skipped: Vec<(u64, u64, Box<Change>)>,
-    /// This member's last attempt to found the cluster's ledger.
+    /// This member's last attempt to make its own copy the cluster's ledger.
     pub(super) founding: Option<FoundingAttempt>,
-    /// The ledger that the member has to bring into the cluster, while its copy is provisional.
+    /// The ledger that this node had before it joined, which must still be merged into the cluster's ledger. Set while a provisional ledger
+    /// is in use.
     pub(super) own_ledger: Option<Ledger>,
 }
 
@@ -71,11 +74,11 @@ pub(super) struct FollowerState {
 #[derive(Debug)]
 pub(super) struct FoundingAttempt {
     pub(super) number: u64,
-    /// The keeps of an earlier release that the copy has. It is void if a purge has changed them since.
+    /// The legacy keep records from which the ledger copy was built. The attempt is void if a purge has changed them since.
     pub(super) records: Vec<RecordEntry>,
 }
 
-/// The outcome of a change, once this member has applied it.
+/// A handle that receives the outcome of a proposed change once this member has applied it.
 pub(super) struct AwaitedChange<'a> {
     follower: &'a LogFollower,
     number: u64,
@@ -83,7 +86,8 @@ pub(super) struct AwaitedChange<'a> {
 }
 
 impl LogFollower {
-    /// Compares the copy that a start has found with what the data folder knows.
+    /// Creates the follower at startup. Determines whether the ledger in the cache is up to date, by comparing its log position with the
+    /// position in the data folder.
     pub(super) async fn open(
         copy: &LedgerCopy,
         source: LedgerSource,
@@ -148,7 +152,8 @@ impl LogFollower {
         self.is_behind.load(Ordering::Acquire)
     }
 
-    /// Whether this member's cache has had holds, and has no ledger now. Its disk may only be unmounted.
+    /// Whether this member used to keep files, but its cache now has no ledger. The disk may just be unmounted, so this empty ledger must
+    /// not become the cluster's.
     pub(super) fn is_at_stake(&self) -> bool {
         self.is_at_stake.load(Ordering::Acquire)
     }
@@ -159,7 +164,8 @@ impl LogFollower {
         AwaitedChange { follower: self, number, outcome }
     }
 
-    /// Applies an entry of the log. Returns whether the copy has missed a change that removes responses.
+    /// Applies a Raft log entry to the ledger copy. Returns `true` if the entry could not be applied and may remove responses, so that the
+    /// caller must treat it as a missed purge.
     pub(super) async fn apply(
         &self,
         copy: &LedgerCopy,
@@ -223,14 +229,15 @@ impl LogFollower {
         }
     }
 
-    /// Notes that a snapshot takes the place of the entries up to an index.
+    /// Marks the ledger copy as behind, because a Raft snapshot has replaced the log entries up to `index`.
     pub(super) async fn skip(&self, index: u64) {
         let mut state = self.state.lock().await;
         state.widen_gap(index);
         self.fall_behind(&mut state, index, Standing::Behind).await;
     }
 
-    /// Stores the copy in memory, which has all changes up to an index, and applies the later changes.
+    /// Finishes catching up: persists the in-memory ledger, which includes all changes up to `index`, and applies the buffered later
+    /// changes.
     pub(super) async fn become_current(
         &self,
         state: &mut FollowerState,
@@ -257,8 +264,8 @@ impl LogFollower {
         self.set_standing(Standing::Current);
     }
 
-    /// Sets the standing to [`Standing::Unswitched`]. The cluster has no ledger yet, so the snapshot that this member has installed has
-    /// hidden no change of one.
+    /// Sets the state to [`Standing::Unswitched`]. Used when the cluster turns out to have no ledger yet, so that the member cannot have
+    /// missed a ledger change by installing a Raft snapshot.
     pub(super) async fn become_unswitched(&self, state: &FollowerState) {
         state.file.remove().await;
         self.set_standing(Standing::Unswitched);

@@ -1,4 +1,4 @@
-//! [`FoundKeeps`]: the keeps of a cache, and the ledger that follows from them. It does no I/O.
+//! [`FoundKeeps`]: classifies the keeps (durable entries) found in a cache, and rebuilds the ledger from them. It does no I/O.
 use std::collections::BTreeSet;
 
 use straightway_cache::Keep;
@@ -13,9 +13,11 @@ use super::protection::EvictionProtection;
 use super::store::{StoredRecords, UnreadableLedger};
 use crate::placement::StemClaim;
 
-/// The name of the keep that stands in for a ledger of which both copies are damaged. It has all that the cache has protected.
+/// The name of the placeholder keep that is created when both stored copies of the ledger are damaged. It protects all keys that the cache
+/// protected before.
 pub const DAMAGED_LEDGER: &str = "damaged-ledger";
-/// The key of a file of the keep [`DAMAGED_LEDGER`], if there were own names. No response has it.
+/// A sentinel key in the keep [`DAMAGED_LEDGER`]. It means that the lost ledger may have listed models imported from local folders. No
+/// response has this key.
 const LOST_OWN_NAMES: &str = "\u{1}own-names";
 
 #[derive(Debug, Default)]
@@ -25,14 +27,15 @@ pub(super) struct FoundKeeps {
     pub(super) legacy: LegacyNotes,
 }
 
-/// The ledger in the records, with the discards that a crash may have interrupted. `None`: there has never been one.
+/// The result of loading the persisted ledger: the ledger, and the response deletions that a crash may have interrupted. `Ok(None)` if no
+/// ledger was ever stored.
 type Replayed = Result<Option<(Ledger, BTreeSet<Discard>)>, UnreadableLedger>;
 
 #[derive(Debug)]
 pub(super) struct FoundLedger {
     pub(super) ledger: Ledger,
     pub(super) source: LedgerSource,
-    /// The discards that a crash may have interrupted.
+    /// The response deletions that a crash may have interrupted, and that must be repeated.
     pub(super) unfinished: BTreeSet<Discard>,
 }
 
@@ -41,11 +44,11 @@ pub(super) struct FoundLedger {
 pub(super) enum LedgerSource {
     Nothing,
     Store,
-    /// Keeps that an earlier release has made on this node.
+    /// Migrated from keeps that an earlier release created on this node.
     OwnKeeps,
-    /// Keeps that an earlier release has copied from a cluster, which may have changed them since.
+    /// Migrated from keeps that an earlier release copied from a cluster. The cluster may have changed them since.
     ClusterKeeps,
-    /// The protected keys of a damaged ledger.
+    /// Rebuilt from the cache's list of protected keys, because the stored ledger is damaged.
     Salvage,
 }
 
@@ -56,12 +59,12 @@ impl FoundKeeps {
         }
     }
 
-    /// The ledger that follows from the keeps. `None`: a later release has written it.
+    /// Rebuilds the ledger from the entries found in the cache. Returns `None` if a later release wrote the ledger.
     pub(super) fn ledger(&self) -> Option<FoundLedger> {
         self.ledger_from(replay(&self.records))
     }
 
-    /// As [`Self::ledger`], for records that were replayed already.
+    /// Like [`Self::ledger`], but takes the result of an earlier call to [`replay`].
     pub(super) fn ledger_from(&self, stored: Replayed) -> Option<FoundLedger> {
         let (mut ledger, mut source, unfinished) = match stored {
             Ok(Some((ledger, unfinished))) => (ledger, LedgerSource::Store, unfinished),
@@ -127,12 +130,12 @@ pub(super) fn replay(records: &StoredRecords) -> Replayed {
     Ok(Some((ledger, if head.is_finished { BTreeSet::new() } else { effects.discards })))
 }
 
-/// Whether a ledger has the keep that stands in for a damaged ledger.
+/// Whether `ledger` was rebuilt after damage, that is, whether it contains the keep [`DAMAGED_LEDGER`].
 pub(super) fn is_salvaged(ledger: &Ledger) -> bool {
     ledger.item(&ItemId::Paths(DAMAGED_LEDGER.into())).is_some()
 }
 
-/// Whether any name of a hub may be an own one, because the ledger that knew them is damaged.
+/// Whether ledger damage has lost the names of the models imported from local folders. Any model name may then refer to such a model.
 pub(super) fn has_lost_own_names(ledger: &Ledger) -> bool {
     ledger.uses(LOST_OWN_NAMES)
 }

@@ -1,4 +1,4 @@
-//! What commands tell the ledger's history, and what the node's log repeats of it.
+//! Builds the notes that commands add to the ledger's history, and logs history entries.
 use straightway_ledger::{HistoryAction, HistoryEntry, HistoryTarget, Note, Purge, Text};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::route::KeyOwners;
@@ -6,10 +6,11 @@ use straightway_proxy::{Routes, redacted};
 
 use super::discards::ledger_purge;
 
-/// Most names in a line of the log.
+/// Maximum number of artifact names in one log message.
 const MAX_LOGGED_NAMES: usize = 10;
 
-/// Whether a purge may take responses of a mirror. Those of a plain route are not worth a write of the ledger.
+/// Whether a purge may remove responses of a mirror, and so belongs in the history. Purges on plain proxy routes are not worth a ledger
+/// write.
 pub(crate) fn may_concern_mirror(what: &straightway_cache::Purge, routes: &Routes) -> bool {
     if !routes.has_mirror() {
         return false;
@@ -21,7 +22,7 @@ pub(crate) fn may_concern_mirror(what: &straightway_cache::Purge, routes: &Route
         || mirrors.filter_map(|route| route.root()).any(|root| root.starts_with(&*text))
 }
 
-/// The note of a purge, without the secrets that a URL may have.
+/// Builds the history note for a purge, with secrets in its URL redacted.
 pub(crate) fn purge_note(what: &straightway_cache::Purge) -> Note {
     let purge = ledger_purge(what).map(|purge| match purge {
         Purge::Key(key) => Purge::Key(without_secrets(&key)),
@@ -48,7 +49,7 @@ pub(super) fn log_entry(entry: &HistoryEntry) {
     );
 }
 
-/// A key without the secrets of its URL. In a key, the place of the user holds the origin's address, by which its route is found.
+/// Redacts the secrets in a key's URL. Preserves the userinfo part, because in a key it holds the origin address that identifies the route.
 fn without_secrets(key: &str) -> Text {
     match key.split_once("://") {
         Some((scheme, rest)) => format!("{scheme}://{}", redacted(rest)).into(),

@@ -1,7 +1,7 @@
 //! The IDs of ledgers.
 use straightway_ledger::{Ledger, LedgerId};
 
-/// A ledger that has had no change. It branches before its first one.
+/// Creates an empty ledger with a placeholder ID. The ledger gets a real ID before its first change.
 pub(super) fn blank() -> Ledger {
     Ledger::new(LedgerId(0))
 }

@@ -1,4 +1,4 @@
-//! The routes of a node as mirrors of the ledger. It does no I/O.
+//! Maps a node's routes to the mirrors recorded in the ledger. It does no I/O.
 use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::{Address, Command, Ledger, MirrorId, RouteEnds};
@@ -16,7 +16,8 @@ pub(crate) fn address_of(route: &Route) -> Address {
     Address { ends: ends_of(route), key_path: Some(route.key_path().into()), former_paths }
 }
 
-/// For each route that is a mirror, the keys under which the ledger has its files.
+/// Returns, for each route, the key prefix and paths under which the ledger records its files. The entry is `None` for a route that is not
+/// a mirror.
 pub(crate) fn mirror_keys(ledger: &Ledger, routes: &[&Route]) -> Vec<Option<MirrorKeys>> {
     let mut all = vec![None; routes.len()];
     for kind in PRESETS {
@@ -34,7 +35,8 @@ pub(crate) fn mirror_keys(ledger: &Ledger, routes: &[&Route]) -> Vec<Option<Mirr
     all
 }
 
-/// The changes after which the ledger knows where the routes of its mirrors are, so that their other end may change next.
+/// Returns the commands that record each mirror's current path and origin in the ledger. A mirror is recognised by either, so a change to
+/// one must be recorded before the other changes.
 pub(crate) fn address_changes(ledger: &Ledger, routes: &Routes) -> Vec<Command> {
     let mut addresses = BTreeMap::<_, BTreeSet<_>>::new();
     for route in routes.iter() {
@@ -49,8 +51,8 @@ pub(crate) fn address_changes(ledger: &Ledger, routes: &Routes) -> Vec<Command> 
         .collect()
 }
 
-/// Whether the own names of a mirror are closed at a route. That includes the paths at which clients have known them, and all routes
-/// while none leads to the mirror.
+/// Whether `route` must not ask its origin for the models that were imported into `mirror` from local folders. True if the route serves
+/// that mirror, if it uses a current or former path of the mirror, or if no route serves the mirror.
 pub(crate) fn has_own_names_of(
     ledger: &Ledger,
     mirror: &MirrorId,

@@ -14,22 +14,23 @@ use straightway_proxy::keep::KEPT_ELSEWHERE;
 use crate::placement::StemClaim;
 use crate::storage::KeepStorage;
 
-/// How the names of the segments begin.
+/// The name prefix of the cache keeps that store the protected keys. Each such keep is one *segment* of the key set.
 const PREFIX: &str = "\u{1}protected/";
 const SEGMENT_STEMS: usize = 512;
-/// The arrangement of a single disk. With any other one, a start charges each disk anew.
+/// The value of `Disks::arrangement` for a cache that has only ever had one disk. With any other value, startup recomputes the space
+/// reserved on each disk.
 const ONE_DISK: u64 = 1;
 
 #[derive(Debug)]
 pub(super) struct EvictionProtection {
-    /// The stems of each segment, by the segment's number.
+    /// The protected key prefixes, grouped into numbered segments. Each segment is written to the cache as a unit.
     segments: BTreeMap<u32, BTreeSet<Text>>,
-    /// The protected stems. The hasher is a fast one, because a start hashes each stem twice.
+    /// The stems (key prefixes) that are protected from eviction. Uses a fast hasher, because startup hashes each stem twice.
     stems: HashMap<Text, ProtectedStem, RandomState>,
     with_room: BTreeSet<u32>,
-    /// The segments that the cache has in another state.
+    /// The numbers of the segments that have changed since they were last written to the cache.
     unwritten: BTreeSet<u32>,
-    /// The arrangement of the disks among which the cache has divided the bytes.
+    /// Identifies the set of disks at the last write. When the set changes, all segments are rewritten to redistribute the reserved space.
     arrangement: u64,
 }
 
@@ -52,13 +53,13 @@ impl Default for EvictionProtection {
 }
 
 impl EvictionProtection {
-    /// Makes room for the stems of the segments among these keeps, because a growing table hashes each stem again.
+    /// Preallocates the hash table for the segments listed in `names`, to avoid rehashing while they are loaded.
     pub(super) fn reserve_for(&mut self, names: &[String]) {
         let segments = names.iter().filter(|name| name.starts_with(PREFIX)).count();
         self.stems.reserve(segments * SEGMENT_STEMS);
     }
 
-    /// Takes a keep if it is a segment, and returns any other one.
+    /// Loads `keep` if it stores a segment of the protected keys. Otherwise returns `keep` to the caller.
     pub(super) fn take(&mut self, keep: Keep) -> Option<Keep> {
         let Some(number) = keep.name.strip_prefix(PREFIX).and_then(|number| number.parse().ok())
         else {
@@ -91,7 +92,8 @@ impl EvictionProtection {
         self.stems.iter().map(|(stem, protected)| (stem, protected.claim))
     }
 
-    /// Sets the claim of a stem. `None`: the stem may be evicted. The cache learns of it by [`Self::write`].
+    /// Sets the protection and reserved space for the key prefix `stem`. `None` makes it evictable. Takes effect in the cache at the next
+    /// [`Self::write`].
     pub(super) fn set(&mut self, stem: &Text, claim: Option<StemClaim>) {
         let earlier = self.stems.get(stem);
         if earlier.map(|earlier| earlier.claim) == claim {
@@ -121,7 +123,7 @@ impl EvictionProtection {
         self.unwritten.insert(number);
     }
 
-    /// Replaces all protected stems with these. They must be distinct.
+    /// Replaces the protected key prefixes with those that `claims` yields, which must be distinct.
     pub(super) fn set_all<'a, I: Iterator<Item = (&'a Text, StemClaim)>>(
         &mut self,
         claims: impl Fn() -> I,
@@ -141,12 +143,13 @@ impl EvictionProtection {
         }
     }
 
-    /// Has the cache divide the bytes of a stem among its disks again, by what each one holds now.
+    /// Marks the key prefix `stem` for rewriting, so that the cache redistributes its reserved space according to what each disk now
+    /// stores.
     pub(super) fn recharge(&mut self, stem: &Text) {
         self.unwritten.extend(self.stems.get(stem).map(|protected| protected.segment));
     }
 
-    /// Gives the cache the segments that have changed. The next call repeats those that fail.
+    /// Writes the modified segments of the protected key set to the cache. The next call retries any that fail.
     pub(super) async fn write(&mut self, storage: &KeepStorage) -> Result<(), CacheError> {
         let arrangement = storage.disks.arrangement();
         if std::mem::replace(&mut self.arrangement, arrangement) != arrangement {

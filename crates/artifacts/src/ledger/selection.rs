@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 
 use straightway_ledger::ItemId;
 
-/// Most items of a selection. A larger one counts as a selection of all.
+/// Maximum number of individually listed items. A larger selection becomes [`ItemSelection::All`].
 const MAX_ITEMS: usize = 100_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -27,15 +27,15 @@ use crate::cluster::{CallError, ClusterLink, MajorityWatch, MemberAnswer, Standi
 use crate::error::KeepError;
 use crate::storage::KeepStorage;
 
-/// How often a member looks whether it has to catch up.
+/// How often a member checks whether its ledger copy has to catch up.
 const TICK: Duration = Duration::from_millis(500);
-/// The pause between the attempts of a member that is starting.
+/// The retry interval for catching up with the cluster's ledger at startup.
 const START_PAUSE: Duration = Duration::from_millis(100);
-/// How long a start, a command and a client's request wait for a member to catch up.
+/// How long startup waits for the ledger to catch up. The next two constants are the same timeout for commands and for client requests.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often the cache is given again what it has refused, and the longest pause between two attempts to catch up.
+/// The retry interval for failed ledger writes to the cache. Also the maximum pause between two attempts to catch up.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 const UNSWITCHED: KeepError = KeepError::Busy(
@@ -57,15 +57,15 @@ pub struct SiteLedger {
     /// The link to the cluster, set once the node has joined.
     cluster: OnceLock<Arc<dyn ClusterLink>>,
     majority: MajorityWatch,
-    /// `--serve-without-majority`.
+    /// Whether `--serve-without-majority` is set, which lets a partitioned member serve its kept files.
     may_serve_without_majority: AtomicBool,
-    /// Whether the node has started with files in a ledger that was not its cluster's.
+    /// Whether the node started with a non-empty ledger from outside the cluster, such as from running standalone.
     pub(crate) has_brought_keeps: bool,
-    /// The runtime of the node. A network thread has no threads of its own for blocking work.
+    /// The node's main runtime. Blocking work is spawned here, because the network threads have no blocking pool.
     pub(crate) runtime: Handle,
 }
 
-/// Who has asked for a command. The ledger stores that with its change.
+/// The identity of the user who issued a command, which the ledger records with the change.
 #[derive(Debug, Clone, Default)]
 pub struct Requester {
     /// The name of the operator's token.
@@ -88,8 +88,8 @@ impl Requester {
 
 /// Start and upkeep.
 impl SiteLedger {
-    /// Reads the ledger in the cache, and migrates the keeps of an earlier release. A member gives its data folder, and does this before
-    /// it follows the log.
+    /// Loads the ledger from the cache, and migrates the keeps of an earlier release. A cluster member passes its data `folder`, and must
+    /// call this before applying the Raft log.
     ///
     /// # Errors
     /// The cache has failed, or a later release has written its ledger.
@@ -121,7 +121,7 @@ impl SiteLedger {
         })
     }
 
-    /// Has a member catch up, for a few seconds at most.
+    /// Connects the ledger to `cluster`, and tries for a few seconds to catch up with the cluster's ledger.
     ///
     /// # Errors
     /// The member must not go on: its ledger conflicts with the cluster's, or its cache is empty and may replace the only copy.
@@ -157,7 +157,7 @@ impl SiteLedger {
         self.copy.proxy.get_or_init(|| Arc::downgrade(proxy));
     }
 
-    /// Keeps a member current, and the store short and whole, until it is dropped.
+    /// Keeps the ledger in sync with the cluster, persisted and compacted. Runs until the future is dropped.
     pub(crate) async fn maintain(self: &Arc<Self>) {
         let following = async {
             let Some(member) = self.member() else { return };
@@ -212,7 +212,7 @@ impl SiteLedger {
         self.copy.compact().await
     }
 
-    /// Makes one attempt to catch up, unless the member is current.
+    /// Makes one attempt to catch up with the cluster's ledger, unless this member is up to date.
     pub(crate) async fn catch_up(self: &Arc<Self>) {
         if self.standing() == Standing::Current && self.copy.storage.responses.doubt().is_none() {
             return;
@@ -241,7 +241,8 @@ impl SiteLedger {
 
 /// Making changes.
 impl SiteLedger {
-    /// Makes a change. When this returns, it outlasts a crash, and each member has followed it or has lost its serve lease.
+    /// Commits a change to the ledger. On return, the change survives a crash, and each member has either applied it or lost its permission
+    /// to serve reads.
     ///
     /// # Errors
     /// After a refusal, nothing has changed. After a failure of the cache or the cluster, the change may still happen.
@@ -271,7 +272,8 @@ impl SiteLedger {
         awaited.outcome().unwrap_or(Err(KeepError::Busy("this member has fallen behind, so it cannot tell whether the command has taken effect; repeat it")))
     }
 
-    /// Makes a purge one entry with the change of the ledger. Returns the number of purged objects of clients.
+    /// Commits a ledger change and a cache purge atomically, in the same Raft log entry. Returns the number of client-uploaded objects that
+    /// were purged.
     pub(crate) async fn commit_with_purge(
         &self,
         stamp: Stamp,
@@ -295,7 +297,8 @@ impl SiteLedger {
         Ok(())
     }
 
-    /// Whether no member that answers is still taking over the ledger. A change would put it behind, which its clients notice.
+    /// Whether all other reachable members have an up-to-date ledger. Background changes wait for this, because a member that is still
+    /// fetching the ledger would fall behind, which affects its clients.
     pub(crate) async fn is_handed_out(&self) -> bool {
         let Some(member) = self.member() else { return true };
         let is_waiting = |(_, peer): &(u64, PeerStanding)| matches!(peer, PeerStanding::Answering(status) if status.standing != Standing::Current);
@@ -322,10 +325,10 @@ impl SiteLedger {
         Ok(())
     }
 
-    /// Returns once this node has all changes that were answered before the call.
+    /// Waits until this node has applied all ledger changes that were acknowledged before the call.
     ///
     /// # Errors
-    /// It cannot take part in changes now.
+    /// The member cannot reach a majority or is behind, or the cluster has no ledger yet.
     pub(crate) async fn require_current(&self) -> Result<(), KeepError> {
         let Some(member) = self.member() else { return Ok(()) };
         self.require_majority()?;
@@ -346,7 +349,8 @@ impl SiteLedger {
         }
     }
 
-    /// Waits a moment until the member knows whether its cluster has a ledger, and returns that.
+    /// Returns whether the cluster has switched from legacy keeps to a ledger. Waits a few seconds if this member does not know yet. Always
+    /// `true` on a standalone node.
     pub(crate) async fn has_switched(&self) -> Result<bool, KeepError> {
         let Some(follower) = &self.follower else { return Ok(true) };
         self.require_majority()?;
@@ -359,7 +363,8 @@ impl SiteLedger {
             .ok_or(BEHIND)
     }
 
-    /// The times of day of the members that answer, in order. With the one in the middle, a single wrong clock does no harm.
+    /// Returns the wall-clock times of all reachable members in milliseconds, sorted. Callers use the median, so that one wrong clock does
+    /// no harm.
     pub(crate) async fn clocks(&self) -> Vec<u64> {
         let mut clocks = Vec::new();
         if let Some(member) = self.member() {
@@ -377,7 +382,7 @@ impl SiteLedger {
     }
 }
 
-/// The ledger's place in its cluster.
+/// The ledger's synchronization state within its cluster.
 impl SiteLedger {
     /// The link to the cluster. `None`: the node is in no cluster.
     pub(crate) fn cluster(&self) -> Option<&Arc<dyn ClusterLink>> {
@@ -389,7 +394,7 @@ impl SiteLedger {
         self.cluster().map(|cluster| cluster.id())
     }
 
-    /// How this copy stands to its cluster's ledger. A single node is always current.
+    /// Returns whether this ledger copy is in sync with the cluster. A standalone node is always [`Standing::Current`].
     pub(crate) fn standing(&self) -> Standing {
         self.follower.as_ref().map_or(Standing::Current, LogFollower::standing)
     }
@@ -412,7 +417,8 @@ impl SiteLedger {
         self.may_serve_without_majority.store(is_allowed, Ordering::Relaxed);
     }
 
-    /// Whether this member is cut off, and serves its kept files all the same. It never does if it knows that it has missed changes.
+    /// Whether this member is partitioned but still serves its kept files, as `--serve-without-majority` allows. Always `false` if the
+    /// member knows that it has missed changes.
     pub(crate) fn serves_without_majority(&self) -> bool {
         self.may_serve_without_majority.load(Ordering::Relaxed)
             && self.lacks_majority()
@@ -420,7 +426,7 @@ impl SiteLedger {
             && self.copy.storage.responses.doubt().is_none()
     }
 
-    /// Waits a moment for a member that is behind. `false`: it still is.
+    /// Waits briefly for this member's ledger to catch up, if it is behind. Returns `false` if the ledger is still behind.
     pub(crate) async fn await_changes(&self) -> bool {
         if let Some(follower) = self.follower.as_ref().filter(|follower| follower.is_behind())
             && !self.lacks_majority()
@@ -439,12 +445,13 @@ impl SiteLedger {
         !self.is_behind()
     }
 
-    /// Whether any name may be that of an own model. Takes no lock, because each request to a hub asks.
+    /// Whether the ledger may contain any model imported from a local folder. Lock-free, because every request to a hub mirror calls this.
     pub(crate) fn may_have_own_names(&self) -> bool {
         self.copy.may_have_own_names() || self.is_behind()
     }
 
-    /// Whether a repository is an own one at a mirror that `counts`. That also holds while this node cannot tell.
+    /// Whether `repository` is a model imported from a local folder, at a mirror for which `counts` returns `true`. Also returns `true` if
+    /// the ledger is out of date or damaged and cannot tell.
     pub(crate) async fn may_be_own_name(
         &self,
         repository: &str,
@@ -463,7 +470,8 @@ impl SiteLedger {
         }) || has_lost_own_names(&ledger)
     }
 
-    /// Applies an entry of the log. Returns whether this member has missed a change that removes responses.
+    /// Applies a Raft log entry. Returns `true` if the entry could not be applied and may remove responses, so that the caller must treat
+    /// it as a missed purge.
     pub(crate) async fn apply_entry(&self, index: u64, entry: &[u8]) -> bool {
         match &self.follower {
             Some(follower) => {
@@ -473,7 +481,7 @@ impl SiteLedger {
         }
     }
 
-    /// Notes that a snapshot takes the place of the log's entries up to an index.
+    /// Marks the ledger as behind, because a Raft snapshot has replaced the log entries up to `index`.
     pub(crate) async fn skip_entries(&self, index: u64) {
         if let Some(follower) = &self.follower {
             follower.skip(index).await;
@@ -499,7 +507,8 @@ impl SiteLedger {
     }
 }
 
-/// Decides which responses outlast missed purges, and ends the leases of the last process.
+/// Performs startup recovery on a standalone node: drops the responses that missed purges may have covered, and ends the previous process's
+/// leases.
 async fn settle_alone(copy: &LedgerCopy) -> Result<(), KeepError> {
     let responses = &copy.storage.responses;
     let mut turn = copy.turn().await;

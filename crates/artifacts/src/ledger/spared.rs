@@ -11,7 +11,8 @@ use straightway_ledger::{File, Lease, Ledger, Text};
 use super::found::{FoundKeeps, is_salvaged};
 use super::legacy::UNTAGGED_GENERATION;
 
-/// The test that spares the files which were not purged between two ledgers. `earlier` is the ledger from before the absence.
+/// Builds a predicate for the responses that a disk or member may retain after being offline. It accepts the files that were not purged
+/// between the `earlier` ledger and the `present` one.
 pub(super) fn between(earlier: &Ledger, present: &Ledger) -> SpareTest {
     // No generation tells what was purged then, and the cache may have the only copy.
     if is_salvaged(earlier) || is_salvaged(present) {
@@ -41,14 +42,16 @@ pub(super) fn between(earlier: &Ledger, present: &Ledger) -> SpareTest {
     })
 }
 
-/// The test that spares all files of a ledger, for a cache whose ledger has seen every purge.
+/// Builds a predicate that retains the responses of all files in `ledger`. Use it when the ledger reflects every purge that the cache may
+/// have missed.
 pub(super) fn all_of(ledger: &Ledger) -> SpareTest {
     let stems: HashSet<Text> =
         files(ledger).flat_map(File::keys).map(|(stem, _)| stem.clone()).collect();
     Arc::new(move |key, _| Keep::stems_of(key).any(|stem| stems.contains(stem)))
 }
 
-/// The test for the responses that stay on a disk that returns, from its keeps and those of the other disks.
+/// Builds a predicate for the responses that a reconnected disk may retain, because they were not purged in its absence. `earlier` is the
+/// keeps on that disk, and `present` the keeps on the other disks.
 pub fn on_disk(earlier: &[Keep], present: &[Keep]) -> SpareTest {
     let [earlier, present] = [earlier, present].map(|keeps| {
         let mut found = FoundKeeps::default();

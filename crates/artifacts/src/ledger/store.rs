@@ -12,22 +12,24 @@ use straightway_proxy::keep::KeySecret;
 use crate::error::KeepError;
 use crate::storage::KeepStorage;
 
-/// The version of the head and of the stream.
+/// The version of the ledger's storage format.
 const FORMAT: u32 = 2;
-/// How the names of the records begin. No name that an operator could give to a keep does.
+/// The name prefix of the cache keeps that store the ledger. Operators cannot create such names.
 const PREFIX: &str = "\u{1}ledger/";
 const HEAD: &str = "head";
-/// A record that is never replaced by a change, so it tells that there was a head. Its note says whether there were own names.
+/// The name of a marker record that shows that a ledger existed, even if the ledger itself is lost. Ordinary changes do not rewrite it. Its
+/// content says whether any models were imported from local folders.
 const MARK: &str = "mark";
 const HAS_OWN_NAMES: &[u8] = b"own names";
-/// The note of a mark without a head: the protected keys are those of a cluster that has no ledger yet.
+/// The content of the marker record when no ledger is stored because the cluster has none yet, although keys are already protected.
 const PROVISIONAL: &[u8] = b"provisional";
 const COPIES: [&str; 2] = ["/a", "/b"];
-/// Most bytes of the stream in the head. A longer end of the stream moves from the head to pieces, because each change writes the head.
+/// Maximum size of the recent changes stored inline in the head record. Beyond it they move to separate records, because every change
+/// rewrites the head.
 const MAX_TAIL_BYTES: usize = 32 << 10;
 const PIECE_BYTES: usize = 4 << 20;
-/// The stream is replaced by a snapshot once the changes are longer than this part of one, and [`SLACK_BYTES`] more. A start takes several
-/// times as long for a byte of a change as for one of the snapshot.
+/// Sets the compaction threshold: a new snapshot is written once `change_bytes > snapshot_bytes / CHANGES_PART + SLACK_BYTES`. Per byte,
+/// changes take several times longer to load at startup than a snapshot.
 const CHANGES_PART: u64 = 8;
 const SLACK_BYTES: u64 = 64 << 10;
 
@@ -35,62 +37,65 @@ const SLACK_BYTES: u64 = 64 << 10;
 pub(super) struct LedgerStore {
     storage: KeepStorage,
     head: LedgerHead,
-    /// Whether the head on the disks leads to the ledger in memory.
+    /// Whether the persisted ledger matches the in-memory ledger.
     is_current: bool,
-    /// The note of the mark, if there is one.
+    /// The content of the marker record [`MARK`], if that record exists.
     mark: Option<Bytes>,
 }
 
-/// The head of a stored ledger. Its record has a line with its JSON, and then the tail.
+/// The root record of the persisted ledger, which lists the other records. Encoded as one line of JSON followed by `tail`, the most recent
+/// ledger data.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct LedgerHead {
     format: u32,
-    /// Counts the writes of the head. Of two copies, the one with the higher number counts.
+    /// Incremented on each write. If the two stored copies of this record differ, the higher sequence number wins.
     sequence: u64,
     runs: Vec<PieceRun>,
-    /// The bytes of the snapshot for each unit of [`Ledger::stored_size`](straightway_ledger::Ledger::stored_size).
+    /// The average snapshot bytes per unit of [`Ledger::stored_size`](straightway_ledger::Ledger::stored_size), used to estimate the size
+    /// of the next snapshot.
     unit_bytes: u64,
     /// The size of the ledger at the snapshot.
     snapshot_size: usize,
-    /// How far the stored copy has followed the cluster's log. `None`: the last change was made outside a cluster.
+    /// The Raft log position of the persisted ledger, or `None` if its last change was made outside a cluster.
     pub(super) place: Option<LogPlace>,
-    /// Whether the cache is known to have carried out the discards of the last change.
+    /// Whether the responses that the last change discarded are known to be deleted. If not, startup deletes them again.
     pub(super) is_finished: bool,
-    /// Whether the keeps of an earlier release only wait for their release, so that a start must not migrate them again.
+    /// Whether an earlier release's keeps are already migrated into this ledger but not yet deleted. If so, startup must not migrate them
+    /// again.
     pub(super) replaces_legacy_keeps: bool,
-    /// The secrets of the keys of responses. They stay with the cache if it leaves its cluster.
+    /// The secrets with which mirrors hash logins into cache keys. Stored here so that the keys stay valid if the cache leaves its cluster.
     pub(super) secrets: Vec<KeySecret>,
     #[serde(skip)]
     tail: Vec<u8>,
 }
 
-/// How far a copy has followed a cluster's log.
+/// The position in a cluster's Raft log that a ledger copy has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LogPlace {
-    /// Tells the data folder of its member from any other.
+    /// A random ID of the member's data folder, which identifies the log that `index` refers to.
     pub(super) folder: u64,
     /// The index of the log entry up to which the copy has all changes.
     pub(super) index: u64,
 }
 
-/// Pieces that follow each other.
+/// A sequence of immutable records (*pieces*) that store a contiguous part of the serialized ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PieceRun {
     id: u64,
     pieces: u32,
     /// The length of the pieces in bytes, before compression.
     bytes: u64,
-    /// Whether each piece is a block of LZ4. Those of format 1 are not.
+    /// Whether each piece is LZ4-compressed. Pieces written in format version 1 are not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_compressed: bool,
 }
 
-/// The notes of a ledger's records that a cache has, by their names.
+/// The raw records of the persisted ledger, as read from the cache, keyed by record name.
 #[derive(Debug, Default)]
 pub(super) struct StoredRecords(BTreeMap<String, Bytes>);
 
-/// Why the records are no ledger.
+/// Why the persisted ledger cannot be loaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UnreadableLedger {
     /// Both copies of a record are damaged.
@@ -100,12 +105,12 @@ pub(super) enum UnreadableLedger {
 }
 
 impl StoredRecords {
-    /// Whether the keep with this name is a record of the ledger.
+    /// Whether the cache keep named `name` stores a part of the persisted ledger.
     pub(super) fn is_record(name: &str) -> bool {
         name.starts_with(PREFIX)
     }
 
-    /// Takes a keep if it is a record of the ledger, and returns any other one.
+    /// Consumes `keep` if it stores a part of the persisted ledger. Otherwise returns `keep` to the caller.
     pub(super) fn take(&mut self, keep: Keep) -> Option<Keep> {
         if !Self::is_record(&keep.name) {
             return Some(keep);
@@ -126,13 +131,14 @@ impl StoredRecords {
         Ok(records)
     }
 
-    /// Whether a record need not be read, because it is the second copy of a piece that is here.
+    /// Whether `name` is the second copy of a record that is already loaded, and so can be skipped. Both copies of the head record are
+    /// always read.
     fn has_twin_of(&self, name: &str) -> bool {
         let record = name.strip_prefix(PREFIX).and_then(|name| name.strip_suffix(COPIES[1]));
         record.is_some_and(|record| record != HEAD && self.get(record).is_some())
     }
 
-    /// The head and the stream. `None`: there has never been a ledger.
+    /// Returns the ledger's root record and its reassembled JSON. Returns `Ok(None)` if no ledger was ever stored.
     pub(super) fn stream(&self) -> Result<Option<(LedgerHead, Vec<u8>)>, UnreadableLedger> {
         let Some(head) = self.head() else {
             return if self.get(MARK).is_some() && !self.is_provisional() {
@@ -148,7 +154,8 @@ impl StoredRecords {
         Ok(Some((head, stream)))
     }
 
-    /// The whole stream, from its pieces and the head's tail. `None`: a piece is missing or unreadable.
+    /// Reassembles the ledger's JSON from the records that `head` lists, followed by `head.tail`. Returns `None` if a record is missing or
+    /// unreadable.
     fn join_pieces(&self, head: &LedgerHead) -> Option<Vec<u8>> {
         let pieces_len =
             usize::try_from(head.runs.iter().map(|run| run.bytes).sum::<u64>()).ok()?;
@@ -163,7 +170,7 @@ impl StoredRecords {
         (end == pieces_len).then_some(stream)
     }
 
-    /// Whether the member has followed the keeps of an earlier release, and has stored no ledger.
+    /// Whether this member has stored no ledger because its cluster still uses an earlier release's keeps.
     pub(super) fn is_provisional(&self) -> bool {
         self.get(MARK).is_some_and(|note| note == PROVISIONAL) && self.head().is_none()
     }
@@ -173,7 +180,7 @@ impl StoredRecords {
         self.head().is_some_and(|head| head.replaces_legacy_keeps)
     }
 
-    /// Whether a ledger that cannot be read may have had own names.
+    /// Whether the unreadable ledger may have listed models imported from local folders, according to the marker record.
     pub(super) fn may_have_had_own_names(&self) -> bool {
         self.get(MARK).is_none_or(|note| note == HAS_OWN_NAMES)
     }
@@ -194,7 +201,7 @@ impl StoredRecords {
 }
 
 impl LedgerStore {
-    /// The store for the records that a start has found. `is_current`: the records have the ledger that the node goes on with.
+    /// Creates the store from the records found at startup. Pass `is_current` if those records match the in-memory ledger.
     pub(super) fn new(storage: KeepStorage, records: &StoredRecords, is_current: bool) -> Self {
         Self {
             storage,
@@ -212,12 +219,12 @@ impl LedgerStore {
         self.is_current
     }
 
-    /// Notes that the ledger in memory has changed without this store.
+    /// Marks the persisted ledger as outdated, after the in-memory ledger has changed without being written.
     pub(super) fn outdate(&mut self) {
         self.is_current = false;
     }
 
-    /// Writes each record again of which a copy is damaged or older, and drops the pieces that a crash has left.
+    /// Rewrites each damaged or outdated copy of a record, and deletes unreferenced records left by a crash.
     pub(super) async fn mend(&mut self, records: &StoredRecords) -> Result<(), CacheError> {
         let mut present: BTreeSet<_> = self.storage.disks.keep_names().into_iter().collect();
         let needed =
@@ -245,7 +252,7 @@ impl LedgerStore {
         Ok(())
     }
 
-    /// Adds changes durably. After an error, the disks may or may not have them, until the next write.
+    /// Durably appends serialized changes. After an error, it is unknown whether they are on disk, until the next write succeeds.
     pub(super) async fn append(
         &mut self,
         json: &[u8],
@@ -260,7 +267,7 @@ impl LedgerStore {
         self.write_head(head).await
     }
 
-    /// Replaces the stream by a snapshot of a ledger with this size.
+    /// Replaces the whole persisted ledger with `snapshot`. `size` is the ledger's `stored_size()`.
     pub(super) async fn replace(
         &mut self,
         snapshot: Vec<u8>,
@@ -288,7 +295,7 @@ impl LedgerStore {
         PieceRun::release(&self.storage, &replaced).await
     }
 
-    /// Notes that the discards of the last change are carried out.
+    /// Records on disk that the responses which the last change discarded have been deleted.
     pub(super) async fn finish(&mut self) -> Result<(), CacheError> {
         self.write_head(LedgerHead { is_finished: true, ..self.head.clone() }).await
     }
@@ -298,7 +305,7 @@ impl LedgerStore {
         self.write_head(LedgerHead { replaces_legacy_keeps: false, ..self.head.clone() }).await
     }
 
-    /// Stores the present secrets.
+    /// Rewrites the head record, to persist the current secrets for hashing logins into cache keys.
     pub(super) async fn rewrite_head(&mut self) -> Result<(), CacheError> {
         self.write_head(self.head.clone()).await
     }
@@ -326,7 +333,8 @@ impl LedgerStore {
         Ok(())
     }
 
-    /// Whether a snapshot of a ledger with this size would save enough. One that has a lease would soon be outdated, so it must save more.
+    /// Whether compaction would save enough space, given the ledger's current `size`. The threshold is higher with `has_lease`, because the
+    /// running command would soon outdate the snapshot.
     pub(super) fn is_wasteful(&self, size: usize, has_lease: bool) -> bool {
         let bytes = self.head.runs.iter().map(|run| run.bytes).sum::<u64>();
         let snapshot_bytes = |size: usize| self.head.unit_bytes * (size as u64 + 1);
@@ -338,7 +346,8 @@ impl LedgerStore {
         self.is_current && bytes > SLACK_BYTES + most_bytes
     }
 
-    /// Has later changes go to a new run, which it returns. A snapshot of the present ledger can then replace all earlier runs.
+    /// Begins a compaction: starts a new [`PieceRun`] for subsequent changes, and returns it. A snapshot of the current ledger can then
+    /// replace all earlier runs.
     pub(super) async fn cut(&mut self) -> Result<PieceRun, CacheError> {
         let mut head = self.head.clone();
         self.seal(&mut head).await?;
@@ -347,7 +356,8 @@ impl LedgerStore {
         self.write_head(head).await.map(|()| next)
     }
 
-    /// Puts the snapshot from the time of a [cut](Self::cut) in place, unless the stream was replaced meanwhile.
+    /// Finishes a compaction: replaces all data from before the [cut](Self::cut) with `snapshot`. Deletes the snapshot instead if the whole
+    /// ledger was rewritten meanwhile.
     pub(super) async fn splice(
         &mut self,
         snapshot: PieceRun,
@@ -367,7 +377,7 @@ impl LedgerStore {
         PieceRun::release(&self.storage, &replaced).await
     }
 
-    /// Moves the tail to pieces.
+    /// Moves the inline data in `head.tail` into separate, immutable records.
     async fn seal(&mut self, head: &mut LedgerHead) -> Result<(), CacheError> {
         let mut run = head.runs.pop().unwrap_or_else(PieceRun::new);
         run.extend(&self.storage, &std::mem::take(&mut head.tail)).await?;
@@ -412,13 +422,13 @@ impl PieceRun {
         Self { id: getrandom::u64().unwrap_or_default(), pieces: 0, bytes: 0, is_compressed: true }
     }
 
-    /// Writes pieces that no head lists yet.
+    /// Writes `bytes` as a new run of records. The run becomes part of the ledger only once the head record lists it.
     pub(super) async fn write(storage: &KeepStorage, bytes: &[u8]) -> Result<Self, CacheError> {
         let mut run = Self::new();
         run.extend(storage, bytes).await.map(|()| run)
     }
 
-    /// Appends bytes as new pieces. After an error, it gives the room of the new pieces back as far as it can.
+    /// Appends `bytes` to the run as new records. On error, tries to delete the records that this call wrote.
     async fn extend(&mut self, storage: &KeepStorage, bytes: &[u8]) -> Result<(), CacheError> {
         let earlier_pieces = self.pieces;
         for piece in bytes.chunks(PIECE_BYTES) {
@@ -445,7 +455,8 @@ impl PieceRun {
         }
     }
 
-    /// Writes a piece to the beginning of `stream`, and returns its length.
+    /// Decodes the stored record `note` into the start of `stream`. Returns the decoded length, or `None` if the record is corrupt or does
+    /// not fit.
     fn decode(&self, note: &[u8], stream: &mut [u8]) -> Option<usize> {
         if self.is_compressed {
             return lz4_flex::decompress_into(note, stream).ok();
@@ -473,8 +484,8 @@ impl PieceRun {
     }
 }
 
-/// The bytes of a snapshot for each unit of the ledger's size, with a lower limit. A ledger that has grown from nothing does not have the
-/// short entries of its first snapshot.
+/// Returns the snapshot bytes per unit of ledger size, for estimating later snapshots. The result has a lower bound, because a nearly empty
+/// ledger would give too small an estimate.
 fn unit_bytes(snapshot_bytes: u64, size: usize) -> u64 {
     const MIN_UNIT_BYTES: u64 = 256;
     (snapshot_bytes / (size as u64 + 1)).max(MIN_UNIT_BYTES)

@@ -1,4 +1,4 @@
-//! [`MemberClaims`]: which stems a node protects from eviction, and how many bytes it claims for each.
+//! [`MemberClaims`]: which stems (key prefixes) a node protects from eviction, and how many bytes it reserves for each.
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -6,25 +6,25 @@ use straightway_ledger::Text;
 
 use super::plan::{Placement, SMALL_BYTES};
 
-/// How a cache treats a kept stem.
+/// Whether this node's cache protects a kept stem (key prefix) from eviction, and how much space it reserves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StemClaim {
-    /// This cache protects the stem, and sets these bytes aside.
+    /// This cache protects the responses from eviction, and reserves this many bytes for them.
     Here(u64),
-    /// Only other members protect the stem.
+    /// Only other members protect the responses, so this cache may evict its copy.
     Elsewhere,
 }
 
-/// The stems that one member protects from eviction. A member protects its share of the placement. It protects all else too, until it has
-/// seen that it is not needed for it.
+/// The stems (key prefixes) that one member protects from eviction. A member always protects the replicas assigned to it. It also protects
+/// other kept files, until it has confirmed that its copies are surplus.
 #[derive(Debug, Default)]
 pub(crate) struct MemberClaims {
-    /// The number of the member, which is 0 before its first placement. `None`: the node is in no cluster, and claims all.
+    /// The member's ID, or 0 until replicas are first assigned. `None` on a standalone node, which reserves space for all kept files.
     member: Option<u64>,
     pub(crate) placement: Arc<Placement>,
-    /// The bytes that the member may hold of a stem, if they exceed its share.
+    /// The bytes reserved for each stem (key prefix) where the member may still store more than it is assigned.
     pub(crate) retained: HashMap<Text, u64>,
-    /// The stems that the member is not needed for.
+    /// The stems (key prefixes) for which this member's copies are confirmed to be surplus.
     pub(crate) released: HashSet<Text>,
 }
 
@@ -38,7 +38,7 @@ impl StemClaim {
 }
 
 impl MemberClaims {
-    /// Takes over the claims of the last run.
+    /// Restores the space reservations that the cache had before the restart.
     pub(crate) fn restore<'a>(
         is_member: bool,
         earlier: impl Iterator<Item = (&'a str, StemClaim)>,
@@ -74,7 +74,8 @@ impl MemberClaims {
         self.member = Some(member);
     }
 
-    /// Notes the bytes that the member is needed for. `None`: it is not. Returns whether that changes its claim.
+    /// Records how many bytes under the key prefix `stem` the member must still protect, or `None` if its copies are surplus. Returns
+    /// whether the reservation has changed.
     pub(crate) fn note_needed(&mut self, stem: &str, member: u64, bytes: Option<u64>) -> bool {
         let share = self.placement.share(stem, member);
         let retained = bytes.filter(|_| bytes > share);
@@ -85,7 +86,8 @@ impl MemberClaims {
         before != (retained, is_released)
     }
 
-    /// This node's claim for a stem. `bytes` are those of all bodies under the stem.
+    /// Returns whether this node protects the key prefix `stem`, and how much space it reserves. `bytes` is the total size of the bodies
+    /// under that prefix.
     pub(crate) fn claim(&self, stem: &str, bytes: u64) -> StemClaim {
         let Some(member) = self.member else { return StemClaim::Here(bytes) };
         // The member that a client asks judges a withdrawal by its own copies of documents and names.

@@ -12,16 +12,17 @@ use straightway_ledger::{File, FileRole, LeasePhase, Ledger, Text};
 
 use crate::cluster::KeepCapacity;
 
-/// The unit in which long files are placed, which is the usual length of a slice.
+/// The size of the extents in which large files are distributed over voters. Equal to the usual slice length.
 const EXTENT_BYTES: u64 = 8 << 20;
-/// A file up to this length is placed as a whole.
+/// Maximum size of a file that is assigned to voters whole, instead of being split into extents.
 pub(crate) const MAX_WHOLE_BYTES: u64 = 4 * EXTENT_BYTES;
-/// Every member protects its copies of responses up to this length, and they get all their replicas first.
+/// The size limit for small responses. They get all their replicas before larger files get a second one, and every member protects its
+/// copies of them from eviction.
 pub(super) const SMALL_BYTES: u64 = 16 << 10;
-/// The bytes that the ledger claims on every member: at least, and for each stem.
+/// The base amount of space set aside for the ledger on every member. `STEM_BYTES` is added for each kept key prefix.
 const LEDGER_BYTES: u64 = 64 << 10;
 const STEM_BYTES: u64 = 3 << 10;
-/// Further replicas leave this part of a member's limit free, for files that are moving.
+/// Replicas beyond the first must leave `capacity / RESERVE_PART` bytes free on a member, as headroom for files that are being moved.
 const RESERVE_PART: u64 = 16;
 
 /// A member that may hold replicas.
@@ -32,14 +33,15 @@ pub(crate) struct Voter {
     pub(crate) presence: VoterPresence,
 }
 
-/// Whether a voter answers. An absent voter retains its places, so that its return moves nothing. Others stand in as far as they have room
-/// left.
+/// The reachability of a voter. An unreachable voter stays assigned to its replicas, so that nothing moves when it returns. Other voters
+/// store substitute replicas if they have room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum VoterPresence {
     Answering,
-    /// The voter does not answer. Others stand in where less than a majority of the holders answers.
+    /// The voter is unreachable. Other voters store substitute replicas only for files with less than a majority of their replicas
+    /// reachable.
     Silent,
-    /// The voter counts as lost. Others stand in everywhere.
+    /// The voter has been unreachable for `--repair-after`. Other voters store substitutes for all its replicas.
     Lost,
 }
 
@@ -47,7 +49,7 @@ pub(crate) enum VoterPresence {
 pub(crate) struct Placement {
     /// The voters, at most 64.
     pub(crate) voters: Vec<Voter>,
-    /// The replicas that each file should have.
+    /// The target number of replicas per file.
     pub(crate) copies: usize,
     pub(crate) stems: HashMap<Text, PlacedStem>,
     /// The bytes for which no voter has room.
@@ -57,17 +59,19 @@ pub(crate) struct Placement {
 #[derive(Debug, Default)]
 pub(crate) struct PlacedStem {
     pub(crate) bytes: u64,
-    /// Whether the stem is to be copied. Otherwise it is still being stored, and only has its room.
+    /// Whether the file should be replicated now. If `false`, a command is still storing the file, and its space is only reserved.
     pub(crate) is_replicated: bool,
     pub(super) is_document: bool,
     is_indivisible: bool,
-    /// For each extent, one bit for each voter that holds it.
+    /// For each extent (byte range) of the file, a bitmask of the assigned voters. Bit `i` stands for `Placement::voters[i]`.
     extents: Vec<u64>,
-    /// One bit for each of the voters that may own the response, and thus get all of a body that cannot be striped.
+    /// A bitmask of the voters that may fetch the response from the origin. The fetching voter stores the whole body if it cannot be split
+    /// across members.
     owners: u64,
 }
 
-/// The stems to place, each once, in the order of the items, so that whole artifacts get a further replica if not all can.
+/// The distinct stems (key prefixes) to assign to voters. They are ordered by artifact, so that when space runs short, additional replicas
+/// go to whole artifacts.
 #[derive(Debug, Default)]
 pub(crate) struct WantedStems {
     stems: Vec<(Text, PlacedStem)>,
@@ -75,7 +79,7 @@ pub(crate) struct WantedStems {
 }
 
 impl WantedStems {
-    /// The stems of the holds and leases.
+    /// Collects the stems (key prefixes) of all files that the ledger protects, whether kept or leased.
     pub(crate) fn of(ledger: &Ledger) -> Self {
         let mut wanted = Self::default();
         for (_, item) in ledger.items().filter(|(_, item)| item.is_held()) {
@@ -111,7 +115,7 @@ impl WantedStems {
 }
 
 impl Placement {
-    /// Places the wanted stems on the voters. `voters` are in the order of their numbers.
+    /// Assigns up to `copies` replicas of each wanted file to `voters`, which must be sorted by ID.
     pub(crate) fn new(wanted: WantedStems, mut voters: Vec<Voter>, copies: usize) -> Self {
         voters.truncate(u64::BITS as usize);
         let mut stems = wanted.stems;
@@ -149,7 +153,7 @@ impl Placement {
         Self { stems: stems.into_iter().collect(), voters, copies, unplaced_bytes }
     }
 
-    /// The voters that are to hold the byte of a stem at this offset.
+    /// Returns the voters assigned to store the byte at `offset` of the file with the key prefix `stem`.
     pub(crate) fn holders(&self, stem: &str, offset: u64) -> impl Iterator<Item = &Voter> {
         let bits =
             self.stems.get(stem).and_then(|placed| at_offset(&placed.extents, offset)).unwrap_or(0);
@@ -164,7 +168,8 @@ impl Placement {
             .map(|(_, voter)| voter)
     }
 
-    /// The IDs of the voters that are to hold all of these bytes. `None`: it has no such stem.
+    /// Returns the IDs of the voters assigned to store the whole range `bytes` of a file. Returns `None` if the key prefix `stem` is not in
+    /// this placement.
     pub(crate) fn holders_of_all(&self, stem: &str, bytes: &Range<u64>) -> Option<Vec<u64>> {
         let extents = &self.stems.get(stem)?.extents;
         let indices =
@@ -175,8 +180,8 @@ impl Placement {
         Some(ids.filter(|id| bits & self.bit_of(*id) != 0).collect())
     }
 
-    /// The voters that have room for a body. `owner_key` is its stem, or `STEM#INDEX` for a slice. Empty for any other key, also for a
-    /// name, which fits anywhere.
+    /// Returns the IDs of the voters that have room for a kept body or slice. `owner_key` is the body's key, or `KEY#INDEX` for a slice.
+    /// The result is empty for other keys, including entries without a body, which fit on any member.
     pub(crate) fn receivers(
         &self,
         owner_key: &str,
@@ -194,14 +199,14 @@ impl Placement {
         self.voters_in(bits.unwrap_or(0)).map(|voter| voter.id)
     }
 
-    /// For each extent of a stem, whether a member is to hold it.
+    /// Returns, for each extent (byte range) of the file with the key prefix `stem`, whether it is assigned to `member`.
     pub(crate) fn duties(&self, stem: &str, member: u64) -> Vec<bool> {
         let bit = self.bit_of(member);
         let extents = self.stems.get(stem).into_iter().flat_map(|placed| &placed.extents);
         extents.map(|holders| holders & bit != 0).collect()
     }
 
-    /// The bytes of the extents of a stem that a member is to hold. `None`: there are none.
+    /// Returns how many bytes of the file with the key prefix `stem` are assigned to `member`, or `None` if no part is.
     pub(crate) fn share(&self, stem: &str, member: u64) -> Option<u64> {
         let bit = self.bit_of(member);
         let placed = self.stems.get(stem)?;
@@ -212,12 +217,13 @@ impl Placement {
             .then(|| placed.bytes_where(|holders| holders & bit != 0))
     }
 
-    /// Whether a member that is not to hold a stem gains room by giving it up.
+    /// Whether moving the file with the key prefix `stem` off an unassigned member frees space. False for small responses and metadata
+    /// documents, which every member protects anyway.
     pub(crate) fn is_worth_moving(&self, stem: &str) -> bool {
         self.stems.get(stem).is_some_and(|placed| placed.bytes > SMALL_BYTES && !placed.is_document)
     }
 
-    /// Whether a stem has fewer places than it should.
+    /// Whether some part of the file with the key prefix `stem` is assigned to fewer than `copies` voters, for lack of space.
     pub(crate) fn lacks_room(&self, stem: &str) -> bool {
         self.stems.get(stem).is_some_and(|placed| {
             placed.extents.iter().any(|holders| (holders.count_ones() as usize) < self.copies)
@@ -233,7 +239,8 @@ impl Placement {
     }
 }
 
-/// The value for the extent with this offset. The last one also takes what a file has grown by.
+/// Returns the element of the per-extent list `extents` that covers the byte `offset`. Offsets past the end map to the last extent, in case
+/// the file has grown.
 pub(crate) fn at_offset<T: Copy>(extents: &[T], offset: u64) -> Option<T> {
     extents.get(usize::try_from(offset / EXTENT_BYTES).ok()?).or(extents.last()).copied()
 }
@@ -262,7 +269,8 @@ struct VoterLoad<'a> {
 }
 
 impl VoterLoad<'_> {
-    /// The holders of a body that is placed as a whole. For a longer one, the voters with room for all of it, or else for much.
+    /// Returns a bitmask of the voters that may fetch a body from the origin. For an unsplit body, these are its assigned voters. For a
+    /// split body, they are the voters with room for all of it or, failing that, with at least half the room of the emptiest voter.
     fn owners(&self, placed: &PlacedStem) -> u64 {
         if let [holders] = placed.extents[..] {
             return holders;
@@ -278,7 +286,8 @@ impl VoterLoad<'_> {
         (0..self.voters.len()).filter(|at| room(*at) >= enough).fold(0, |bits, at| bits | 1 << at)
     }
 
-    /// Gives each extent `count` holders among the voters that are at least as present as `worst`.
+    /// Assigns voters to each extent of a file until the extent has `count` replicas, as far as space allows. Considers only voters with
+    /// `presence <= worst`.
     fn fill(&mut self, stem: &str, placed: &mut PlacedStem, count: usize, worst: VoterPresence) {
         let voters = self.voters;
         let eligible = || (0..voters.len()).filter(|at| voters[*at].presence <= worst);

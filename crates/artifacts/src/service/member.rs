@@ -11,29 +11,30 @@ use crate::ledger::SiteLedger;
 
 const STOPPING: &str = "it is being stopped";
 
-/// Applies the log to this member's ledger and responses, and answers the calls of the others.
+/// Applies the Raft log to this member's ledger and responses, and handles requests from other members.
 ///
-/// A member follows the log before its artifacts are open, because they need the log to open. So its parts are set one by one, each once.
+/// Opening [`Artifacts`] requires the log, so the member starts applying the log first. The components are therefore registered one at a
+/// time, each once, with the `use_*` methods.
 #[derive(Debug, Default)]
 pub struct LocalMember {
     responses: OnceLock<ResponseStore>,
-    /// The member's ledger. It must get each entry that counts as applied, also after the start of the node has failed.
+    /// The member's ledger. It must receive every log entry that is reported as applied, even if the node's startup has failed.
     ledger: OnceLock<Arc<SiteLedger>>,
     artifacts: OnceLock<Weak<Artifacts>>,
 }
 
 impl LocalMember {
-    /// Has the purges of the log reach these responses from now on.
+    /// Registers the response store that purges from the Raft log are applied to.
     pub fn use_responses(&self, responses: &ResponseStore) {
         self.responses.get_or_init(|| responses.clone());
     }
 
-    /// Has the entries of the log reach this ledger from now on. It must be called before the first one.
+    /// Registers the ledger that Raft log entries are applied to. Must be called before the first entry is applied.
     pub fn use_ledger(&self, ledger: &Arc<SiteLedger>) {
         self.ledger.get_or_init(|| ledger.clone());
     }
 
-    /// Answers calls from now on.
+    /// Registers the [`Artifacts`] that handle requests from other members.
     pub fn use_artifacts(&self, artifacts: &Arc<Artifacts>) {
         self.artifacts.get_or_init(|| Arc::downgrade(artifacts));
     }
@@ -43,7 +44,7 @@ impl LocalMember {
         self.artifacts()?.keeps.proxy().cloned()
     }
 
-    /// Applies the purge at an index of the log. The member may report that index as applied afterwards.
+    /// Applies the purge from the Raft log entry `index`. Afterwards the member may report that index as applied.
     #[inline(never)]
     pub fn purge<'a>(&'a self, index: u64, what: &'a Purge) -> BoxFuture<'a, ()> {
         Box::pin(async move {
@@ -51,7 +52,7 @@ impl LocalMember {
         })
     }
 
-    /// As [`Self::purge`], for a soft one.
+    /// Like [`Self::purge`], but only marks the responses as stale.
     #[inline(never)]
     pub fn purge_softly<'a>(&'a self, index: u64, what: &'a Purge) -> BoxFuture<'a, ()> {
         Box::pin(async move {
@@ -77,7 +78,8 @@ impl LocalMember {
         })
     }
 
-    /// Makes up for the entries up to an index, before the member installs a snapshot in their place.
+    /// Records that the ledger changes and purges up to the log `index` were missed. Call this before installing a Raft snapshot that
+    /// replaces those entries.
     #[inline(never)]
     pub fn skip_entries(&self, index: u64, why: MissedPurges) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -93,7 +95,8 @@ impl LocalMember {
         self.change_responses(index, &Purge::All, change).await;
     }
 
-    /// Whether this member may have a response with a key that another one has found outdated.
+    /// Whether this member may have, or be fetching, a response for `key`, which another member has found to be outdated. Also prevents
+    /// in-flight responses for that key from being stored.
     pub fn may_keep(&self, key: &str) -> bool {
         if let Some(proxy) = self.proxy() {
             // A relayed request is in flight only once its response is here, which must not be stored.
@@ -106,10 +109,11 @@ impl LocalMember {
         self.responses.get().is_some_and(|responses| responses.may_hold(key))
     }
 
-    /// Answers a member, which may be this one. It may be called on any runtime, and the work goes on if the future is dropped.
+    /// Handles a request from a member, which may be the local member. Can be called on any runtime. The work continues if the future is
+    /// dropped.
     ///
     /// # Errors
-    /// The reason for the caller, such as that this node is starting.
+    /// The request cannot be handled, for example because this node is starting. The message is meant for the requesting member.
     #[inline(never)]
     pub fn answer(&self, call: MemberCall) -> BoxFuture<'_, Result<MemberAnswer, CallError>> {
         Box::pin(async move {

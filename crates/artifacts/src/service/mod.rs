@@ -30,13 +30,15 @@ use crate::ledger::{SiteLedger, has_own_names_of, mirror_keys};
 
 pub use member::LocalMember;
 
-/// Runs of the inventory at a time, for operators and likewise for clients. Each takes a core, and memory for the keys that it selects.
+/// Concurrency limit for inventory scans, applied separately to operators and to clients. Each scan uses one core, and memory for the keys
+/// that it selects.
 const RUNS_AT_ONCE: usize = 2;
-/// Longest wait of an operator for earlier runs and for the own one.
+/// Timeout for an operator's inventory scan, including the wait for earlier scans.
 const OPERATOR_TIMEOUT: Duration = Duration::from_mins(2);
-/// Longest wait of a client for a run of the inventory.
+/// Timeout for an inventory scan that a client request needs.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
-/// After this many incomplete versions, the others count as such too. Health must not wait long after the loss of a disk.
+/// The number of incomplete versions after which the health check stops checking, and assumes that the rest are incomplete too. This keeps
+/// the report prompt after a disk is lost.
 const MAX_INCOMPLETE: usize = 256;
 
 /// The models, images and packages of a node or its cluster.
@@ -53,12 +55,14 @@ pub struct Artifacts {
 /// The node's keeps and records, for one run of the inventory.
 struct NodeHoldings {
     keeps: Arc<Keeps>,
-    /// The kept versions. `None`: only what is stored matters, so the time of the run does not depend on other repositories.
+    /// The kept versions, used to detect lost files. `None` if the scan needs only stored files, which makes its cost independent of other
+    /// repositories.
     kept: Option<KeptVersions>,
 }
 
 impl Artifacts {
-    /// Opens the artifacts of a node. A member gives its link, and first catches up with its cluster's ledger, for a few seconds at most.
+    /// Opens the artifact service of a node. A cluster member passes `cluster`, and first spends up to a few seconds catching up with the
+    /// cluster's ledger.
     ///
     /// # Errors
     /// The member must not go on: its ledger conflicts with the cluster's, or its cache is empty and may replace the only copy.
@@ -81,12 +85,12 @@ impl Artifacts {
         })
     }
 
-    /// The cluster, for the node's proxy. `None`: the node is in none.
+    /// Returns the cluster interface for the node's proxy, or `None` on a standalone node.
     pub fn membership(&self) -> Option<Arc<dyn Membership>> {
         Some(Arc::new(ProxyView::new(self.keeps.cluster()?.clone(), self.keeps.ledger.clone())))
     }
 
-    /// Applies `--serve-without-majority`.
+    /// Sets whether this member serves kept files while it cannot reach a majority (`--serve-without-majority`).
     pub fn set_serve_without_majority(&self, is_allowed: bool) {
         self.keeps.ledger.set_serve_without_majority(is_allowed);
     }
@@ -102,7 +106,7 @@ impl Artifacts {
         proxy.use_records(Arc::<Self>::downgrade(self));
     }
 
-    /// Runs `work` on a thread that may block. Also returns the members that have not answered.
+    /// Runs `work` with an [`Inventory`] on a blocking thread. Returns the result, and the members that did not respond.
     ///
     /// # Errors
     /// A cache cannot be read in time, or the node has no routes.

@@ -12,10 +12,11 @@ use straightway_proxy::{Membership, PeerMember, ProxyCall, PurgeScope, ResponseS
 use crate::cluster::{ClusterLink, KeeperChoice, MemberAnswer, MemberCall, Standing};
 use crate::ledger::SiteLedger;
 
-/// How often a request looks whether the responses are still in doubt.
+/// How often a waiting request checks whether the cache has recovered from possibly missed purges.
 const DOUBT_CHECK: Duration = Duration::from_millis(20);
 
-/// The link of a member, for its proxy. While its responses are in doubt, the member counts as one that may have missed a purge.
+/// Adapts a [`ClusterLink`] to the proxy's [`Membership`] trait. Reports the member as unable to serve while its cache may have missed a
+/// purge.
 #[derive(Debug)]
 pub(super) struct ProxyView {
     cluster: Arc<dyn ClusterLink>,
@@ -28,8 +29,8 @@ impl ProxyView {
         Self { cluster, responses: ledger.copy.storage.responses.clone(), ledger }
     }
 
-    /// The voter that owns a kept body or slice: `preferred` if that has room for it, or else the highest such voter that answers.
-    /// `None`: the hash alone decides.
+    /// Chooses the voter that fetches and stores the kept body or slice at `key`: `preferred` if it has room, or else the highest-ranked
+    /// reachable voter that has. Returns `None` if ordinary hashing should decide.
     fn receiver(&self, key: &str, preferred: u64) -> Option<u64> {
         // Members of the previous release would choose another one.
         if self.ledger.standing() == Standing::Unswitched {

@@ -1,4 +1,4 @@
-//! [`RevocationRecorder`]: puts the revocations of logins into the ledger, for the caches that do not see them at once.
+//! [`RevocationRecorder`]: records revoked credentials in the ledger, so that offline members and disks learn of them later.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use tokio::time::timeout;
 use crate::cluster::Standing;
 use crate::ledger::{Requester, SiteLedger};
 
-/// How long the refused request waits for its revocation to be recorded.
+/// How long a request whose credentials the origin rejected waits for the revocation to be recorded.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
-/// Most revocations that are under way.
+/// Maximum number of revocations being committed concurrently.
 const MAX_PENDING: usize = 1024;
 
 #[derive(Debug)]
@@ -43,7 +43,8 @@ impl RevocationRecorder {
         async move { revocations.is_empty() || self.commit(revocations).await }
     }
 
-    /// Whether another cache could bring back responses with a prefix. A disk that returns has only those of the ledger.
+    /// Whether responses under `prefix` could reappear from another member or a reconnected disk. A reconnected disk retains only the
+    /// responses that the ledger lists.
     fn may_return(&self, prefix: &str) -> bool {
         let copy = &self.ledger.copy;
         self.ledger.cluster().is_some()

@@ -10,16 +10,17 @@ use crate::inventory::{Artifact, MissingMember, MissingReason};
 use crate::keep::versions_of;
 use crate::service::Artifacts;
 
-/// The kept part of what a name selects.
+/// The kept versions that match an artifact name.
 #[derive(Default)]
 pub(super) struct KeptSelection {
     pub(super) found: Vec<Artifact>,
-    /// The names of the kept versions of which no mirror has anything.
+    /// The names of the kept versions that have no stored files at any mirror.
     pub(super) absent: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
 
-/// All kept versions of a name. As for other exports, a text is only read as a beginning if no repository has that name.
+/// Finds all kept versions that match `typed`. As in other exports, `typed` is treated as a prefix only if no repository has exactly that
+/// name.
 pub(super) async fn select(
     artifacts: &Artifacts,
     typed: &str,
@@ -77,7 +78,7 @@ pub(super) fn among(ledger: &Ledger, name: &ArtifactName, stored: &[Artifact]) -
     selection
 }
 
-/// Names the keeps that no bundle can carry.
+/// Returns a warning that names the kept content which bundles do not support, or `None` if there is no such content.
 pub(super) fn unexportable_warning(ledger: &Ledger) -> Option<String> {
     let can_travel = |name: &str| {
         name.parse::<ArtifactName>()
@@ -95,7 +96,7 @@ pub(super) fn unexportable_warning(ledger: &Ledger) -> Option<String> {
     ))
 }
 
-/// Gives each version the locks that hold it.
+/// Adds to each artifact the digests of the lock files for which it is kept.
 pub(super) fn add_locks(ledger: &Ledger, sources: &mut [Artifact]) {
     for artifact in sources {
         for hold in ledger.item(&item_of(artifact)).into_iter().flat_map(Item::holds) {
@@ -106,8 +107,8 @@ pub(super) fn add_locks(ledger: &Ledger, sources: &mut [Artifact]) {
     }
 }
 
-/// Derives the artifact of one platform from the index that lists it. A manifest that was kept by its digest has no row of its own once a
-/// client has pulled an index that lists it.
+/// Derives a single-platform image from the multi-platform index that lists its manifest `digest`. This is needed because the inventory
+/// stops listing a manifest separately once a client has pulled such an index.
 fn platform_of_index(
     stored: &[Artifact],
     repository: &RepositoryId,
@@ -128,7 +129,7 @@ fn platform_of_index(
     Some(platform)
 }
 
-/// Leaves out the files, platforms and signatures that clients have pulled besides the kept ones.
+/// Restricts `artifact` to its kept files, platforms and signatures, excluding those that clients have only pulled.
 fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
     if artifact.name.kind.is_hub() {
         for file in artifact.files.iter_mut().filter(|file| !file.is_kept) {
@@ -157,8 +158,8 @@ fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
     }
 }
 
-/// Sets the branches and tags of an artifact from the ledger. Each branch or tag leads to the last kept version that a command has given
-/// it, wherever the service has moved it since.
+/// Sets the branches and tags of an artifact from the ledger. Each points to the kept version that a command last assigned to it, even if
+/// the origin has moved it since.
 fn narrow_tags(artifact: &mut Artifact, ledger: &Ledger) {
     if ArtifactShape::of(artifact.name.kind) == Some(ArtifactShape::Package) {
         return;
@@ -178,7 +179,7 @@ fn narrow_tags(artifact: &mut Artifact, ledger: &Ledger) {
     artifact.pointers.extend(tags.map(ToString::to_string));
 }
 
-/// The tags and digests with which the kept paths of an image end.
+/// Returns the tags and digests of a kept image, taken from the last segment of each kept path.
 fn references_of(item: &Item) -> BTreeSet<&str> {
     item.files().filter_map(|file| file.host_and_path().1.rsplit('/').next()).collect()
 }

@@ -1,4 +1,4 @@
-//! Names the repositories that the models of an export need, or adds them to it.
+//! Finds the repositories that exported models depend on, and either adds them to the export or warns about them.
 use std::collections::BTreeSet;
 
 use straightway_mirrors::ArtifactName;
@@ -12,7 +12,8 @@ use crate::needs::{
 };
 use crate::service::Artifacts;
 
-/// Finds the dependencies of the chosen models, and of the models that it adds for them. Returns the warnings.
+/// Finds the dependencies of the selected models, and adds them recursively if the request has `with_needed`. Returns warnings about
+/// dependencies that are left out.
 pub(super) async fn follow(
     artifacts: &Artifacts,
     reader: &ArtifactReader,
@@ -56,7 +57,8 @@ async fn needs_of(
     needs.finish()
 }
 
-/// Adds a repository as if it were named, if the request asks for that. Returns advice if it stays behind.
+/// Adds the dependency `name` to the export if the request has `with_needed`. Returns advice for the operator if the dependency is left
+/// out.
 async fn take(
     artifacts: &Artifacts,
     request: &ExportRequest,
@@ -103,7 +105,7 @@ async fn take(
     check_size(&choice.sources).map(|()| None)
 }
 
-/// Whether the other site will find this name in the bundle.
+/// Whether the export already includes an artifact that matches `name`.
 fn has(choice: &ExportChoice, name: &ArtifactName) -> bool {
     choice.sources.iter().any(|artifact| {
         let is_fallback =

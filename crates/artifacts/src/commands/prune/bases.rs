@@ -1,4 +1,5 @@
-//! Finds the versions that adapters name as their base. No tag may lead to such a commit. Remote code always follows `main`.
+//! Finds the base model versions that adapters depend on. `prune` must retain such a commit even if no tag points to it. Remote code needs
+//! no such check, because it always follows `main`.
 use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::ItemId;
@@ -12,7 +13,7 @@ use crate::inventory::{Artifact, Inventory, MissingReason};
 use crate::needs::{MAX_CONFIGURATION_BYTES, ModelNeeds, is_configuration, names_base};
 use crate::service::Artifacts;
 
-/// For each version that has to stay, the reason and the name of an adapter.
+/// The base model versions that must not be pruned, each with the reason and the name of an adapter that depends on it.
 pub(super) type NeededBases = BTreeMap<ItemId, (PruneReason, String)>;
 
 /// One stored version of an adapter.
@@ -24,7 +25,7 @@ pub(super) struct AdapterVersion {
 }
 
 impl Artifacts {
-    /// All adapters, whichever names are pruned.
+    /// Lists all stored adapter models, including those outside the names being pruned.
     pub(super) async fn adapters(
         &self,
         operator: &BundleOperator,
@@ -53,7 +54,7 @@ impl Artifacts {
     }
 }
 
-/// The model with only its stored or kept files that name a base, if it has any.
+/// Reduces `model` to its stored or kept adapter configuration files. Returns `None` if it has none, and so is not an adapter.
 fn as_adapter(mut model: Artifact) -> Option<Artifact> {
     model.files.retain(|file| {
         names_base(&file.name)
@@ -72,7 +73,7 @@ async fn bases_of(reader: &ArtifactReader, model: &Artifact) -> Option<Vec<Artif
     Some(needs.finish().into_iter().filter_map(|need| need.name).collect())
 }
 
-/// The models among `going` that an adapter needs which is not going itself.
+/// Returns the models in `going` (those about to be pruned) that a remaining adapter needs as its base.
 pub(super) fn needed_among(going: &[Artifact], adapters: &[AdapterVersion]) -> NeededBases {
     let ids: BTreeSet<_> = going.iter().map(Artifact::item_id).collect();
     let staying: Vec<_> = adapters.iter().filter(|adapter| !ids.contains(&adapter.id)).collect();

@@ -3,26 +3,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::inventory::MissingMember;
 
-/// Which versions are old. With both rules, a version goes only if both let it.
+/// The rules that select versions to prune. If both `keep_last` and `unused_for_ms` are set, a version is removed only if neither rule
+/// retains it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PruneRequest {
-    /// Names without versions, or their beginnings. Without any, it is about all artifacts.
+    /// The repository names or name prefixes to prune, without versions. An empty list selects all artifacts.
     pub names: Vec<String>,
-    /// The number of the newest versions of each name that stay.
+    /// How many of the newest versions to retain in each repository.
     pub keep_last: Option<usize>,
-    /// A version stays if it has arrived or was pulled within this time.
+    /// Retains the versions that were added or pulled within this many milliseconds.
     pub unused_for_ms: Option<u64>,
-    /// Whether to carry out the plan.
+    /// Whether to remove the selected versions. `false` makes a dry run.
     pub remove: bool,
 }
 
 /// The plan of a `prune`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct PruneReport {
-    /// All versions of the names. Those of one name stand together, the latest arrival first.
+    /// All versions of the selected repositories, grouped by repository, the most recently added first.
     pub versions: Vec<PruneRow>,
-    /// The bytes of the files that nothing else uses, without their further replicas.
+    /// The total size of the removed files that nothing else uses, counting one replica of each.
     pub freed_bytes: u64,
     /// Whether the plan was carried out.
     pub removed: bool,
@@ -33,19 +34,19 @@ pub struct PruneReport {
 /// One version in a plan.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PruneRow {
-    /// The name of this version alone.
+    /// The artifact name including its commit, digest or version.
     pub name: String,
     /// Whether the plan removes the version.
     pub remove: bool,
-    /// Why the version goes or stays.
+    /// Why the version is removed or retained.
     pub reason: PruneReason,
     /// The branches and tags that lead to the version.
     pub tags: Vec<String>,
-    /// The adapter for which the version stays.
+    /// The name of an adapter model that needs this version as its base.
     pub needed_by: Option<String>,
-    /// Whether the version has a hold.
+    /// Whether the version is kept, that is, protected from eviction.
     pub kept: bool,
-    /// The version's stored bytes, with those that it shares.
+    /// The version's stored size in bytes, including files shared with other versions.
     pub bytes: u64,
     /// When the version arrived, in milliseconds since the Unix epoch.
     pub arrived_ms: Option<u64>,
@@ -53,37 +54,37 @@ pub struct PruneRow {
     pub last_pulled_ms: Option<u64>,
 }
 
-/// Why a version goes or stays.
+/// Why `prune` removes or retains a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PruneReason {
-    /// No rule spares the version. Only such a version goes.
+    /// No rule retains the version. This is the only reason that leads to removal.
     Old,
     /// A branch or tag leads to the version.
     Tag,
-    /// A lock file holds the version.
+    /// The version is kept for a lock file.
     Lock,
-    /// An adapter that stays names the version as its base.
+    /// A remaining adapter model uses the version as its base.
     Needed,
-    /// The configuration of an adapter that stays cannot be read.
+    /// The configuration of a remaining adapter model is unreadable, so the adapter may need this version.
     UnknownNeeds,
-    /// The node cannot tell for whom the version is held.
+    /// The version is kept, and the node cannot tell whether a lock file or something else requested that.
     UnknownHold,
     /// Another command works on the version.
     Command,
     /// The version is one of the newest.
     Newest,
-    /// The version is the release of a package that clients take if they name none.
+    /// The version is the package's highest release, which clients install by default.
     Highest,
-    /// The version's removal would give an own name back to the service.
+    /// This is the last version of a model from a local folder. Removing it would let the origin serve a model under that name.
     LastOwn,
     /// The version was pulled lately.
     Pulled,
     /// The version has arrived lately, or a tag has moved to it.
     Arrived,
-    /// The counts of pulls do not cover the whole time.
+    /// Pulls were not tracked for the whole `unused_for_ms` period, so the version may have been used.
     UnknownPulls,
-    /// The page with the tags of its package cannot be read.
+    /// The package's index page is unreadable, so a tag may point to the version.
     UnknownTags,
     /// A member that does not answer may know of a pull or a tag.
     MemberAway,

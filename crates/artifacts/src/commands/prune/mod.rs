@@ -30,7 +30,7 @@ use crate::inventory::{Artifact, Inventory, RemovalPlan};
 use crate::ledger::{Requester, SiteLedger};
 use crate::service::Artifacts;
 
-/// How often `prune` plans anew because another command has overtaken it.
+/// Maximum number of retries after a concurrent command has invalidated the prune plan.
 const RETRIES: usize = 2;
 
 /// One run of the command.
@@ -38,13 +38,14 @@ struct Pruning {
     request: PruneRequest,
     names: Vec<ArtifactName>,
     ledger: Arc<SiteLedger>,
-    /// The position of the ledger when the command began. It stays the same in a retry, so the command that has overtaken this one wins.
+    /// The ledger position when the command began. Retries reuse it, so versions that a concurrent command has changed since are not
+    /// pruned.
     as_of: Position,
     members: Vec<u64>,
     adapters: Vec<AdapterVersion>,
 }
 
-/// A removal, and the rows of all versions that were judged for it.
+/// The planned removal, and a report row for every version that was considered.
 type PrunePlan = (RemovalPlan, Vec<PruneRow>);
 
 impl Artifacts {
@@ -100,7 +101,7 @@ impl Artifacts {
         })
     }
 
-    /// Parses a name that `prune` was given. A text is only read as a beginning if no repository has that name.
+    /// Parses a name argument of `prune`. The text is treated as a prefix only if no repository has exactly that name.
     async fn name_to_prune(&self, typed: &str) -> Result<ArtifactName, KeepError> {
         let beginning = self.required_name(typed, true)?;
         if beginning.version.is_some() {

@@ -4,13 +4,15 @@ use super::messages::PruneReason;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PruneRules {
     pub(super) keep_last: Option<usize>,
-    /// A version is unused if all its times are before this one. The error says why the site cannot tell.
+    /// A version is unused if it was added and last pulled before this time. `None` if the request has no age rule, and `Err` with the
+    /// reason if usage is unknown.
     pub(super) cutoff_ms: Option<Result<u64, PruneReason>>,
-    /// The beginning of the span of `unused_for_ms` by the clock alone. It only ever spares a version.
+    /// `now - unused_for_ms`. A version that was added or pulled since then is retained. An older version must still pass `cutoff_ms` to be
+    /// removed.
     pub(super) recent_ms: u64,
 }
 
-/// How firmly a site has a version. A lesser one never pushes a greater one out of the count.
+/// How deliberately a version was stored, from weakest to strongest. For `keep_last`, a weaker version never displaces a stronger one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum VersionFirmness {
     PartlyPulled,
@@ -22,25 +24,26 @@ pub(super) enum VersionFirmness {
 /// What the rules know about a version.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VersionFacts {
-    /// Why the version stays under any rule.
+    /// A reason to retain the version regardless of the rules, such as a tag that points to it.
     pub(super) obstacle: Option<PruneReason>,
-    /// Why the version has to stay even if the rules let it go.
+    /// Missing information that makes removal unsafe. Reported as the reason only if no rule retains the version.
     pub(super) doubt: Option<PruneReason>,
     pub(super) firmness: VersionFirmness,
     pub(super) is_complete: bool,
     pub(super) is_own_model: bool,
     pub(super) is_highest: bool,
-    /// The number of the change that has brought the version, or has last moved a tag to it.
+    /// The sequence number of the ledger change that added the version or last moved a tag to it.
     pub(super) number: u64,
-    /// The time of the change `number`, or else of the version's first response.
+    /// The time of the ledger change `number`. For a version without one, the time when its first response was stored.
     pub(super) time_ms: Option<u64>,
-    /// Orders the versions that have come together.
+    /// A tie-breaker that orders versions which were added at the same time.
     pub(super) place: usize,
     pub(super) last_pulled_ms: Option<u64>,
 }
 
 impl VersionFacts {
-    /// The key by which versions are sorted by age. Only a comparison with what clients have merely pulled needs the clock.
+    /// Returns the key for sorting by age among versions whose firmness is at least `least`. Uses the ledger's sequence number if all those
+    /// versions are imported or kept, and wall-clock time otherwise.
     fn order_among(&self, least: VersionFirmness) -> (u64, usize) {
         let is_in_ledger = least >= VersionFirmness::Imported;
         (if is_in_ledger { self.number } else { self.time_ms.unwrap_or_default() }, self.place)
@@ -48,7 +51,7 @@ impl VersionFacts {
 }
 
 impl PruneRules {
-    /// The reason for each version.
+    /// Decides for each version whether to remove or retain it, and returns the reasons in the same order.
     pub(super) fn judge(self, versions: &[VersionFacts]) -> Vec<PruneReason> {
         let all = [
             VersionFirmness::PartlyPulled,
@@ -103,7 +106,7 @@ impl PruneRules {
     }
 }
 
-/// The sorted orders of the versions that can take the place of one with this firmness.
+/// Returns the sorted age keys of the versions that can displace a version of this `firmness` from the newest `keep_last`.
 fn rivals_of(firmness: VersionFirmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
     let rivals = versions.iter().filter(|version| {
         version.firmness >= firmness

@@ -15,7 +15,7 @@ use super::rules::{PruneRules, VersionFacts, VersionFirmness};
 use crate::inventory::{Artifact, Inventory, LastPulls};
 use crate::ledger::SiteLedger;
 
-/// The sources of facts about the repositories of one kind.
+/// The inputs for deciding which versions to prune among the repositories of one mirror kind.
 pub(super) struct PruneSurvey<'a> {
     pub(super) inventory: Inventory<'a>,
     pub(super) ledger: &'a SiteLedger,
@@ -36,7 +36,7 @@ struct NpmTags {
 }
 
 impl PruneSurvey<'_> {
-    /// Each revision with its row of the plan.
+    /// Applies the prune rules to the versions of one repository. Returns each revision with its report row.
     pub(super) fn judge(&self, artifacts: &[Artifact]) -> Vec<(String, PruneRow)> {
         let mut tags = TagsByVersion::new();
         for artifact in artifacts {
@@ -177,7 +177,7 @@ impl PruneSurvey<'_> {
     }
 }
 
-/// Each version once, and those of a package in rising order. Signatures and referrers are no versions.
+/// Returns the distinct versions in `artifacts`, skipping signatures and OCI referrers. Package versions are sorted in ascending order.
 fn versions_among(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
     let attachments = artifacts.iter().flat_map(|artifact| &artifact.attachments);
     let mut seen: HashSet<_> = attachments.map(|attachment| attachment.digest.as_str()).collect();
@@ -203,7 +203,8 @@ fn versions_among(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
     versions
 }
 
-/// Adds the tags that the ledger has for a repository. If tags `only_rise`, each also leads to the highest version that it has named.
+/// Adds the repository's tags from the ledger to `tags`. With `only_rise` (for npm), each tag is also added to the highest version that it
+/// has ever pointed to.
 fn add_ledger_tags(
     ledger: &Ledger,
     repository: &RepositoryId,

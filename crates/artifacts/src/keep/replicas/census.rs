@@ -1,4 +1,4 @@
-//! [`StemCensus`]: what the members that answer hold under one stem.
+//! [`StemCensus`]: the replicas that the reachable members have under one stem (key prefix).
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -8,15 +8,15 @@ use straightway_proxy::keep::Replica;
 use crate::cluster::StemHolding;
 use crate::placement::{Placement, at_offset};
 
-/// The holding of each member under one stem, by member ID.
+/// The replicas that each member has reported under one stem (key prefix), by member ID.
 #[derive(Debug, Default)]
 pub(in crate::keep) struct StemCensus(pub(in crate::keep) BTreeMap<u64, StemHolding>);
 
-/// The members that have one version of a response, the newest head first. Never empty.
+/// The replicas of one version of a response, as `(member ID, replica)`, the newest first. Never empty.
 pub(in crate::keep) type ReplicaSources<'a> = Vec<(u64, &'a Replica)>;
 
 impl StemCensus {
-    /// Each version of each response.
+    /// Groups the members' replicas by response and version.
     pub(in crate::keep) fn versions(&self) -> Vec<ReplicaSources<'_>> {
         let mut versions = BTreeMap::<_, ReplicaSources<'_>>::new();
         for (member, holding) in &self.0 {
@@ -34,7 +34,7 @@ impl StemCensus {
         versions
     }
 
-    /// The version of each response that all holders should have: the newest whole one, or else the newest.
+    /// Selects the version of each response to replicate: the newest complete version, or the newest version if none is complete.
     pub(super) fn current(&self) -> Vec<ReplicaSources<'_>> {
         let mut versions = self.versions();
         versions.sort_by_cached_key(|sources| Reverse((is_whole(sources), sources[0].1.time)));
@@ -50,8 +50,8 @@ impl StemCensus {
         current.into_values().collect()
     }
 
-    /// Whether a member has a part, protects it, and knows that it has to. Two members with different placements thus never rely on each
-    /// other.
+    /// Whether `member` can be relied on for slice `part`: it stores the slice, protects it from eviction, and considers itself assigned to
+    /// it. The last condition stops two members that disagree on the assignment from both dropping their copies.
     pub(super) fn vouches(&self, member: u64, sources: &ReplicaSources<'_>, part: u64) -> bool {
         let place = sources[0].1.place_of(part);
         sources.iter().any(|(id, replica)| *id == member && replica.has(part))
@@ -60,12 +60,13 @@ impl StemCensus {
             })
     }
 
-    /// Whether the members together have all of a body.
+    /// Whether a complete, non-empty body can be assembled from the members' slices.
     pub(super) fn has_body(&self) -> bool {
         self.current().iter().any(|sources| sources[0].1.len > 0 && is_whole(sources))
     }
 
-    /// Whether voters that have answered have yet to fetch their replicas of its stem.
+    /// Whether the file under the key prefix `stem` has fewer replicas than `placement` assigns to the voters that responded. If so,
+    /// copying is still pending.
     pub(in crate::keep) fn lacks_replicas(&self, stem: &str, placement: &Placement) -> bool {
         self.fewest(FileParts::default(), |id| placement.has_voter(id)).is_some_and(
             |(replicas, place)| {
@@ -76,7 +77,7 @@ impl StemCensus {
         )
     }
 
-    /// Whether any part of a response would go with this member.
+    /// Whether removing `member` would lose data, because it has a slice that no other member protects from eviction.
     pub(super) fn depends_on(&self, member: u64) -> bool {
         let is_safe =
             |id: &u64| *id != member && self.0.get(id).is_some_and(|holding| holding.is_kept);
@@ -88,9 +89,12 @@ impl StemCensus {
         })
     }
 
-    /// The fewest members that count and protect some part, with the place of that part. A client's new login or a new version makes no
-    /// shortage, so the best-off name and the best-off body decide, in any version. One that is `needed` and not whole has no members.
-    /// `None`: there is neither.
+    /// Returns the replica count and byte offset of the file's least replicated slice. Counts only members that satisfy `counts` and
+    /// protect the file from eviction.
+    ///
+    /// Only the best replicated body and the best replicated name entry (URL-to-file mapping) are considered, in any version, so that a new
+    /// login or version does not look like a shortage. If `needed` requires either and no complete copy exists, the count is 0. Returns
+    /// `None` if neither exists nor is required.
     pub(super) fn fewest(
         &self,
         needed: FileParts,

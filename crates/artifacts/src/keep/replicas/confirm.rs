@@ -15,17 +15,17 @@ use crate::keep::members::batches;
 use crate::keep::stored::stored_parts;
 use crate::placement::VoterPresence;
 
-/// How often the members make their passes until a majority has each file, and the pause between. A busy disk or a run of purges makes
-/// copies fail for a while.
+/// Maximum number of attempts to give each file a majority of its replicas, with `PAUSE` between attempts. A busy disk or a burst of purges
+/// can make copies fail temporarily.
 const ATTEMPTS: usize = 5;
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// The stems that have fewer replicas than they should.
+/// The files that have too few replicas, keyed by stem (key prefix).
 #[derive(Debug, Default)]
 pub(crate) struct StemShortages(HashMap<String, ReplicaShortage>);
 
 impl StemShortages {
-    /// The shortage of the worst-off file.
+    /// Returns the worst replica shortage among `files`, or `None` if all are fully replicated.
     pub(crate) fn worst<'a>(
         &self,
         files: impl Iterator<Item = &'a File>,
@@ -37,11 +37,11 @@ impl StemShortages {
 }
 
 impl Replicator {
-    /// Has the members copy the files of a lease, and returns once each stored one is durable on a majority of its replicas. Where there
-    /// is room for fewer, those count.
+    /// Replicates the leased `files`, and waits until each stored file has a majority of its replicas on disk. Fewer replicas suffice if
+    /// the voters have no room for more. Returns the files that are not fully replicated.
     ///
     /// # Errors
-    /// Too few members have confirmed a file, or none has one that is `required`.
+    /// Too few members have confirmed a file, or no member has a file in `required`.
     pub(in crate::keep) async fn replicate(
         self: &Arc<Self>,
         lease: LeaseId,
@@ -122,7 +122,7 @@ impl Replicator {
         Ok(shortages)
     }
 
-    /// Returns those of these members that have written all that they hold to the medium.
+    /// Asks `members` to flush their caches to disk, and returns the members that succeeded.
     pub(super) async fn flush(&self, members: &[u64]) -> Vec<u64> {
         let flush = |member| async move {
             let answer = ask(&*self.cluster, member, MemberCall::Flush).await;
@@ -136,7 +136,8 @@ impl Replicator {
     }
 }
 
-/// Stands for the files of a lease among the names of keeps, none of which has a control character.
+/// Returns a name for a lease that can be used in a list of keep names. It starts with a control character, so it cannot collide with a
+/// real keep.
 pub(in crate::keep) fn lease_name(lease: LeaseId) -> String {
     format!("\u{1}{}", lease.0)
 }

@@ -1,4 +1,4 @@
-//! The lists and bytes of replicas, on their way between members.
+//! Exchanges replica listings and replica data between members.
 use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use straightway_proxy::keep::{ReplicaObject, ReplicaSource, ReplicaStream};
@@ -8,7 +8,8 @@ use super::replicator::Replicator;
 use crate::cluster::{MemberAnswer, MemberCall, ReplicaObjectStream, StemHolding, ask};
 
 impl Replicator {
-    /// Answers [`MemberCall::Holdings`]. `None`: this member cannot tell now.
+    /// Lists this member's replicas under each key prefix, for [`MemberCall::Holdings`]. Returns `None` if the cache is unreadable or may
+    /// have missed a purge.
     pub(in crate::keep) async fn holdings_for_member(
         &self,
         stems: &[String],
@@ -31,7 +32,8 @@ impl Replicator {
         self.store().send_replica(wanted, applied).await
     }
 
-    /// Whether a striped body lacks slices on all members together. `false` also if one of them cannot tell.
+    /// Whether a body that is spread over several members has a slice that no member stores. Returns `false` if a queried member fails to
+    /// report.
     pub(in crate::keep) async fn lacks_slices(&self, stem: &str) -> bool {
         let mut others = self.others();
         let asked = others.len() + 1;
@@ -39,7 +41,8 @@ impl Replicator {
         census.iter().any(|stem_census| stem_census.0.len() == asked && !stem_census.has_body())
     }
 
-    /// What this member and `others` hold under each stem of a batch. Those that do not answer are taken out of `others`.
+    /// Lists the replicas that this member and `others` have under each stem (key prefix). Removes the members that do not respond from
+    /// `others`.
     pub(in crate::keep) async fn census(
         &self,
         others: &mut Vec<u64>,
@@ -99,7 +102,8 @@ impl ReplicaSource for Replicator {
         })
     }
 
-    /// A member without routes does not follow the purges, so it takes nothing.
+    /// Returns the log index of the last purge. A member without routes does not track purges, so it returns `u64::MAX` to reject all
+    /// incoming replicas.
     fn last_purge(&self) -> u64 {
         self.members.proxy.get().map_or(u64::MAX, |proxy| proxy.last_purge())
     }

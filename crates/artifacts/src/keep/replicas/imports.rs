@@ -10,7 +10,7 @@ use super::replicator::Replicator;
 use crate::cluster::ClusterLink;
 use crate::placement::{Placement, VoterPresence, WantedStems};
 
-/// The places of one import's files. Other commands do not change them while it runs.
+/// The assignment of one import's files to members. It is a snapshot, so other commands cannot change it during the import.
 #[derive(Debug)]
 struct ImportPlaces {
     cluster: Arc<dyn ClusterLink>,
@@ -19,8 +19,8 @@ struct ImportPlaces {
 }
 
 impl Replicator {
-    /// Places kept and leased files as their replicas are. Each of the `unkept` ones gets one place in the room that those leave, unless
-    /// they do not all fit.
+    /// Decides which members receive an import's files. Kept and leased files go to the voters assigned to their replicas. Each file in
+    /// `unkept` gets one copy in the remaining space, provided that all of them fit.
     pub(in crate::keep) async fn import_placement(
         &self,
         unkept: Vec<File>,

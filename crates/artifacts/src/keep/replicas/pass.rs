@@ -1,4 +1,5 @@
-//! One pass of a member over kept stems: it fetches the parts that the placement gives it, and gives up those that their holders have.
+//! The replication pass, in which a member fetches the kept data that is assigned to it, and releases its surplus copies once the assigned
+//! members have theirs.
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -20,27 +21,28 @@ use crate::keep::views::{held_named, keep_name};
 use crate::ledger::detached;
 use crate::placement::{Placement, at_offset};
 
-/// The time after which a census of some stems counts as old.
+/// Maximum age of a listing of the members' replicas. A member does not release a copy on the basis of an older listing.
 const CENSUS_LIFETIME: Duration = Duration::from_secs(10);
-/// Stems that are fetched at a time.
+/// Concurrency limit for the files that a replication pass works on.
 const AT_ONCE: usize = 16;
-/// A member fetches nothing while its claims exceed their limit by more than the limit divided by this.
+/// Sets how far a member may exceed its limit for kept bytes. It stops fetching replicas while `kept_bytes > limit + limit / EXCESS_PART`.
 const EXCESS_PART: u64 = 8;
 
-/// The work on the stems of one census.
+/// The shared state for replicating one batch of files, whose replicas were listed together.
 struct PassBatch<'a> {
     replicator: &'a Replicator,
     /// The other members that have answered.
     others: &'a [u64],
-    /// The members whose listed replicas are known to be on the medium.
+    /// The members that have flushed their replicas to disk since listing them. Filled on first use.
     flushed: OnceCell<Vec<u64>>,
-    /// When the census began.
+    /// When this member began to ask the others for their replica listings.
     began: Instant,
     ended: Instant,
 }
 
 impl Replicator {
-    /// Makes one pass over the keeps and leases with these names, or over all. Adds the time that it has spent on lists to `listing`.
+    /// Runs one replication pass: fetches missing replicas and releases surplus ones. Covers the keeps and leases in `names`, or all if
+    /// `None`. Adds the time spent on planning and listing to `listing`.
     pub(in crate::keep) async fn pass(
         &self,
         names: Option<&[String]>,
@@ -95,7 +97,8 @@ impl Replicator {
         report
     }
 
-    /// Gives each keep the worst shortage of its stems. A learner counts nothing, and asks a voter.
+    /// Recomputes each keep's replica shortage from its least replicated file. A non-voting member does not count replicas, and copies the
+    /// result from a voter.
     pub(in crate::keep) async fn sum_shortages(&self) {
         let copy = &self.members.ledger.copy;
         let mut short = BTreeMap::new();
@@ -121,7 +124,8 @@ impl Replicator {
         self.state.lock().short_keeps = Arc::new(short);
     }
 
-    /// The stems that a pass covers. Stems that the member is to give up are always included, and go first, because they make room.
+    /// Returns the stems (key prefixes) that a replication pass should process. Stems with surplus copies on this member are always
+    /// included and come first, because releasing them frees space.
     fn stems_for(&self, placement: &Placement, names: Option<&[String]>) -> Vec<String> {
         let named: Vec<Text> = match names {
             Some(names) => {
@@ -150,7 +154,8 @@ impl Replicator {
         in_order.into_iter().map(|(_, stem)| stem.to_string()).collect()
     }
 
-    /// Hands the present claims to the cache. The task that stores the ledger repeats a write that fails, and reports that.
+    /// Writes this member's current space reservations to the cache. Ignores errors, because the task that persists the ledger retries the
+    /// write and logs failures.
     async fn apply_claims(&self) {
         let ledger = self.members.ledger.clone();
         drop(detached(async move { Ok(ledger.copy.turn().await.protect_all().await?) }).await);
@@ -158,7 +163,8 @@ impl Replicator {
 }
 
 impl PassBatch<'_> {
-    /// Fetches or gives up this member's replicas under one stem. `None`: the cache cannot tell now.
+    /// Fetches this member's missing replicas under one stem (key prefix), and releases its surplus ones. Returns `None` if the local cache
+    /// cannot list its replicas now.
     async fn mend(&self, stem: &str, mut census: StemCensus) -> Option<PassReport> {
         let replicator = self.replicator;
         let me = self.replicator.cluster.id();
@@ -215,7 +221,7 @@ impl PassBatch<'_> {
         Some(report)
     }
 
-    /// Fetches this member's parts of one response. Returns whether anything was missing.
+    /// Fetches the missing slices of one response that are assigned to this member. Returns whether anything was fetched.
     async fn fetch(
         &self,
         census: &StemCensus,
@@ -254,8 +260,8 @@ impl PassBatch<'_> {
             .map(|()| true)
     }
 
-    /// Gives up the parts of a stem that are safe on their holders. Returns the bytes that this member is still needed for. `None`: it is
-    /// not, and may treat its copies as any cached ones.
+    /// Releases this member's surplus slices under the key prefix `stem`, if their assigned members have them on disk. Returns the number
+    /// of bytes that this member must still protect, or `None` if its copies may be evicted.
     async fn give_up(&self, stem: &str, census: &StemCensus, placement: &Placement) -> Option<u64> {
         let me = self.replicator.cluster.id();
         let disks = self.replicator.disks();
@@ -322,7 +328,8 @@ impl PassBatch<'_> {
         self.flushed.get_or_init(|| self.replicator.flush(self.others)).await
     }
 
-    /// Notes the shortage of a stem. Returns whether voters that answer have yet to fetch it.
+    /// Counts the replicas under the key prefix `stem`, and records any shortage. Returns whether a reachable voter still has to fetch its
+    /// replica.
     fn count(&self, stem: &str, census: &StemCensus, placement: &Placement) -> bool {
         let wanted = placement.copies;
         let shortage = census

@@ -1,4 +1,4 @@
-//! [`Replicator`]: one member's view of the voters, and the placement that follows from it.
+//! [`Replicator`]: tracks the voters' capacity and reachability, and computes which voters store each kept file.
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,18 +20,22 @@ use crate::keep::messages::ReplicaShortage;
 use crate::placement::{MemberClaims, Placement, Voter, VoterPresence, WantedStems};
 use crate::units::human_bytes;
 
-/// How long a member may take for its offer, and how long one with responses waits for the secrets.
+/// Timeout for asking a member for its capacity. Also limits how long a starting member with a non-empty cache waits for the cluster's
+/// key-hashing secrets.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 const OFFER_PAUSE: Duration = Duration::from_millis(50);
-/// How long a new member waits for the secrets of keys. Without them, it would refuse the others' tokens of Xet until a pass brings them.
+/// How long a new member waits for the secrets with which the cluster hashes logins into cache keys. Without them, it rejects the Xet
+/// tokens of other members until a replication pass fetches the secrets.
 const SECRETS_TIMEOUT: Duration = Duration::from_secs(5);
-/// A member that was to be removed gets its places back after this time, unless the operator still waits.
+/// How long a member that is being removed stays excluded from replica assignment. The removal command restarts this timer for as long as
+/// it runs.
 const LEAVING_TIME: Duration = Duration::from_secs(45);
-/// How long one call waits for the end of a pass.
+/// How long one polling request waits for a replication pass to finish.
 pub(super) const POLL: Duration = Duration::from_secs(5);
-/// Objects that are fetched at a time. Two members have four transfers, of which one stays free for lists and for the copies of a `PUT`.
+/// Concurrency limit for fetching replica objects. A pair of members has four transfer slots, and one stays free for listings and `PUT`
+/// replication.
 const PULLS_AT_ONCE: usize = 3;
-/// Stems that can be worked on at a time.
+/// The number of sharded locks that serialize replication work on the same stem (key prefix).
 pub(super) const STEM_LOCKS: usize = 256;
 
 #[derive(Debug)]
@@ -39,29 +43,32 @@ pub(in crate::keep) struct Replicator {
     pub(super) members: Arc<KeepMembers>,
     pub(super) cluster: Arc<dyn ClusterLink>,
     pub(super) state: Mutex<ReplicatorState>,
-    /// Written while the placement changes, and read while the member gives something up by it.
+    /// Keeps the replica assignment stable while a copy is released. Write-locked to change the assignment, and read-locked to release a
+    /// copy.
     pub(super) placing: RwLock<()>,
     pub(super) pulls: Arc<Semaphore>,
-    /// A pass holds one of these locks, chosen by hash, while it works on a stem. Each has the time of the last copy.
+    /// Sharded locks that stop two replication passes from working on the same stem (key prefix). Each stores when a replica was last
+    /// fetched under that lock.
     pub(super) stem_locks: Vec<tokio::sync::Mutex<Option<Instant>>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct ReplicatorState {
-    /// The last offer of each voter.
+    /// The capacity that each voter last advertised, by member ID.
     offers: HashMap<u64, MemberOffer>,
     silent_since: HashMap<u64, Instant>,
     pub(super) leaving: Option<(u64, Instant)>,
-    /// The shortages by stem, each with the time of its census.
+    /// The replica shortage, if any, of each stem (key prefix), with the time at which the replicas were counted.
     pub(super) short_stems: HashMap<String, (Option<ReplicaShortage>, Instant)>,
     pub(super) short_keeps: Arc<BTreeMap<String, ReplicaShortage>>,
     pub(super) last_poll: Option<Instant>,
-    /// The passes for which operators wait, by their numbers.
+    /// Receivers for the results of the replication passes that commands have requested, by pass ID.
     pub(super) passes: HashMap<u64, watch::Receiver<Option<PassReport>>>,
 }
 
 impl Replicator {
-    /// Agrees on the secrets of keys with the others. `None`: the node is in no cluster.
+    /// Creates the replicator, and agrees with the other members on the secrets that hash logins into cache keys. Returns `None` on a
+    /// standalone node.
     pub(in crate::keep) async fn start(members: &Arc<KeepMembers>) -> Option<Arc<Self>> {
         let stem_locks = (0..STEM_LOCKS).map(|_| tokio::sync::Mutex::new(None)).collect();
         let replicator = Self {
@@ -102,7 +109,7 @@ impl Replicator {
         self.state.lock().short_keeps.clone()
     }
 
-    /// Refuses files with which more bytes than before would be without any replica.
+    /// Checks that the cluster has room to keep `files`. Fails if adding them would increase the number of bytes that fit on no voter.
     pub(in crate::keep) async fn check_room(&self, files: &[File]) -> Result<(), KeepError> {
         self.exchange_offers().await;
         let after = self.place(files.to_vec()).await?;
@@ -125,7 +132,7 @@ impl Replicator {
         )))
     }
 
-    /// Brings the placement up to date.
+    /// Recomputes which voters store each kept file, and puts the result into effect. Adds the computation time to `spent`.
     pub(super) async fn replace_placement(
         &self,
         spent: &mut Duration,
@@ -166,7 +173,7 @@ impl Replicator {
         }
     }
 
-    /// The bytes that a voter can store beside its kept files, by its last offer.
+    /// Returns the last advertised capacity of `voter` for files that are not kept, in bytes.
     pub(super) fn unkept_capacity(&self, voter: u64) -> u64 {
         if voter == self.cluster.id() {
             return self.store().unkept_capacity();
@@ -174,7 +181,8 @@ impl Replicator {
         self.state.lock().offers.get(&voter).and_then(|offer| offer.unkept_capacity).unwrap_or(0)
     }
 
-    /// The voters for the placement. A voter that has never made an offer counts as large as this member.
+    /// Returns the voters that can be assigned replicas. A voter that has never advertised its capacity is assumed to be as large as this
+    /// member.
     pub(in crate::keep) fn voters(&self) -> Vec<Voter> {
         let leaving = self.leaving();
         let patience = self.cluster.replication().repair_after;
@@ -205,7 +213,7 @@ impl Replicator {
         ids.into_iter().map(voter).collect()
     }
 
-    /// Whether an operator waits for passes.
+    /// Whether a command has recently polled for the result of a replication pass.
     pub(in crate::keep) fn is_polled(&self) -> bool {
         self.state.lock().last_poll.is_some_and(|polled| polled.elapsed() < POLL)
     }
@@ -219,7 +227,7 @@ impl Replicator {
             .map(|(id, _)| id)
     }
 
-    /// The other members that answer.
+    /// Returns the IDs of the other reachable members.
     pub(in crate::keep) fn others(&self) -> Vec<u64> {
         let all = self.cluster.members().into_iter();
         all.filter(|id| *id != self.cluster.id() && self.cluster.answers(*id)).collect()
@@ -246,7 +254,8 @@ impl Replicator {
         KeepCapacity { bytes: disks.keep_limit(), region_size: disks.region_size() }
     }
 
-    /// Places the files of the ledger, and then the `further` ones. If the voters differ in `--copies`, the highest counts.
+    /// Computes which voters should store each kept or leased file, followed by the additional files in `further`. Uses the highest
+    /// `--copies` setting among the voters.
     async fn place(&self, further: Vec<File>) -> Result<Placement, KeepError> {
         let voters = self.voters();
         let local_copies =

@@ -1,5 +1,5 @@
-//! Has all members make passes while an operator waits: for the files of a command, and before a member is removed. A new member
-//! makes passes until it is ready.
+//! Runs replication passes on all members on demand: for the files of a command, and before a member is removed. A new member also runs
+//! passes until it has its replicas.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,20 +12,22 @@ use super::replicator::{POLL, Replicator};
 use crate::cluster::{MemberAnswer, MemberCall, PassReport, ask};
 use crate::error::KeepError;
 
-/// Most rounds. One makes room, one copies, one gives up, and one finds that all is done.
+/// Maximum number of rounds, in each of which every member runs one replication pass. Four are typical: free space, copy, release surplus
+/// copies, and confirm.
 const MAX_ROUNDS: usize = 12;
-/// Most rounds that achieve nothing, and the pause after each.
+/// Maximum number of replication rounds that make no progress. `IDLE_PAUSE` follows each such round.
 const MAX_IDLE_ROUNDS: usize = 3;
 const IDLE_PAUSE: Duration = Duration::from_millis(200);
-/// In place of a member that is leaving: the removal is off. No member has this number.
+/// A sentinel for the ID of the leaving member, which cancels the removal. No real member has this ID.
 const NO_MEMBER: u64 = 0;
-/// A new member gives up waiting for its share after this time without progress.
+/// How long a new member keeps trying to fetch its replicas without making progress.
 const SHARE_TIMEOUT: Duration = Duration::from_mins(1);
-/// Most passes at a time.
+/// Maximum number of requested replication passes that run concurrently.
 const MAX_PASSES: usize = 64;
 
 impl Replicator {
-    /// Makes passes until no voter that answers has replicas left to fetch, or this one gets no further.
+    /// Runs replication passes until all reachable voters have their replicas, or until this member has made no progress for
+    /// [`SHARE_TIMEOUT`].
     pub(in crate::keep) async fn fetch_share(&self) {
         let mut progress = Instant::now();
         while progress.elapsed() < SHARE_TIMEOUT {
@@ -48,12 +50,12 @@ impl Replicator {
         );
     }
 
-    /// Returns once the members have claimed the room for the files of the leases, and have given up other replicas for that.
+    /// Waits until all members have reserved space for the leased files, releasing other replicas if necessary.
     pub(in crate::keep) async fn make_room(self: &Arc<Self>) {
         self.rounds(Some(&[]), None).await;
     }
 
-    /// Has the other voters take over the replicas of a member. Fails if it would still take kept content with it.
+    /// Moves the replicas of `member` to the other voters. Fails if removing the member would still lose kept files.
     pub(in crate::keep) async fn drain(self: &Arc<Self>, member: u64) -> Result<(), KeepError> {
         let has_files =
             self.members.ledger.copy.protects_any() || !self.members.ledger.await_changes().await;
@@ -91,7 +93,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// Has all members make rounds of passes. Returns the reports of the last round, by member.
+    /// Runs replication passes on all reachable members, in rounds, until there is no more progress. Returns the last round's reports, by
+    /// member ID.
     pub(in crate::keep) async fn rounds(
         self: &Arc<Self>,
         names: Option<&[String]>,
@@ -136,7 +139,8 @@ impl Replicator {
         reports
     }
 
-    /// Begins the pass with this number unless that has happened, and waits a while for its report.
+    /// Starts the replication pass with the ID `number` unless it has already started, and waits up to [`POLL`] for its report. Returns
+    /// `None` if the pass is still running.
     pub(in crate::keep) async fn poll(
         self: &Arc<Self>,
         number: u64,

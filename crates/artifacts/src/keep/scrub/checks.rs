@@ -17,9 +17,9 @@ const RECORD_BYTES: usize = 12;
 pub(super) struct CheckLog {
     path: PathBuf,
     times: HashMap<u64, u32>,
-    /// The records that the file lacks.
+    /// The encoded records that have not been appended to the file yet.
     unsaved: Vec<u8>,
-    /// The length of the file. `None`: it may end within a record, so it has to be written anew.
+    /// The length of the log file. `None` if the file may end in a partial record and must be rewritten.
     saved_bytes: Option<usize>,
     has_warned: bool,
 }
@@ -47,7 +47,7 @@ impl CheckLog {
         self.unsaved.extend(encode(copy, time));
     }
 
-    /// Forgets the checks of all copies but these.
+    /// Removes the check times of all stored copies whose IDs are not in `copies`.
     pub(super) fn retain(&mut self, copies: &HashSet<u64>) {
         self.times.retain(|copy, _| copies.contains(copy));
     }

@@ -1,18 +1,20 @@
 //! When an object is due, and how fast it is read. Times are seconds since the Unix epoch.
 use std::time::Duration;
 
-/// How long a check counts.
+/// How long after a successful check an object is due to be verified again.
 const CHECK_INTERVAL: Duration = Duration::from_hours(14 * 24);
-/// A round begins no further file after this time, so that new files need not wait for a long backlog.
+/// Time limit of one scrub round, after which it starts no further file. This way, new files do not wait behind a long backlog.
 pub(in crate::keep) const ROUND_TIME: Duration = Duration::from_hours(1);
-/// Bytes per second while clients ask, unless the kept files need more. Twice as many raise the 99th percentile of hits by a tenth.
+/// The scrub rate in bytes per second while clients are active, unless the amount of kept data requires more. Doubling it raises the p99
+/// latency of cache hits by 10%.
 const BUSY_RATE: u64 = 4 << 20;
-/// While clients ask, the scrubber takes at most this part of the time of all disks together.
+/// While clients are active, the scrubber uses at most `1 / BUSY_SHARE` of the combined time of all disks.
 const BUSY_SHARE: u32 = 10;
-/// A read of a small object costs as much as one of this length.
+/// The minimum size that a read counts as for rate limiting, because smaller reads are no cheaper.
 const MIN_STEP_BYTES: u64 = 64 << 10;
 
-/// Whether an object has to be read back now. A check in the future was dated by a wrong clock.
+/// Whether an object last verified at `checked` must be verified again now. A time in the future comes from a wrong clock, and also makes
+/// the object due.
 pub(super) fn is_due(checked: Option<u32>, now: u32) -> bool {
     let age = checked.and_then(|checked| now.checked_sub(checked));
     age.is_none_or(|age| u64::from(age) >= CHECK_INTERVAL.as_secs())
@@ -26,7 +28,8 @@ pub(super) struct ScrubPace {
 }
 
 impl ScrubPace {
-    /// The rest after a step. A busy disk makes the step longer, and so the rest too.
+    /// Returns how long to sleep after a read of `bytes` that lasted `took`. A busy disk makes reads slower, and so lengthens the pauses
+    /// too.
     pub(super) fn rest(self, took: Duration, bytes: u64, has_clients: bool) -> Duration {
         if !has_clients {
             return took;

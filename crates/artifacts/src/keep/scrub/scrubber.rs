@@ -1,4 +1,4 @@
-//! [`Scrubber`]: reads the objects under kept stems back from this node's disks.
+//! [`Scrubber`]: verifies kept objects by reading them from this node's disks.
 use std::collections::HashSet;
 use std::iter::repeat_with;
 use std::time::Duration;
@@ -16,21 +16,24 @@ use super::schedule::{ROUND_TIME, ScrubPace, is_due};
 use crate::cluster::{LastCheck, ReadBackCursor, ReadBackReport};
 use crate::storage::KeepStorage;
 
-/// Keys that are listed at a time.
+/// The page size for listing keys.
 const KEYS_AT_ONCE: usize = 1024;
-/// A restart repeats at most this much of a round.
+/// How often the scrubber saves its progress, which bounds the work repeated after a restart.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a round looks whether clients have asked for anything.
+/// How often the scrubber checks for client activity.
 const LOAD_INTERVAL: Duration = Duration::from_millis(100);
-/// Clients count as present for this time after a request.
+/// How long after the last client request the scrubber still treats the node as busy.
 const CLIENT_TIME: Duration = Duration::from_secs(2);
-/// After this time a check for a command reports how far it has come, so that a member answers in time.
+/// Time limit for one on-demand verification call. The call then returns a cursor, so that the response arrives before the caller's
+/// timeout.
 const REPORT_TIME: Duration = Duration::from_secs(3);
-/// A round drops up to this many objects that it cannot read. With more it drops none, because a part of the disk may only be away.
+/// Maximum number of unreadable objects that one scrub round drops. If there are more, it drops none, because part of the disk may be only
+/// temporarily unavailable.
 const MAX_BAD_SECTORS: usize = 16;
-/// How often a check for a command begins with one key, whose object may be moved meanwhile or give way to a spare.
+/// Maximum number of attempts to verify one key on demand. A retry is needed if the object is moved, or replaced by a spare copy, during
+/// the check.
 const MAX_COPIES: usize = 4;
-/// Most checks of objects without a keep that are remembered.
+/// Maximum number of check times remembered for objects that are not kept.
 const MAX_UNKEPT_CHECKS: usize = 65_536;
 
 #[derive(Debug)]
@@ -38,7 +41,7 @@ pub(in crate::keep) struct Scrubber {
     storage: KeepStorage,
     /// The log of checks. It is read on first use, so that a start does not wait for it.
     log: OnceCell<Mutex<CheckLog>>,
-    /// The times of the copies that only a command has checked, because they are not kept.
+    /// The check times of objects that are not kept, by copy ID. Only commands verify such objects.
     unkept_checks: Cache<u64, u32>,
     /// The time of the oldest check, in seconds since the Unix epoch.
     oldest: parking_lot::Mutex<OldestCheck>,
@@ -47,31 +50,32 @@ pub(in crate::keep) struct Scrubber {
 #[derive(Debug, Default)]
 struct OldestCheck {
     checked: Option<u32>,
-    /// The time since which each round has left objects that were never read back.
+    /// Since when there have continuously been kept objects that were never verified. `None` if there are none.
     unchecked_since: Option<u32>,
 }
 
-/// The oldest check among a stem's due objects, and the stem. Sorting puts the most urgent stem first.
+/// A stem (key prefix) that is due for verification, as `(oldest check time, stem)`. `None` means never checked, so the most urgent stem
+/// sorts first.
 type DueStem = (Option<u32>, Text);
 
-/// What one step of a check has found.
+/// The result of reading and verifying one chunk of an object.
 enum StepOutcome {
-    /// This many bytes are sound.
+    /// This many bytes were read and are intact.
     Sound(u64),
-    /// The cache has dropped the copy.
+    /// The stored copy was corrupt, and the cache has dropped it.
     Damaged,
     /// The copy was removed or moved.
     Gone,
 }
 
-/// The state of one round.
+/// The state of one scrub round, which verifies the objects that are due.
 struct Round {
     pace: ScrubPace,
     lookups: u64,
     counted: Instant,
     clients_until: Instant,
     saved: Instant,
-    /// The checks that a failed read has stopped, up to one more than [`MAX_BAD_SECTORS`].
+    /// The objects whose check failed with an I/O error. Holds at most [`MAX_BAD_SECTORS`] + 1 entries.
     unreadable: Vec<ReadBack>,
 }
 
@@ -85,14 +89,16 @@ impl Scrubber {
         }
     }
 
-    /// The age of the oldest check of a kept object. One that has none counts from the round that has first found such objects.
+    /// Returns the longest time that any kept object has gone unverified. For objects that were never verified, the time counts from when
+    /// the scrubber first noticed such objects.
     pub(in crate::keep) fn oldest_age(&self) -> Duration {
         let oldest = self.oldest.lock();
         let time = oldest.checked.into_iter().chain(oldest.unchecked_since).min();
         Duration::from_secs(time.map_or(0, |time| now().saturating_sub(time)).into())
     }
 
-    /// Reads the objects that are due under these stems, the most urgent first. Returns how long it took to find them. Cancel-safe.
+    /// Verifies the objects that are due under the key prefixes `stems`, the most overdue first. Returns the time spent listing them.
+    /// Cancel-safe.
     ///
     /// # Errors
     /// A disk does not answer.
@@ -124,7 +130,8 @@ impl Scrubber {
         Ok(listing)
     }
 
-    /// Reads all objects under a stem without a rest, for a few seconds. Cancel-safe.
+    /// Verifies the objects under the key prefix `stem` at full speed, starting at `from`. If that takes more than a few seconds, returns
+    /// early with a cursor. Cancel-safe.
     ///
     /// # Errors
     /// A disk fails, or does not answer.
@@ -168,7 +175,8 @@ impl Scrubber {
         Ok(report)
     }
 
-    /// The oldest check of the bytes under a stem. Names and heads do not count, because each revalidation writes them again.
+    /// Returns the oldest verification time among the bodies under the key prefix `stem`. Ignores objects that hold only headers, because
+    /// each revalidation rewrites them.
     ///
     /// # Errors
     /// A disk does not answer.
@@ -193,7 +201,7 @@ impl Scrubber {
         Ok(if of_slices == LastCheck::Absent { of_responses } else { of_slices })
     }
 
-    /// The stems that have due objects, the most urgent first.
+    /// Returns the stems (key prefixes) that have objects due for verification, the most overdue first.
     async fn survey(&self, stems: impl Iterator<Item = Text>) -> Result<Vec<DueStem>, CacheError> {
         let mut copies = HashSet::new();
         let mut due = Vec::new();
@@ -277,7 +285,8 @@ impl Scrubber {
         self.storage.disks.disk_of(key).read_back(key)
     }
 
-    /// The check for an object, if this node keeps it. A member may also have a mere copy of what others keep.
+    /// Starts a check of the object at `key`. Returns `None` unless this node keeps the object, which excludes evictable copies of files
+    /// that other members keep.
     fn kept_object(&self, key: &str) -> Option<ReadBack> {
         self.object(key).filter(|_| self.storage.disks.is_kept(key))
     }
@@ -322,16 +331,16 @@ impl Round {
     }
 }
 
-/// The keys that a stem covers, in their order: the stem itself, and those that begin with it and `#`.
+/// Iterates in sorted order over the keys of one response: the key `STEM` itself, and all keys with the prefix `STEM#`.
 struct StemKeys {
     prefix: String,
     listed: std::vec::IntoIter<String>,
-    /// The key after which further ones have to be listed. `None`: there are no more.
+    /// The cursor for listing the next page of keys, or `None` after the last page.
     last: Option<String>,
 }
 
 impl StemKeys {
-    /// Begins with `first`, if that is given.
+    /// Creates an iterator that starts at the key `first`, or at `stem` if `first` is `None`.
     fn new(stem: &str, first: Option<String>) -> Self {
         let first = first.unwrap_or_else(|| stem.to_owned());
         Self {

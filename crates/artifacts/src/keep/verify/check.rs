@@ -1,4 +1,4 @@
-//! [`StemCheck`]: what a check of all replicas under one stem has found.
+//! [`StemCheck`]: the result of verifying all replicas under one stem (key prefix).
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{BoxFuture, join_all};
@@ -11,21 +11,21 @@ use crate::keep::members::batches;
 use crate::keep::replicas::{ReplicaSources, StemCensus, is_whole};
 use crate::keep::service::Keeps;
 
-/// Most parts in one call, which has 64 KiB.
+/// Maximum number of slice indices in one request to a member, which is limited to 64 KiB.
 const PARTS_AT_ONCE: usize = 1024;
 
-/// The findings of a check of all replicas under one stem. Members are named by their IDs.
+/// The result of verifying all replicas under one stem (key prefix). Members are identified by ID.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StemCheck {
     /// The members whose replicas were damaged.
     pub(crate) damaged: BTreeSet<u64>,
-    /// The members that answer, and whose replicas could not be checked.
+    /// The reachable members whose replicas could not be checked, each with the error.
     pub(crate) failures: BTreeMap<u64, CallError>,
-    /// Whether a body does not match its digest and stays, because some of its parts may be needed.
+    /// Whether a body failed its digest check but was not dropped, because some of its slices may be intact and needed.
     pub(crate) is_wrong: bool,
-    /// Whether no member has a response, or all together lack a part of one.
+    /// Whether data is missing: no member has a response at all, or some slice is stored on no member.
     pub(crate) has_gaps: bool,
-    /// Whether a voter that answers lacks its replica.
+    /// Whether a reachable voter is missing a replica that is assigned to it.
     pub(crate) lacks_replicas: bool,
 }
 
@@ -39,17 +39,18 @@ impl StemCheck {
             && !self.lacks_replicas
     }
 
-    /// Whether the copies of all members that answer were read back. Another member's failure stops no command, as its absence does not.
+    /// Whether every reachable member has verified its copy. A failure on another member gives `Ok(false)`, because it should not fail a
+    /// command any more than that member's absence would.
     ///
     /// # Errors
-    /// Why `local_member` could not read its copy.
+    /// `local_member` could not read its own copy.
     pub(crate) fn covers_all(&self, local_member: u64) -> Result<bool, &CallError> {
         self.failures.get(&local_member).map_or(Ok(self.failures.is_empty()), Err)
     }
 }
 
 impl Keeps {
-    /// Has each member that answers read its objects under a stem back from its disks, and drop those that lack their checksums.
+    /// Asks each reachable member to read its objects under the key prefix `stem` from disk, and to drop objects with bad checksums.
     pub(crate) async fn read_back(&self, stem: &str, progress: &ReadProgress<'_>) -> StemCheck {
         let members = self.answering();
         let outcomes =
@@ -64,8 +65,8 @@ impl Keeps {
         check
     }
 
-    /// As [`Self::read_back`], and also drops the replicas that lack their digest. `progress` rises to about `len`, the bytes under
-    /// the stem. Cancel-safe.
+    /// Like [`Self::read_back`], but also drops replicas that do not match the origin's digest. Calls `progress` with byte counts up to
+    /// about `len`, the size of the file. Cancel-safe.
     pub(crate) async fn verify(
         &self,
         stem: &str,
@@ -104,8 +105,8 @@ impl Keeps {
         check
     }
 
-    /// For each stem, the oldest check of its file on the members that answer, in milliseconds since the Unix epoch. `None`: a replica
-    /// has not been read back yet, or there is none.
+    /// Returns when each file in `stems` (given by key prefix) was last verified on disk, in milliseconds since the Unix epoch. Uses the
+    /// oldest time among the reachable members. An entry is `None` if the file has no replica, or a replica that was never verified.
     #[inline(never)]
     pub fn last_checks<'a>(&'a self, stems: &'a [String]) -> BoxFuture<'a, Vec<Option<u64>>> {
         Box::pin(async move {
@@ -138,7 +139,7 @@ impl Keeps {
         })
     }
 
-    /// Has one member read a stem back from its disks. Returns the number of damaged objects.
+    /// Asks `member` to verify its objects under the key prefix `stem` on disk. Returns the number of damaged objects.
     async fn read_back_at(
         &self,
         member: u64,
@@ -164,7 +165,7 @@ impl Keeps {
         }
     }
 
-    /// The replicas that this node and the members that answer hold under a stem.
+    /// Lists the replicas that this node and the reachable members have under the key prefix `stem`.
     pub(in crate::keep) async fn census(&self, stem: &str) -> StemCensus {
         let stems = [stem.to_owned()];
         if let Some(replicas) = &self.replicas {
@@ -185,7 +186,7 @@ impl Keeps {
         StemCensus(responses.replicas(&stems).await.into_iter().flatten().map(holding).collect())
     }
 
-    /// Has each member drop its wrong parts. The next check finds the parts that a member has failed to drop.
+    /// Asks each member in `wrong_parts` to drop its corrupt slices. Ignores failures, because the next check finds those slices again.
     async fn drop_wrong(
         &self,
         sources: &ReplicaSources<'_>,
@@ -202,7 +203,7 @@ impl Keeps {
         }
     }
 
-    /// Has a member remove parts of its replica. A failure is ignored.
+    /// Asks `member` to remove the slices `parts` from its replica. Ignores errors.
     pub(in crate::keep) async fn drop_parts_at(
         &self,
         member: u64,

@@ -15,7 +15,7 @@ use crate::keep::fingerprint::PartHasher;
 use crate::keep::replicas::{ReplicaSources, is_whole};
 use crate::keep::service::Keeps;
 
-/// A member has to hash at least this many bytes a second.
+/// The slowest expected hashing speed of a member, in bytes per second. Used to compute request timeouts.
 const MIN_RATE: u64 = 4 << 20;
 
 /// A callback that receives the number of bytes of a file that have been read. The number may fall, because several copies are read.
@@ -24,7 +24,7 @@ pub(crate) type ReadProgress<'a> = dyn Fn(u64) + Sync + 'a;
 pub(super) struct PartReader<'a> {
     pub(super) keeps: &'a Keeps,
     pub(super) progress: &'a ReadProgress<'a>,
-    /// Whether a member has not said what it holds.
+    /// Whether some member has not reported its replicas, and so may have further copies.
     pub(super) lacks_member: bool,
 }
 
@@ -37,16 +37,16 @@ pub(super) struct DigestFindings {
     pub(super) is_undecided: bool,
 }
 
-/// One read of a whole body.
+/// The result of reading and hashing a whole body once.
 #[derive(PartialEq)]
 struct BodyReading {
-    /// For each part, the member that has sent it and its fingerprint.
+    /// For each slice, the ID of the member that sent it, and the slice's fingerprint.
     parts: Vec<(u64, Fingerprint)>,
     has_digest: bool,
 }
 
-/// Compares the replicas of a body with its digest. Prefers each source in turn, until the body has its digest. A body that lacks a part or
-/// needs no digest is not read.
+/// Verifies the replicas of a body against the expected digest. After a mismatch, rereads the body preferring the next member in `sources`,
+/// until one read matches. Skips a body that is incomplete or has no expected digest.
 pub(super) async fn compare(
     reader: &PartReader<'_>,
     sources: &ReplicaSources<'_>,
@@ -92,7 +92,8 @@ impl BodyReading {
 }
 
 impl PartReader<'_> {
-    /// Hashes a whole body. Takes each part from the first source that has it. The error is a member that has not sent all of its part.
+    /// Hashes a whole body, reading each slice from the first source that has it. On failure, returns the ID of the member that did not
+    /// deliver its slice.
     async fn read_body(
         &self,
         sources: &ReplicaSources<'_>,
@@ -145,7 +146,8 @@ impl PartReader<'_> {
         findings
     }
 
-    /// The parts of a member's replica that differ from the `right` reading. `None`: the member cannot read one of its parts.
+    /// Returns the indices of the slices in a member's replica that differ from `right`, a read that matched the digest. Returns `None` if
+    /// the member cannot read a slice.
     async fn wrong_parts(
         &self,
         member: u64,

@@ -1,4 +1,4 @@
-//! Does at once what the [watch](mod@crate::keep::watch) would do in time.
+//! Repairs kept files immediately, instead of waiting for the [background loop](mod@crate::keep::watch).
 use std::collections::BTreeMap;
 
 use straightway_ledger::File;
@@ -9,8 +9,8 @@ use crate::keep::stored::stored_parts;
 use crate::keep::watch::refetch;
 
 impl Keeps {
-    /// Fetches the files that no member has from their service, and has the voters copy the replicas that they lack. `keeps` has the
-    /// files by the name of their keep. Cancel-safe.
+    /// Repairs kept files: refetches from the origin the files that no member has, and then restores missing replicas. `keeps` maps each
+    /// keep's name to its files. Cancel-safe.
     pub(crate) async fn mend(&self, keeps: &BTreeMap<String, Vec<File>>) {
         self.notice_absences().await;
         let stems = keeps.values().flatten().flat_map(stored_parts).collect();

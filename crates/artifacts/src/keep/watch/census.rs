@@ -1,4 +1,4 @@
-//! Finds the kept files that this node owns and no member has.
+//! Scans the kept files that this node is responsible for, to find those that no member has any more.
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{BoxFuture, join_all};
@@ -13,24 +13,25 @@ use crate::keep::stored::{StoredStem, place_of, stored_parts};
 use crate::keep::views::HeldItem;
 use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester};
 
-/// A callback that returns which of some versions clients can pull without the service.
+/// A callback that filters a list of versions to those that clients can pull while the origin is unavailable.
 pub(crate) type CompleteAmong<'a> =
     dyn Fn(Vec<ItemId>) -> BoxFuture<'a, BTreeSet<ItemId>> + Sync + 'a;
 
-/// The files that a held item lacks.
+/// The missing files of one kept ledger item (a version or a set of paths).
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct ItemDamage {
     /// The name of the item's keep.
     pub(super) name: Text,
-    /// The lost files. `true`: the file lacks its blob. `false`: it lacks the response under its key.
+    /// The lost files. The flag is `true` if the file's blob is missing, and `false` if the response under its URL key is missing.
     pub(super) lost: Vec<(File, bool)>,
     /// The files to which no route leads. They may be stored.
     pub(super) unrouted: Vec<File>,
-    /// Whether clients get all of the item nevertheless, because its record or another response stands in.
+    /// Whether clients can still pull the whole item, because the lost responses can be served from its ledger record or from other
+    /// responses.
     pub(super) is_complete: bool,
 }
 
-/// The stems whose responses have other tags than the ledger knows.
+/// The current purge tags of the kept files whose tags differ from the ledger's, keyed by cache key.
 type NewTags = BTreeMap<Text, BTreeSet<Text>>;
 
 impl ItemDamage {
@@ -41,7 +42,8 @@ impl ItemDamage {
     }
 }
 
-/// Takes a census of some items, and returns the damaged ones. `None`: the cache or the cluster cannot tell now.
+/// Scans the kept `items` for lost files, and returns the damaged items. Returns `None` if the cache is unreadable or this member is out of
+/// date.
 pub(super) async fn take(
     keeps: &Keeps,
     complete_among: &CompleteAmong<'_>,

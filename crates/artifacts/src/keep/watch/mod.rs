@@ -31,10 +31,10 @@ use self::plan::{JobOutcome, SiteConditions, TICK, WatchInputs, WatchJob, WatchP
 pub(super) use self::refetch::refetch;
 use super::service::Keeps;
 
-/// The pause of a member while nothing is kept, or nothing happens.
+/// The watch loop's polling interval on a cluster member that is idle or keeps nothing.
 const IDLE_TICK: Duration = Duration::from_millis(500);
 
-/// Checks kept files, reports and repairs losses, and moves replicas, until it is dropped.
+/// Checks kept files, reports and repairs losses, and moves replicas. Runs until the future is dropped.
 pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
     let copy = &keeps.ledger.copy;
     let mut plan = WatchPlan::new(

@@ -13,52 +13,54 @@ use crate::keep::scrub::ROUND_TIME;
 use crate::ledger::ItemSelection;
 use crate::placement::Voter;
 
-/// How often the loop looks for a reason to act, and the least rest between two censuses.
+/// The watch loop's polling interval, and the minimum pause between two scans for lost files.
 pub(super) const TICK: Duration = Duration::from_millis(100);
-/// The least rest between two passes over the replicas.
+/// Minimum pause between two replication passes.
 const PASS_REST: Duration = Duration::from_millis(500);
-/// The least time between two censuses or passes without a reason.
+/// Minimum interval between periodic scans for lost files, and between periodic replication passes. A change can trigger either sooner.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Without a reason, censuses and passes take at most one in this many parts of the time.
+/// Limits periodic scans and replication passes to `1 / TIME_SHARE` of the elapsed time.
 const TIME_SHARE: u32 = 100;
-/// About how long the report takes for each damaged item.
+/// Estimated time per damaged item to build the health report.
 const REPORT_TIME: Duration = Duration::from_micros(10);
-/// How often a member asks the others for their losses.
+/// How often a member asks the other members for their lists of lost files.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(3);
-/// An idle member calls at most this many others in each of these intervals, on average.
+/// Maximum average number of members that a periodic job of an idle member calls per interval. Larger clusters use longer intervals to stay
+/// within this limit.
 const CALLS_PER_INTERVAL: usize = 4;
-/// How long the members that answer must stay the same before the files of the others are fetched. A restart takes less.
+/// How long the set of reachable members must be stable before lost files are refetched. Long enough that a member's restart triggers no
+/// downloads.
 const SETTLE: Duration = Duration::from_secs(3);
-/// The pause before the files of a keep are fetched once more. It doubles up to [`MAX_PAUSE`].
+/// The initial backoff between attempts to refetch lost files. It doubles up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const MAX_PAUSE: Duration = Duration::from_hours(1);
-/// The time from a start to the first round of the scrubber, and that after a round which has failed.
+/// The delay between startup and the first scrub round. Also the initial backoff after a failed round.
 const FIRST_SCRUB_PAUSE: Duration = Duration::from_secs(15);
 
 /// The state of the node that the watch loop can read without I/O.
 #[derive(Debug, Clone, Default)]
 pub(super) struct WatchInputs {
     pub(super) surroundings: SiteConditions,
-    /// Differs after each change of the ledger.
+    /// A pair of counters that changes whenever the ledger does.
     pub(super) change: (u64, u64),
     /// Counts the objects that the cache has stored.
     pub(super) stores: u64,
     pub(super) short_keeps: usize,
     pub(super) is_member: bool,
     pub(super) protects_any: bool,
-    /// Whether an operator waits for passes over the replicas.
+    /// Whether a command is currently requesting replication passes and waiting for their results.
     pub(super) is_polled: bool,
 }
 
-/// The conditions on which all kept files depend. A change of one may lose any file, or bring it back.
+/// The state of the disks, routes and members. Any change to this state can make any kept file unavailable or available again.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct SiteConditions {
-    /// The number that identifies the arrangement of the disks.
+    /// A number that changes whenever a disk is added or removed.
     pub(super) disks: u64,
     pub(super) faults: u64,
     /// The memory address of the table of routes, which changes with the routes.
     pub(super) routes: Option<usize>,
-    /// The members that answer. `None`: the node is in no cluster, or may be the one that is cut off.
+    /// The IDs of the reachable members. `None` if the node is standalone, or may itself be partitioned.
     pub(super) answering: Option<Vec<u64>>,
     pub(super) voters: Vec<Voter>,
 }
@@ -74,25 +76,25 @@ pub(super) enum WatchJob {
     DropReplacedSlices,
 }
 
-/// The end of the [`WatchJob`] of the same name.
+/// The result of the [`WatchJob`] variant of the same name.
 #[derive(Debug)]
 pub(super) enum JobOutcome {
-    /// A census has ended. Without `damaged`, the cache or the cluster cannot tell now.
+    /// A scan for lost files has finished. `damaged` is `None` if the cache or the cluster could not be queried.
     Census {
         items: ItemSelection,
         damaged: Option<BTreeMap<ItemId, ItemDamage>>,
         took: Duration,
     },
     Refetch(ItemId, RefetchAttempts),
-    /// A refetch has ended by [`WatchPlan::cancels_refetch`].
+    /// A refetch was aborted because [`WatchPlan::cancels_refetch`] returned `true`.
     Cancelled,
-    /// A pass over the replicas has ended. `listing` is its time without the copies.
+    /// A replication pass has finished. `listing` is the time that it spent on planning and listing, excluding copying.
     Replicate {
         report: PassReport,
         listing: Duration,
     },
     AskMembers,
-    /// A round of the scrubber has ended. `listing` is its time without the reads. `None`: a disk has failed it.
+    /// A scrub round has finished. `listing` is the time that it spent listing objects, or `None` if a disk error ended the round.
     Scrub {
         listing: Option<Duration>,
         took: Duration,
@@ -104,27 +106,28 @@ pub(super) enum JobOutcome {
 pub(super) struct WatchPlan {
     seen: WatchInputs,
     census: Schedule,
-    /// The items that the next census has to cover.
+    /// The ledger items that the next scan for lost files must cover.
     unsure: ItemSelection,
-    /// Whether the next census has to cover the incomplete items too.
+    /// Whether the cache has stored new objects, so that the next scan must recheck the incomplete items.
     has_new_stores: bool,
     damaged: BTreeMap<ItemId, Trouble>,
-    /// When the files of each damaged item may be fetched next. An entry counts only while its [`Trouble`] has that time.
+    /// The retry queue for refetching damaged items, ordered by time. An entry is stale unless its time equals `next_attempt` in the item's
+    /// [`Trouble`].
     next_attempts: BTreeSet<(Instant, ItemId)>,
-    /// The item whose files are being fetched, and whether that has to end.
+    /// The item whose lost files are being refetched, and a flag that is `true` if that refetch must be cancelled.
     refetch: Option<(ItemId, bool)>,
-    /// The time from which the members that answer count as settled.
+    /// The earliest time for a refetch, which is [`SETTLE`] after the set of reachable members last changed.
     settled: Instant,
-    /// When the surroundings or the ledger last changed.
+    /// When the ledger, disks, routes or members last changed.
     last_change: Instant,
     replicas: Schedule,
     has_reason_to_replicate: bool,
     replica_pause: Duration,
     members: Schedule,
     scrub: Schedule,
-    /// The pause after a round that fails. It doubles up to [`ROUND_TIME`].
+    /// The backoff after a failed scrub round. It doubles up to [`ROUND_TIME`].
     scrub_pause: Duration,
-    /// The arrangement of the disks among which no replaced slices are left.
+    /// The value of [`SiteConditions::disks`] when obsolete body slices were last cleaned up. The cleanup runs again when the disks change.
     tidied_disks: Option<u64>,
     is_tidying: bool,
 }
@@ -132,13 +135,13 @@ pub(super) struct WatchPlan {
 /// When a kind of job runs.
 #[derive(Debug, Clone, Copy)]
 struct Schedule {
-    /// The earliest start of a job that has a reason to run. `None`: it is running.
+    /// The earliest time at which a change may trigger the job, or `None` while the job is running.
     earliest: Option<Instant>,
-    /// The time at which the job starts even without a reason.
+    /// The time at which the job starts even if nothing has triggered it.
     latest: Instant,
 }
 
-/// An item that lacks files.
+/// The repair state of a kept item that has lost files.
 #[derive(Debug)]
 struct Trouble {
     damage: Arc<ItemDamage>,
@@ -172,7 +175,7 @@ impl WatchPlan {
         }
     }
 
-    /// Takes in the present state of the node. `edited` are the items of the ledger that have changed since the last call.
+    /// Updates the schedule from the node's current state. `edited` lists the ledger items that have changed since the last call.
     pub(super) fn observe(&mut self, now: Instant, seen: WatchInputs, edited: ItemSelection) {
         let earlier = std::mem::replace(&mut self.seen, seen);
         let has_new_surroundings = earlier.surroundings != self.seen.surroundings;
@@ -210,7 +213,7 @@ impl WatchPlan {
         }
     }
 
-    /// Whether this is a member that lacks nothing, and has seen no change for a while.
+    /// Whether this node is a cluster member with no lost files, no missing replicas and no recent changes.
     pub(super) fn is_idle_member(&self, now: Instant) -> bool {
         self.seen.is_member
             && self.seen.short_keeps == 0
@@ -218,7 +221,7 @@ impl WatchPlan {
             && now >= self.last_change + INTERVAL
     }
 
-    /// The interval of a job that calls all members. It grows with their number while this one is idle.
+    /// Scales `interval` with the cluster size, for a job that calls all members. Returns `interval` unchanged unless this member is idle.
     fn stretched(&self, now: Instant, interval: Duration) -> Duration {
         let members = self.seen.surroundings.answering.as_ref().map_or(0, Vec::len);
         let factor = members.saturating_sub(1).div_ceil(CALLS_PER_INTERVAL).max(1);
@@ -229,12 +232,12 @@ impl WatchPlan {
         }
     }
 
-    /// Whether the running refetch has to end.
+    /// Whether the running refetch must be cancelled, because its ledger item or the set of reachable members has changed.
     pub(super) fn cancels_refetch(&self) -> bool {
         self.refetch.as_ref().is_some_and(|(_, is_cancelled)| *is_cancelled)
     }
 
-    /// The jobs that begin now.
+    /// Returns the jobs to start now, and marks them as running.
     pub(super) fn due(&mut self, now: Instant) -> Vec<WatchJob> {
         let WatchInputs { is_member, protects_any, is_polled, .. } = self.seen;
         let mut jobs = Vec::new();
@@ -278,7 +281,7 @@ impl WatchPlan {
         jobs
     }
 
-    /// Takes in the outcome of a job. Returns whether health has to be told.
+    /// Records the outcome of a job. Returns whether the health report must be updated.
     pub(super) fn finish(&mut self, now: Instant, outcome: JobOutcome) -> bool {
         match outcome {
             JobOutcome::Census { items, damaged, took } => {
@@ -378,7 +381,7 @@ impl WatchPlan {
 }
 
 impl Schedule {
-    /// Whether the job begins now.
+    /// Marks the job as running and returns `true` if it is due. Pass `has_reason` if a change has triggered the job.
     fn begin(&mut self, now: Instant, has_reason: bool) -> bool {
         let is_wanted = has_reason || now >= self.latest;
         self.earliest.take_if(|earliest| is_wanted && now >= *earliest).is_some()

@@ -9,10 +9,10 @@ use crate::keep::stored::{StoredStem, place_of};
 
 /// After this many failed requests, the other files of the item wait for the next attempt.
 const MAX_FAILURES: usize = 64;
-/// After this many attempts in a row, the log names a keep whose files arrive and are not stored.
+/// The number of consecutive refetch attempts after which a warning is logged, if the downloads succeed but the files are still not stored.
 const MAX_SILENT_ATTEMPTS: u32 = 4;
 
-/// The attempts to fetch an item's files since it has lost them.
+/// The retry state for refetching the lost files of one kept item.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct RefetchAttempts {
     pub(super) count: u32,
@@ -21,16 +21,16 @@ pub(super) struct RefetchAttempts {
     pub(super) has_warned: bool,
 }
 
-/// How an attempt has ended.
+/// The result of one attempt to refetch lost files.
 pub(in crate::keep) enum RefetchOutcome {
-    /// No file was at stake. A branch or a tag may have moved on, which is no loss.
+    /// No file needed refetching. A branch or tag that has moved at the origin does not count as a loss.
     Needless,
     Fetched,
     /// A request has failed. The text is the reason of the first failure.
     Failed(String),
 }
 
-/// Makes one more attempt, and logs what the operator has to know.
+/// Makes one attempt to refetch an item's lost files, and logs the result. Returns the updated retry state.
 pub(super) async fn attempt(
     keeps: &Keeps,
     damage: &ItemDamage,
@@ -62,7 +62,8 @@ pub(super) async fn attempt(
     RefetchAttempts { has_failed: true, has_warned: true, ..attempts }
 }
 
-/// Fetches those of some stems that no member has, if `is_duty` says that this node is the one to do that.
+/// Downloads from the origin the files in `stems` that no member has. Skips files for which `is_duty` returns `false`, because another
+/// member is responsible.
 pub(in crate::keep) async fn refetch(
     keeps: &Keeps,
     mut stems: Vec<StoredStem<'_>>,

@@ -1,4 +1,4 @@
-//! What health says about a damaged item. It does no I/O.
+//! Builds the health report entry for a kept item that has lost files. It does no I/O.
 use std::collections::BTreeMap;
 
 use straightway_ledger::{File, Text};
@@ -8,8 +8,8 @@ use super::census::ItemDamage;
 use crate::keep::messages::KeepLoss;
 use crate::keep::stored::place_of;
 
-/// The loss that health reports for a damaged item. `is_unfetched`: the last attempt to fetch the lost files has failed. `None`: nothing is
-/// at stake.
+/// Builds the health report entry for a damaged item. Pass `is_unfetched` if the last refetch failed. Returns `None` if there is no loss
+/// that affects clients.
 pub(super) fn loss_of(
     routes: &Routes,
     damage: &ItemDamage,

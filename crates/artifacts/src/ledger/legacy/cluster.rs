@@ -12,25 +12,26 @@ use super::record::{KeepRecord, PurgedStems};
 use crate::cluster::{ClusterLink, NewLogRecord, RecordEntry};
 use crate::error::KeepError;
 
-/// How often a purge is repeated because another member has changed a record meanwhile.
+/// Maximum number of attempts at a purge when other members modify the same records concurrently.
 const ATTEMPTS: usize = 8;
 /// How long a purge waits for a majority.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
-/// Records that are removed at a time.
+/// Concurrency limit for removing records.
 const AT_ONCE: usize = 32;
 
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct LegacyRecords {
     /// The records that were read, by the digests of their bodies.
     known: HashMap<[u8; 32], Arc<KeepRecord>>,
-    /// The digests of the records that the member's copy was made from, in the order of their names.
+    /// The digests of the records from which the provisional ledger was built, ordered by record name.
     followed: Vec<[u8; 32]>,
-    /// The cluster from which the cache has copied keeps.
+    /// The ID of the cluster that the cache's legacy keeps came from, if known.
     cluster: Option<String>,
 }
 
 impl LegacyRecords {
-    /// Starts from the notes in the cache. The notes spare a member the reading of records, whose bodies may be lost.
+    /// Initializes the records from their copies in the local cache. This avoids fetching them from the cluster, which may have lost their
+    /// bodies.
     pub(in crate::ledger) fn new(notes: LegacyNotes) -> Self {
         if !notes.is_of_cluster() {
             return Self::default();
@@ -47,8 +48,8 @@ impl LegacyRecords {
         }
     }
 
-    /// Whether the cache's keeps come from another cluster. Another cluster knows nothing of the cache's keeps, which must not pass for
-    /// their removal.
+    /// Whether the cache's legacy keeps came from a cluster other than `cluster`. If so, their absence from the Raft log does not mean that
+    /// they were released.
     pub(in crate::ledger) fn are_of_other_cluster(&self, cluster: Option<&str>) -> bool {
         self.cluster.as_deref().zip(cluster).is_some_and(|(earlier, present)| earlier != present)
     }
@@ -61,7 +62,7 @@ impl LegacyRecords {
         self.followed.is_empty()
     }
 
-    /// Reads the records as this member has applied the log. Returns whether they differ from those of the last call.
+    /// Reloads the keep records from the applied Raft log. Returns whether they have changed since the last call.
     pub(in crate::ledger) async fn follow(
         &mut self,
         cluster: &dyn ClusterLink,
@@ -71,12 +72,12 @@ impl LegacyRecords {
         Ok(std::mem::replace(&mut self.followed, digests) != self.followed)
     }
 
-    /// The records of the last [`Self::follow`].
+    /// Returns the records that the last call to [`Self::follow`] loaded.
     pub(in crate::ledger) fn records(&self) -> Vec<Arc<KeepRecord>> {
         self.followed.iter().filter_map(|digest| self.known.get(digest).cloned()).collect()
     }
 
-    /// Takes the covered paths out of the records, as a member of the earlier release would.
+    /// Removes the paths that match `purges` from the keep records in the Raft log, as a member of the earlier release would.
     pub(in crate::ledger) async fn purge(
         &mut self,
         cluster: &dyn ClusterLink,

@@ -1,4 +1,5 @@
-//! Adds the keeps and shelves of an earlier release to a ledger. It does no I/O, and knows no routes.
+//! Migrates an earlier release's keeps and shelves (per-repository lists of artifact records) into a ledger. It does no I/O, and needs no
+//! routes.
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use straightway_cache::Keep;
@@ -15,11 +16,11 @@ use super::record::{KeepRecord, KeptPath, ShelfRecord};
 use crate::ledger::files::{role_of, tag_owner};
 use crate::ledger::ids::new_id;
 
-/// The generation of a path that was kept before there were any, and whose purge tags are not known.
+/// The generation number given to migrated paths that predate generation numbers. The purge tags of such paths are unknown.
 pub(in crate::ledger) const UNTAGGED_GENERATION: u32 = 0;
 
-/// Adds the records of an earlier release to a ledger. A keep without a record becomes an item of paths, until the node has found its
-/// mirror.
+/// Adds an earlier release's keeps and artifact records to `ledger`. A keep with no artifact record is stored as a plain list of paths,
+/// until the node identifies its mirror.
 pub(in crate::ledger) fn migrate<'a>(
     ledger: &mut Ledger,
     records: impl Iterator<Item = &'a KeepRecord>,
@@ -87,7 +88,8 @@ pub(in crate::ledger) fn migrate<'a>(
     }
 }
 
-/// Where the route of a kept version was, by the path and the key of a file. The upgrade may come together with a new URL.
+/// Infers the route path and origin that a kept version's mirror had, from the path and key of one file. The current routes cannot tell,
+/// because the upgrade may also change the URL.
 fn address_in(addition: &Addition) -> Option<(MirrorId, Address)> {
     let mirror = &addition.item.repository()?.mirror;
     let path = addition.files.iter().find_map(|file| {
@@ -97,7 +99,7 @@ fn address_in(addition: &Addition) -> Option<(MirrorId, Address)> {
     Some((mirror.clone(), Address { ends, key_path: None, former_paths: Vec::new() }))
 }
 
-/// The additions for a keep, one for each owner.
+/// Converts a legacy keep into ledger additions, one for each name under which the keep was requested.
 fn of_keep(keep: &KeepRecord, item: &ItemId, now_ms: u64) -> Vec<Addition> {
     let length_ms = (keep.until_ms != Keep::FOREVER).then(|| keep.until_ms.saturating_sub(now_ms));
     let typed_names = keep.typed_names.iter().map(|typed| Text::from(typed.as_str()));
@@ -136,8 +138,8 @@ fn kept_file(keep: &KeepRecord, stem: &str, path: &KeptPath) -> File {
     }
 }
 
-/// The ledger's file for a recorded file without a keep. A shelf does not have the keys of its files. The key of one that lies on another
-/// server comes out wrong, and then refers to nothing.
+/// Builds the ledger entry for a file that is recorded but not kept. Legacy records lack cache keys, so the key is derived from the
+/// mirror's URL. For a file hosted on another server, that key is wrong and matches nothing.
 fn unkept_file(record: &ShelfRecord, file: &RecordedFile) -> File {
     let preset = straightway_mirrors::named(record.artifact.kind.name());
     let path = record.artifact.path_of(file);
@@ -181,7 +183,7 @@ fn item_of(record: &ShelfRecord) -> ItemId {
     RepositoryId::new(mirror, &record.artifact.repository).version(record.artifact.version.as_str())
 }
 
-/// The same text for all spellings of a version's name.
+/// Normalizes a version's name, so that all its spellings compare equal.
 fn comparable(name: &str) -> String {
     let Ok(name) = name.parse::<ArtifactName>() else { return name.to_owned() };
     let repository =

@@ -1,4 +1,4 @@
-//! The keeps and shelves of the releases before the ledger.
+//! Reads the data of releases that predate the ledger: keeps, and shelves (per-repository lists of artifact records).
 //!
 //! Each is a keep of the cache whose note is a JSON record. In a cluster, the log has the records too. A cache with such keeps must open
 //! in every later release, so `notes.rs`, `record.rs` and `migrate.rs` stay. `cluster.rs` serves a rolling upgrade.

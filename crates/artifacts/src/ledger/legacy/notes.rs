@@ -10,16 +10,16 @@ use crate::placement::StemClaim;
 
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct LegacyNotes {
-    /// The keeps, each with the digest of the cluster's record that it was copied from.
+    /// The keep records. A record that was copied from a cluster comes with the digest of the original.
     pub(super) records: Vec<(Arc<KeepRecord>, Option<[u8; 32]>)>,
-    /// The cluster that has those records, if the notes say so.
+    /// The ID of the cluster that the records were copied from, if known.
     pub(super) cluster: Option<String>,
     names: Vec<String>,
     stems: Vec<KeepStem>,
     secrets: Vec<KeySecret>,
 }
 
-/// The note of a keep, in JSON.
+/// The JSON payload that an earlier release stored in the `note` field of a cache keep.
 #[derive(Deserialize)]
 struct KeepNote {
     record: KeepRecord,

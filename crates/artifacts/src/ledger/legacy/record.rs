@@ -8,29 +8,30 @@ use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::StoredPart;
 use straightway_proxy::redacted;
 
-/// How the name of a *shelf* begins: a keep without paths that holds the records of one repository. No operator's name does.
+/// The name prefix of a *shelf*: a keep that has no paths and stores the artifact records of one repository. Operators cannot create such
+/// names.
 const SHELF_PREFIX: &str = "\u{1}records:";
 
-/// How the name of a *lease* begins: a short keep that makes room for files while they arrive.
+/// The name prefix of a *lease*: a short-lived keep that reserves space for files during their download.
 const LEASE_PREFIX: &str = "warming-";
-/// The paths of one version, or one path, or a shelf.
+/// A keep in the legacy format. It holds the paths of one version, or a single path, or the artifact records of one repository (a *shelf*).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::ledger) struct KeepRecord {
     pub(super) name: String,
     pub(super) typed_names: BTreeSet<String>,
     /// The end of the keep, as in [`Keep::until_ms`].
     pub(super) until_ms: u64,
-    /// The `Host` of the requests for its paths.
+    /// The `Host` header with which clients request the kept paths.
     pub(super) host: String,
-    /// The kept paths, by stem.
+    /// The kept paths, keyed by cache key prefix.
     pub(super) paths: BTreeMap<String, KeptPath>,
-    /// Whether the keep needs the shelf of its repository.
+    /// Whether the version was imported, and so depends on the stored artifact records of its repository.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_imported: bool,
-    /// The records of a shelf.
+    /// The artifact records of one repository. Empty unless this keep is a [shelf](SHELF_PREFIX).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) artifacts: Vec<ShelfRecord>,
-    /// By the stem at which clients ask for it, each branch and tag of a shelf. A purge finds them by that.
+    /// The branches and tags of the versions in `artifacts`, keyed by the cache key of their URL, so that a purge can find them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) pointers: BTreeMap<String, ShelfPointer>,
 }
@@ -40,10 +41,10 @@ pub(in crate::ledger) struct KeepRecord {
 pub(super) struct ShelfRecord {
     /// The version's record. Its tags and signatures are in `tags`.
     pub(super) artifact: ArtifactRecord,
-    /// How the keys of its mirror begin.
+    /// The cache key prefix of the version's mirror.
     pub(super) root: String,
     pub(super) reason: RecordReason,
-    /// The end of its keep, in milliseconds since the Unix epoch. 0: it has none.
+    /// The time until which the version is kept, in milliseconds since the Unix epoch, or 0 if it is not kept.
     kept_until_ms: u64,
     stored_ms: u64,
     pub(super) tags: BTreeMap<String, TagTarget>,
@@ -56,41 +57,43 @@ pub(super) struct ShelfPointer {
     pub(super) tag: String,
 }
 
-/// A path at the node.
+/// One kept URL path in the legacy format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent fields of a stored format")]
 pub(super) struct KeptPath {
     pub(super) path: String,
-    /// The key of its body, if that lies under its digest.
+    /// The cache key of the body, if the body is stored by digest.
     pub(super) blob: Option<String>,
     /// The length of the body, or 0 if that is not known.
     pub(super) bytes: u64,
     pub(super) is_document: bool,
-    /// The part that was seen stored under the path's stem. The node fetches only that again, so it never races with `warm`.
+    /// How much of the response was seen in the cache. Repair refetches only that much, so it never races with a running `warm`.
     pub(super) stored: StoredPart,
-    /// Whether the blob was seen stored.
+    /// Whether the blob has been seen in the cache.
     pub(super) has_blob: bool,
-    /// Whether its body is long, and has to lie whole on each holder.
+    /// Whether the body is large but cannot be split across members, so that each replica must be complete.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_indivisible: bool,
-    /// A number that is drawn when the path enters its keep. A purge takes it out, so the same generation means that there was none.
+    /// A number chosen when the path is added to the keep. A purge removes the path, so an unchanged generation proves that the path was
+    /// not purged in between.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) generation: Option<u32>,
-    /// The purge tags of the responses under its stem. A purge of a tag finds the path by them while its disk or member is away.
+    /// The purge tags of the path's responses. They let a tag purge find the path even while its disk or member is unreachable.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) tags: BTreeSet<String>,
-    /// For a path without a generation: whether any tag has been purged. Such a path may not know its tags, which do not matter until then.
+    /// Whether any tag purge has happened, for a path without a `generation`. Such a path may have incomplete `tags`, which is harmless
+    /// until the first tag purge.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_met_tag_purge: bool,
 }
 
-/// The stems that some purges cover, wholly or in part.
+/// Matches the kept paths that a set of purges affects, wholly or in part.
 #[derive(Debug, Default)]
 pub(super) struct PurgedStems {
     prefixes: Vec<String>,
     stems: HashSet<String>,
-    /// The stems whose files behind signed links are covered.
+    /// The URLs whose signed-link variants (keys with the suffix `#link-…`) are purged.
     linked: HashSet<String>,
     tags: BTreeSet<String>,
 }
@@ -106,7 +109,7 @@ impl KeepRecord {
             .is_some_and(|suffix| suffix.len() == 16 && u64::from_str_radix(suffix, 16).is_ok())
     }
 
-    /// A shelf without what has ended. `None`: nothing is left.
+    /// Removes the expired entries from `artifacts`, and the `pointers` whose tags are gone. Returns `None` if no artifact remains.
     fn tidied(mut self) -> Option<Self> {
         let now_ms = now_ms();
         self.artifacts.retain(|record| record.until_ms() > now_ms);
@@ -128,7 +131,8 @@ impl KeepRecord {
             })
     }
 
-    /// The record without the purged paths. `None`: no file of its own, but at most documents and files that other versions have too.
+    /// Returns a copy of the record without the purged paths. Returns `None` if the keep should be deleted, because at most metadata
+    /// documents and files shared with other versions remain.
     pub(super) fn without(&self, purged: &PurgedStems) -> Option<Self> {
         if self.is_shelf() {
             let ended = self.pointers.iter().filter(|(stem, _)| purged.covers(stem));
@@ -171,7 +175,8 @@ impl KeptPath {
 }
 
 impl PurgedStems {
-    /// Adds the stems that a purge covers. A record may not know of a tag yet, so add the keys that have it too.
+    /// Adds a purge to the set. For a tag purge, the caller should also add the keys that carry the tag, because a keep record may not list
+    /// the tag yet.
     pub(super) fn add(&mut self, what: &Purge) {
         let key = match what {
             Purge::Key(key) => key,
