@@ -69,7 +69,7 @@ pub enum ClusterError {
     /// A peer could not be reached, or the connection was lost.
     #[error("{} cannot be reached: {reason}", named(*peer))]
     Unreachable {
-        /// The peer; 0: one that only a ticket names.
+        /// The peer's member ID, or 0 if the peer is known only from a join ticket.
         peer: RaftId,
         /// The reason.
         reason: String,

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use data_encoding::HEXLOWER;
 
-/// A member's number in Raft. Never given twice in the life of a cluster; 0 stands for no member.
+/// A member's ID in Raft. Never given twice in the life of a cluster; 0 stands for no member.
 pub type RaftId = u64;
 
 /// A cluster's id: random, made by its first node.
@@ -24,8 +24,8 @@ pub struct NodeKey(pub [u8; 32]);
 pub struct ObjectId {
     /// The member that stored the object first.
     pub node: RaftId,
-    /// The object's number at that member. The upper 24 bits count the member's starts, and the next bit says that the object has
-    /// attributes.
+    /// A serial number that is unique on the creating member. The top 24 bits are the member's boot counter, and the next bit is set if the
+    /// object has attributes.
     pub serial: u64,
 }
 

@@ -46,14 +46,14 @@ struct Inner {
     objects: HashMap<ObjectId, (ObjectInfo, Bytes)>,
     attributes: HashMap<ObjectId, Bytes>,
     fault: Fault,
-    /// Number of sinks that were dropped before they were whole.
+    /// Number of object writes that were abandoned before they finished.
     aborted: u64,
-    /// Reads and writes that have been held.
+    /// Number of reads and writes that [`Fault::Held`] has blocked.
     held: u64,
 }
 
 impl Inner {
-    /// Takes room, if it is limited.
+    /// Subtracts `len` bytes from the free space that [`Fault::Full`] simulates, or fails if too little is left.
     fn take(&mut self, len: u64) -> Result<(), StoreError> {
         if let Fault::Full(room) = &mut self.fault {
             *room = room.checked_sub(len).ok_or(StoreError::Full { len: Some(len) })?;
@@ -112,7 +112,7 @@ impl MemoryStore {
         self.inner.lock().attributes.insert(id, attributes);
     }
 
-    /// Number of sinks that were dropped before they were whole.
+    /// Number of object writes that were abandoned before they finished.
     pub fn aborted(&self) -> u64 {
         self.inner.lock().aborted
     }

@@ -9,7 +9,7 @@ use straightway_arrival::Written;
 
 use crate::ids::ObjectId;
 
-/// Most bytes that the attributes of an object have.
+/// Maximum size of an object's attributes, in bytes.
 pub const MAX_ATTRIBUTES_BYTES: usize = 16 * 1024;
 
 /// A future that a trait object can return.
@@ -32,7 +32,7 @@ pub struct ObjectInfo {
     pub content_encoding: String,
     /// Tags.
     pub tags: Vec<String>,
-    /// When the object stops being served, in milliseconds since the Unix epoch; 0: never.
+    /// When the object stops being served, in milliseconds since the Unix epoch, or 0 for never.
     pub expires_ms: u64,
     /// When the object was last changed, in milliseconds since the Unix epoch.
     pub last_modified_ms: u64,
@@ -64,12 +64,12 @@ pub enum StoreError {
 
 /// Keeps the bytes of objects, one version under one [`ObjectId`]. Only the cluster can see the stored objects.
 pub trait ObjectStore: fmt::Debug + Send + Sync + 'static {
-    /// Opens the complete object `id`; `None`: it is not here.
+    /// Opens the complete object `id`. Returns `None` if it is not here.
     fn open(
         &self,
         id: ObjectId,
     ) -> BoxFuture<'_, Result<Option<Box<dyn ObjectReader>>, StoreError>>;
-    /// The description of an object and its attributes, without reading its body; `None`: it is not here.
+    /// The description of an object and its attributes, without reading its body. Returns `None` if it is not here.
     fn describe(
         &self,
         id: ObjectId,
@@ -97,7 +97,7 @@ pub trait ObjectReader: fmt::Debug + Send + Sync {
     fn attributes(&self) -> Bytes {
         Bytes::new()
     }
-    /// At most `max` bytes from `offset` on, verified, by reference where the store can; empty only at the end.
+    /// Reads up to `max` verified bytes at `offset`, without copying if possible. The result is empty only at the end of the object.
     fn read(&self, offset: u64, max: usize) -> BoxFuture<'_, Result<Bytes, StoreError>>;
 }
 

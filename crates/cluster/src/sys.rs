@@ -8,12 +8,12 @@ use rustix::time::ClockId;
 /// This clock includes the time in which the machine sleeps, because a lease must expire meanwhile.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Boottime;
-/// Elsewhere the monotonic clock counts sleep (macOS), or a machine that sleeps is no server.
+/// The fallback for other systems. The monotonic clock includes sleep on macOS, and other servers are assumed not to sleep.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 
-/// Writes zeros to a whole file past the page cache. Then nothing has to be flushed or dropped, and no batch waits for a flush of them.
-/// `false`: the file system does not support this.
+/// Fills a file with zeros using direct I/O, so that log writes never wait for the zeros to be flushed from the page cache. Returns `false`
+/// if the file system does not support direct I/O.
 #[cfg(target_os = "linux")]
 pub(crate) fn zero_past_cache(path: &Path, len: u64) -> io::Result<bool> {
     use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};

@@ -24,14 +24,14 @@ pub(crate) async fn next_period(period: Duration) {
     sleep_until(now + rest_of_period(steady_time(now), period)).await;
 }
 
-/// When a periodic check is due next: together with the timers of the member, or after a whole `period` in a process that runs none.
-/// So a simulation does not depend on the wall clock.
+/// Returns when a periodic check should run next. If this process runs a cluster member, the time is aligned with the member's timers to
+/// share wake-ups. Otherwise it is `now + period`, so that simulations do not depend on the wall clock.
 pub fn next_check(period: Duration) -> Instant {
     let now = Instant::now();
     now + if START.get().is_some() { rest_of_period(steady_time(now), period) } else { period }
 }
 
-/// The number of the present period.
+/// Returns the number of whole periods since the Unix epoch.
 pub(crate) fn period_number(period: Duration) -> u128 {
     steady_time(Instant::now()).as_nanos().checked_div(period.as_nanos()).unwrap_or(0)
 }

@@ -48,7 +48,7 @@ pub(super) fn append<T: Archivable>(value: &T, into: &mut Vec<u8>) {
     });
 }
 
-/// Finds the archived value in its bytes; `None`: some pointer, length, tag or text in it is not sound.
+/// Validates `bytes` and returns the archived value without copying. Returns `None` if a pointer, length, tag or string is invalid.
 pub(super) fn view<A>(bytes: &[u8]) -> Option<&A>
 where
     A: Portable + for<'a> CheckBytes<LowValidator<'a, Failure>>,
@@ -63,7 +63,7 @@ where
 pub struct ObjectIdDef {
     /// The member that stored the object first.
     pub node: u64,
-    /// Counts that member's objects.
+    /// The object's serial number on the member that created it.
     pub serial: u64,
 }
 

@@ -8,7 +8,7 @@ use super::outcome::{Event, Outcome};
 use super::records::{AnswerWindow, Member, Ticket};
 use crate::ids::{ObjectId, RaftId};
 
-/// The changed rows as they are now; `None`: the row was removed. A row that changes twice is written once.
+/// The new value of each changed row, with `None` for a removed row. A row that changes twice is written once.
 #[derive(Debug, Default)]
 pub(super) struct ChangedRows {
     /// Whether all earlier entries were removed.
@@ -60,14 +60,14 @@ impl ChangedRows {
     }
 }
 
-/// The work that remains of a command that changes many entries.
+/// The unfinished work of a command that changes many entries and therefore runs in batches.
 #[derive(Debug)]
 pub(super) enum RemainingWork {
     /// Remove the entries whose keys begin with this prefix.
     Prefix(Arc<str>),
     /// Remove the entries with this tag.
     Tag(Arc<str>),
-    /// Remove a member from the holders of all entries after this key.
+    /// Remove the member from the holder list of each entry, resuming after the given key.
     Holder(RaftId, Option<Arc<str>>),
 }
 

@@ -19,12 +19,12 @@ use super::limits;
 use super::op::{ArchivedCommand, ArchivedOp, Command, PurgeScope, RequestId, SOFT_BOOT, examples};
 use crate::error::ClusterError;
 
-/// Bytes in front of the archive.
+/// Length of the header that precedes a command's rkyv archive, in bytes.
 pub const HEADER_BYTES: usize = 8;
 const MAGIC: u8 = 0xC7;
 
-/// The marker in front of an attachment. A command without one has a text or a member's number at this position. The marker is neither, so
-/// the key of a purge cannot forge it.
+/// The marker before an attachment (application data that is carried in a command). Other commands have a string or a member ID at this
+/// offset. The marker is valid as neither, so a purge key cannot forge it.
 const ATTACHED: &[u8] = b"\xffattach\xff";
 /// The version of commands that this build writes and reads.
 pub const VERSION: u8 = 1;
@@ -32,7 +32,7 @@ pub const VERSION: u8 = 1;
 /// Why bytes are not a command.
 #[derive(Debug)]
 pub(super) enum UnreadableCommand {
-    /// The bytes are no command for any build of this version, so all members refuse them alike.
+    /// The bytes are invalid for every build of this command version, so all members reject them alike.
     Malformed(&'static str),
     /// Another build may understand the command. If this node skipped it, its state would differ from the others'.
     Foreign(String),
@@ -61,7 +61,7 @@ impl Command {
         self.encode_with(&[])
     }
 
-    /// As [`Self::encode`], with an attachment unless that is empty.
+    /// Like [`Self::encode`], but also embeds `attachment`, which is opaque application data, unless it is empty.
     pub(crate) fn encode_with(&self, attachment: &[u8]) -> Result<Bytes, ClusterError> {
         SCRATCH.with(|scratch| match scratch.try_borrow_mut() {
             Ok(mut scratch) => self.encode_by(attachment, &mut scratch),
@@ -110,7 +110,7 @@ impl Command {
         Ok(command)
     }
 
-    /// The scope and value of a purge; `None`: the command is no purge.
+    /// Returns the scope and value of an encoded purge, or `None` if the command is not a purge.
     pub fn purge_in(bytes: &[u8]) -> Option<(PurgeScope, &str)> {
         match &Self::open(bytes).ok()?.op {
             ArchivedOp::Purge(purge) => {
@@ -120,7 +120,7 @@ impl Command {
         }
     }
 
-    /// The attachment of a command, with its request.
+    /// Returns the request ID and the attached application data of an encoded command, or `None` if nothing is attached.
     pub(crate) fn attachment_in(bytes: &[u8]) -> Option<(RequestId, &[u8])> {
         let (len, rest) = bytes.get(HEADER_BYTES..)?.strip_prefix(ATTACHED)?.split_first_chunk()?;
         let command = Self::view(bytes)
@@ -129,12 +129,12 @@ impl Command {
         Some((command.request.get(), rest.get(..usize::try_from(u32::from_le_bytes(*len)).ok()?)?))
     }
 
-    /// Whether a purge is a soft one.
+    /// Whether the encoded purge is soft: it marks cached data as stale and leaves the catalogue unchanged.
     pub(crate) fn is_soft(bytes: &[u8]) -> bool {
         Self::open(bytes).is_ok_and(|command| command.request.get().boot == SOFT_BOOT)
     }
 
-    /// The request of a command; `None`: the bytes are no command.
+    /// Returns the request ID of an encoded command, or `None` if `bytes` is not a command.
     #[cfg(test)]
     pub(super) fn request_of(bytes: &[u8]) -> Option<RequestId> {
         Self::open(bytes).ok().map(|command| command.request.get())
@@ -188,7 +188,7 @@ static FINGERPRINT: LazyLock<u32> = LazyLock::new(|| {
     crc32c(&bytes)
 });
 
-/// The fingerprint of commands.
+/// Returns the checksum that identifies this build's command format and limits.
 #[cfg(test)]
 pub(super) fn fingerprint() -> u32 {
     *FINGERPRINT

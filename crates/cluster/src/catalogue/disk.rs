@@ -46,7 +46,7 @@ impl DatabaseLocation {
         ClusterError::Corrupt { path: self.path(), offset: 0, reason }
     }
 
-    /// Creates an empty database beside the one in use.
+    /// Creates an empty staging database, into which a snapshot is received.
     pub(super) fn beside(&self) -> Result<GuardedDatabase, ClusterError> {
         let Self::Folder(folder) = self else {
             return self.open_database();
@@ -55,7 +55,7 @@ impl DatabaseLocation {
         self.make(&folder.join(FILE_BESIDE))
     }
 
-    /// Removes the database beside the one in use.
+    /// Removes the staging database of a received snapshot.
     pub(super) fn clear_beside(&self) -> Result<(), ClusterError> {
         let Self::Folder(folder) = self else {
             return Ok(());
@@ -69,7 +69,7 @@ impl DatabaseLocation {
         }
     }
 
-    /// Replaces the database in use by the one beside it. From now on, a crash opens the new one.
+    /// Replaces the active database with the staging database. The replacement survives a crash.
     pub(super) fn replace(&self) -> Result<(), ClusterError> {
         let Self::Folder(folder) = self else {
             return Ok(());
@@ -135,7 +135,7 @@ pub(super) fn failed<E: Into<redb::Error>>(act: &'static str) -> impl Fn(E) -> C
     move |error| ClusterError::Catalogue { act, reason: error.into().to_string() }
 }
 
-/// A database. Closing it is guarded against panics as well, because redb writes then.
+/// A redb database that catches panics when it is closed. redb writes on close, and panics on damaged pages.
 #[derive(Debug)]
 pub(super) struct GuardedDatabase(Option<Database>);
 
@@ -228,7 +228,7 @@ impl CatalogueDisk {
         }
     }
 
-    /// Notes a failure. Nothing more is written after it.
+    /// Records a failure. Nothing more is written after it.
     pub(super) fn fail(&mut self, error: &ClusterError) {
         self.failure = Some(error.to_string());
     }
@@ -355,7 +355,7 @@ pub(super) fn guarded<T>(work: impl FnOnce() -> T) -> Result<T, &'static str> {
     catch_unwind(AssertUnwindSafe(work)).map_err(|_| TORN)
 }
 
-/// Reads the state; `None`: nothing was ever written.
+/// Reads the state. Returns `None` if nothing was ever written.
 pub(super) fn load(
     db: &GuardedDatabase,
     place: &DatabaseLocation,

@@ -7,7 +7,7 @@ use super::archive::{ArchivedObjectId, BorrowedText, ObjectIdDef};
 use crate::ids::{ObjectId, RaftId};
 use crate::store::ObjectInfo;
 
-/// The object of a key. Entries are immutable and shared by reference; a change creates a new one.
+/// The catalogue's metadata for the object under one key. Entries are immutable and shared, so a change creates a new entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectEntry {
     /// The key.
@@ -24,13 +24,13 @@ pub struct ObjectEntry {
     pub content_encoding: Arc<str>,
     /// Tags.
     pub tags: Arc<[Arc<str>]>,
-    /// When the object stops being served, in milliseconds since the Unix epoch; 0: never.
+    /// When the object stops being served, in milliseconds since the Unix epoch, or 0 for never.
     pub expires_ms: u64,
     /// When the object was last changed, in milliseconds since the Unix epoch.
     pub last_modified_ms: u64,
     /// The members that hold the bytes, in the order of their numbers; at least one.
     pub holders: Arc<[RaftId]>,
-    /// Number of holders that the object's put requested.
+    /// The number of copies that was requested when the object was stored.
     pub copies: u8,
     /// Number of evicted copies. Subtracted from `copies`, so that repair does not recreate them.
     pub evicted: u8,
@@ -39,7 +39,7 @@ pub struct ObjectEntry {
 }
 
 impl ObjectEntry {
-    /// Number of holders that the object should have.
+    /// The target number of members that hold a copy of the object.
     pub fn due(&self) -> usize {
         usize::from(self.copies.saturating_sub(self.evicted))
     }
@@ -49,7 +49,7 @@ impl ObjectEntry {
         self.due().saturating_sub(self.holders.len())
     }
 
-    /// Whether the object may be served at that time.
+    /// Whether the object is still unexpired at `now_ms`.
     pub fn live(&self, now_ms: u64) -> bool {
         self.expires_ms == 0 || self.expires_ms > now_ms
     }

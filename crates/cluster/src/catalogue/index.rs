@@ -6,11 +6,11 @@ use std::sync::Arc;
 use super::entry::ObjectEntry;
 use crate::ids::{ObjectId, RaftId};
 
-/// Number of content types and tags that entries share, because the same few are used again and again.
+/// Maximum number of interned content types and tags. Interning saves memory, because most entries use the same few strings.
 const SHARED_TEXTS: usize = 4096;
 
-/// An upper estimate of the memory of an entry with its places in the index, from the lengths of its key, content type and coding, and
-/// of its tags. Shared texts count each time, so that the result depends on the entry alone.
+/// Estimates an upper bound for the memory of one entry, including index overhead. `texts` has the lengths of the key, content type and
+/// content encoding, and `tags` the tag lengths. Interned strings count in full, so the result depends only on this entry.
 pub(crate) fn entry_memory(texts: [usize; 3], tags: impl Iterator<Item = usize>) -> u64 {
     const ENTRY_BYTES: usize = 512;
     const TAG_BYTES: usize = 80;
@@ -38,7 +38,7 @@ pub(super) struct EntryIndex {
     /// The key of each object. Never iterated over, because its order differs from member to member.
     by_object: HashMap<ObjectId, Arc<str>>,
     by_expiry: BTreeSet<(u64, ObjectId)>,
-    /// Entries with missing copies, by the index of the command that put them.
+    /// Under-replicated objects, keyed by the log index at which they were stored.
     short: BTreeMap<u64, ObjectId>,
     /// Number of times that an entry's count of missing copies has grown.
     fell_short: u64,
@@ -70,8 +70,8 @@ impl EntryIndex {
         self.memory
     }
 
-    /// The entries that were put first, until they take `memory` bytes. The program's own records, whose keys begin with the byte 1, are
-    /// left out.
+    /// Iterates over the oldest entries until their total memory reaches `memory` bytes. Skips internal records, whose keys start with
+    /// `\x01`.
     pub(super) fn oldest(&self, mut memory: u64) -> impl Iterator<Item = &Arc<ObjectEntry>> {
         let entries = self.by_age.values().filter_map(|object| self.by_object(*object));
         entries.filter(|entry| !entry.key.starts_with('\u{1}')).take_while(move |entry| {
@@ -85,7 +85,7 @@ impl EntryIndex {
         self.by_key.values()
     }
 
-    /// Entries whose keys begin with `prefix`, in order, from the one after `after`.
+    /// Iterates in key order over the entries whose keys start with `prefix` and sort after `after`.
     pub(super) fn range<'a>(
         &'a self,
         prefix: &'a str,
@@ -116,7 +116,7 @@ impl EntryIndex {
             .map(|(_, object)| *object)
     }
 
-    /// Entries with missing copies that were put within `indexes`, in their order.
+    /// Iterates in log order over the under-replicated entries whose log index is in `indexes`.
     pub(super) fn short(
         &self,
         indexes: impl RangeBounds<u64>,
@@ -134,7 +134,7 @@ impl EntryIndex {
         self.short.len()
     }
 
-    /// Returns shared text, as long as there is room to remember it.
+    /// Interns `text`. Once the intern table is full, new strings are allocated but not remembered.
     pub(super) fn share(&mut self, text: &str) -> Arc<str> {
         if let Some(known) = self.texts.get(text) {
             return Arc::clone(known);
@@ -146,7 +146,7 @@ impl EntryIndex {
         text
     }
 
-    /// Adds an entry. Its key must not have one.
+    /// Adds an entry. Its key must not be in the index yet.
     pub(super) fn link(&mut self, entry: Arc<ObjectEntry>) {
         let key = &entry.key;
         self.by_object.insert(entry.object, Arc::clone(key));

@@ -6,17 +6,17 @@ use rkyv::vec::ArchivedVec;
 use super::op::{ArchivedCommand, ArchivedOp, ArchivedPurge, ArchivedPurgeScope, ArchivedPut};
 use crate::error::ClusterError;
 
-/// Maximum length in bytes of a key; it has at least one.
+/// Maximum key length in bytes. A key cannot be empty.
 pub const KEY: usize = 2048;
 /// Maximum number of tags of an object.
 pub const TAGS: usize = 64;
-/// Maximum length in bytes of a tag; it has at least one.
+/// Maximum tag length in bytes. A tag cannot be empty.
 pub const TAG: usize = 256;
 /// Maximum length in bytes of any other text: a name, an address, a content type.
 pub const TEXT: usize = 256;
-/// Maximum number of addresses of a member, of each sort.
+/// Maximum number of a member's cluster addresses, and separately of its mesh addresses.
 pub const ADDRESSES: usize = 16;
-/// Maximum number of holders of an object that are remembered.
+/// Maximum number of members that are recorded as holding a copy of one object.
 pub const HOLDERS: usize = 64;
 const _: () = assert!(HOLDERS >= MEMBERS);
 /// Maximum number of objects that one command may name.
@@ -25,9 +25,9 @@ pub const IDS: usize = 4096;
 pub const MEMBERS: usize = 64;
 /// Maximum number of tickets that are remembered at a time.
 pub const TICKETS: usize = 256;
-/// Maximum number of answers that are remembered for each node.
+/// Maximum number of request outcomes that are remembered per node to detect duplicate requests.
 pub const WINDOW: usize = 4096;
-/// Maximum span of unanswered requests of a node, from the oldest to the newest.
+/// Maximum distance between the serial numbers of a node's oldest and newest pending requests.
 pub const IN_FLIGHT: u64 = WINDOW as u64 / 2;
 /// Maximum length in bytes of an encoded Raft configuration.
 pub const CONF_STATE: usize = 4096;

@@ -19,7 +19,7 @@ fn strings(archived: &rkyv::vec::ArchivedVec<rkyv::string::ArchivedString>) -> V
 }
 
 impl CatalogueState {
-    /// The first state of a cluster, and its rows.
+    /// Builds the initial state of a new cluster, and the database rows to write for it.
     pub(super) fn first(first: &Bootstrap) -> Result<(Self, ChangedRows), ClusterError> {
         let Bootstrap { cluster, conf_state, key, storage, name, addresses, mesh, http } =
             first.clone();
@@ -131,7 +131,7 @@ impl CatalogueState {
         Outcome::Joined { id }
     }
 
-    /// The member with this key and log.
+    /// Finds the member that has both this public key and this log ID. Fails if a member matches only one of the two.
     fn known(&self, key: NodeKey, storage: StorageId) -> Result<Option<Arc<Member>>, Refusal> {
         for member in self.members.values() {
             match (member.key == key, member.storage == storage) {
@@ -222,7 +222,7 @@ impl CatalogueState {
 }
 
 impl Member {
-    /// A member in which every field differs from its default: its archive shows the whole layout.
+    /// A sample member with no default field values, so that its serialized form exercises the whole layout.
     pub(super) fn example() -> Self {
         let text = |what: &str| format!("{what} that is longer than what is kept in place");
         Self {

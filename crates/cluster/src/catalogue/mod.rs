@@ -107,9 +107,9 @@ pub struct Bootstrap {
 /// The result of installing a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Installed {
-    /// The place in the log up to which the snapshot reaches.
+    /// The last log position that the snapshot includes.
     pub mark: CatalogueMark,
-    /// Objects that the new state does not have.
+    /// The objects that are absent from the snapshot, whose bodies can be deleted.
     pub forget: Vec<ObjectId>,
 }
 
@@ -166,7 +166,7 @@ impl Catalogue {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Begins a cluster: its first member is number 1, and the entry at index 1 of term 1 counts as applied. Durable.
+    /// Durably creates a new cluster. The first member gets ID 1, and the log entry at index 1, term 1 counts as applied.
     ///
     /// # Errors
     /// [`ClusterError::Config`], if there is a cluster already; [`ClusterError::Invalid`], if a text is too long.
@@ -305,7 +305,7 @@ impl Catalogue {
         }))
     }
 
-    /// Makes everything applied durable. Returns the last index; the log may be cut behind it.
+    /// Makes all applied entries durable. Returns the last durable index, up to which the log may be compacted.
     ///
     /// # Errors
     /// [`ClusterError::Catalogue`]. The node must stop.
@@ -327,7 +327,7 @@ impl Catalogue {
         self.shared.unsynced.load(Ordering::Relaxed)
     }
 
-    /// The mark of a snapshot of the present state.
+    /// Returns the log position and Raft configuration that a snapshot taken now would have.
     pub fn mark(&self) -> CatalogueMark {
         snapshot::mark_of(self.shared.state.read().meta.clone())
     }

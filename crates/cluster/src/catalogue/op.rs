@@ -26,13 +26,13 @@ pub struct RequestId {
     pub node: RaftId,
     /// The sender's boot counter, which grows with each of its starts.
     pub boot: u64,
-    /// The number of the request among those since the sender's start.
+    /// The request's sequence number since the sender last started.
     pub serial: u64,
 }
 
-/// The boot counter that a soft purge names in its request. Real starts count from 1, so the state machine of every version refuses the
-/// command and leaves the catalogue alone. Members still apply it to the data outside the log, and those that know no soft purges remove
-/// that data.
+/// The boot counter that marks a request as a soft purge, which only makes cached data stale. Real boot counters start at 1, so every
+/// release's state machine rejects the command and leaves the catalogue unchanged. Members still apply the purge to data outside the log.
+/// Releases without soft purges delete that data instead.
 pub(crate) const SOFT_BOOT: u64 = 0;
 
 impl ArchivedRequestId {
@@ -69,7 +69,7 @@ pub enum Op {
     Remove(Remove),
     /// Purge a key, a prefix, a tag or everything.
     Purge(Purge),
-    /// A member holds other objects than before.
+    /// Record which object copies a member has gained or lost.
     Holders(Holders),
     /// Remove objects whose lifetime has ended.
     Expire(Expire),
@@ -118,7 +118,7 @@ pub enum Condition {
     Present,
     /// The key has an object whose body has this SHA-256.
     Digest([u8; 32]),
-    /// The key has an object that the command at this log index has put there.
+    /// The key's current object was stored by the command at this log index.
     Version(u64),
 }
 
@@ -153,7 +153,7 @@ impl From<&ArchivedPurgeScope> for PurgeScope {
 #[rkyv(derive(Debug, Clone, Copy))]
 #[repr(u8)]
 pub enum Role {
-    /// A voter, as soon as it has caught up and makes the number of voters odd.
+    /// The member is promoted to voter once it has caught up with the log, provided that the resulting number of voters is odd.
     Voter,
     /// The member stays a learner.
     Learner,
@@ -187,7 +187,7 @@ pub struct Put {
     pub content_encoding: String,
     /// Tags.
     pub tags: Vec<String>,
-    /// When the object stops being served, in milliseconds since the Unix epoch; 0: never.
+    /// When the object stops being served, in milliseconds since the Unix epoch, or 0 for never.
     pub expires_ms: u64,
     /// When the object was last changed, in milliseconds since the Unix epoch.
     pub last_modified_ms: u64,
@@ -225,8 +225,8 @@ pub struct Purge {
     pub value: String,
 }
 
-/// Reports copies that a member has gained or lost. It lists only objects from its catalogue. If the command finds an object without an
-/// entry, the object is reported for deletion.
+/// Reports the object copies that a member has gained or lost. The member lists only objects that are in its catalogue. If an object has no
+/// entry when the command is applied, its body is scheduled for deletion.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Holders {
@@ -244,7 +244,7 @@ pub struct Holders {
     pub damaged: Vec<ObjectId>,
 }
 
-/// Removes those of the objects whose lifetime has ended.
+/// Removes each listed object that has expired.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Expire {

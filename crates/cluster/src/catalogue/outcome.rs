@@ -20,7 +20,7 @@ pub enum Outcome {
     },
     /// The command's condition did not hold.
     Failed,
-    /// The key has no object any more. `true`: it had one that could be served.
+    /// The key no longer has an object. The flag is `true` if an unexpired object was removed.
     Removed(bool),
     /// Number of purged objects.
     Purged(u64),
@@ -28,7 +28,7 @@ pub enum Outcome {
     Expired(u64),
     /// The node is a member.
     Joined {
-        /// The member's number.
+        /// The member's ID.
         id: RaftId,
     },
     /// The command did not take effect.
@@ -51,12 +51,12 @@ pub enum Refusal {
     /// The node has restarted since it sent the request.
     #[error("the node has restarted since it sent the request")]
     OldBoot,
-    /// Too many later requests of the node were answered, so this one's answer is forgotten.
+    /// The request is too old to check for a duplicate, because only the outcomes of a node's recent requests are remembered.
     #[error(
         "the request is too old to tell whether it took effect; check the object, then send the request again"
     )]
     Forgotten,
-    /// The object is under another key.
+    /// The object ID is already in use under another key.
     #[error("the object is under another key already")]
     ObjectInUse,
     /// The ticket was never issued, or it has expired and was dropped.
@@ -70,13 +70,13 @@ pub enum Refusal {
     /// The ticket has expired.
     #[error("the ticket has expired; ask for a new one with `straightway cluster ticket`")]
     TicketExpired,
-    /// A member has the node's key, but another log.
+    /// An existing member has the joining node's public key but a different log ID, so the node has lost its log.
     #[error(
         "a member has this node's key but another log, so this node has lost its own; remove that member with \
          `straightway cluster remove`, then join again"
     )]
     KeyInUse,
-    /// A member has the node's log, but another key.
+    /// An existing member has the joining node's log ID but a different public key.
     #[error(
         "a member has this node's log but another key; a data folder cannot be copied: empty it and join again"
     )]
@@ -128,14 +128,14 @@ pub enum Event {
 pub struct Applied {
     /// The command's index in the log.
     pub index: u64,
-    /// The id of the command's request; `None`: the bytes are not a valid command.
+    /// The id of the command's request, or `None` if the bytes are not a valid command.
     pub request: Option<RequestId>,
-    /// The request had been answered before. `outcome` is that answer, and nothing happened.
+    /// Whether the request was already applied. If so, nothing changed and `outcome` is the original outcome.
     pub duplicate: bool,
     /// The command's result.
     pub outcome: Outcome,
     /// The events that the command caused.
     pub events: Vec<Event>,
-    /// Objects that are under no key any more. Their bytes can be deleted.
+    /// The objects that no key refers to any longer. Their bodies can be deleted.
     pub forget: Vec<ObjectId>,
 }

@@ -24,17 +24,18 @@ impl Catalogue {
         self.shared.applied.subscribe()
     }
 
-    /// The Raft configuration as it was last given, encoded; empty if it never was.
+    /// The most recently applied Raft configuration, encoded. Empty if no configuration was applied yet.
     pub fn conf_state(&self) -> Bytes {
         self.shared.state.read().meta.conf_state.clone()
     }
 
-    /// The cluster; `None`: the catalogue is empty, and waits for [`Self::bootstrap`] or a snapshot.
+    /// The cluster ID, or `None` until [`Self::bootstrap`] or a snapshot has initialized the catalogue.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.shared.state.read().meta.cluster
     }
 
-    /// Whether a request would take effect as the next entry. One that was proposed twice does so only the first time.
+    /// Whether `request` comes from a member and has not been applied or become too old. A request that is proposed twice takes effect only
+    /// once.
     pub(crate) fn is_new(&self, request: RequestId) -> bool {
         let state = self.shared.state.read();
         state.members.contains_key(&request.node)
@@ -51,19 +52,19 @@ impl Catalogue {
         self.shared.state.read().index.by_object(object).cloned()
     }
 
-    /// At most `limit` entries whose keys begin with `prefix`, in order, from the one after `after`. Blocks the application of commands
-    /// meanwhile, so ask for one page at a time.
+    /// Lists up to `limit` entries whose keys start with `prefix` and sort after `after`, in key order. No command can be applied during
+    /// the call, so request one page at a time.
     pub fn list(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<Arc<ObjectEntry>> {
         self.shared.state.read().index.range(prefix, after).take(limit).cloned().collect()
     }
 
-    /// At most `limit` entries with missing copies ([`ObjectEntry::missing`]) that were put within `indexes` of the log, in their order.
+    /// Lists up to `limit` under-replicated entries ([`ObjectEntry::missing`]) whose log index is in `indexes`, in log order.
     pub fn short(&self, indexes: impl RangeBounds<u64>, limit: usize) -> Vec<Arc<ObjectEntry>> {
         self.shared.state.read().index.short(indexes).take(limit).cloned().collect()
     }
 
-    /// Number of times that an entry's count of missing copies has grown since the index in memory was last replaced, as it is by a purge
-    /// of everything. If the value has changed, entries that had enough copies may need new ones.
+    /// Counts how often an entry's number of missing copies has increased. A changed value means that more entries may need repair. The
+    /// counter restarts when the in-memory index is replaced, for example by a full purge.
     pub fn fell_short(&self) -> u64 {
         self.shared.state.read().index.fell_short()
     }
@@ -98,7 +99,7 @@ impl Catalogue {
         self.shared.state.read().index.memory()
     }
 
-    /// The entries that were put first, until they take `memory` bytes, but at most `limit`.
+    /// Returns the oldest entries, stopping when their total memory reaches `memory` bytes or their number reaches `limit`.
     pub(crate) fn oldest(&self, memory: u64, limit: usize) -> Vec<Arc<ObjectEntry>> {
         self.shared.state.read().index.oldest(memory).take(limit).cloned().collect()
     }

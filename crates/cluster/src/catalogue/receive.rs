@@ -19,12 +19,12 @@ use crate::ids::ClusterId;
 /// Received rows are committed after this many bytes, so that they are never all in memory.
 const COMMIT_BYTES: usize = 8 << 20;
 
-/// The right to receive a snapshot, which only one receiver has at a time. If the snapshot is not installed, dropping this removes it.
+/// A guard that allows only one snapshot to be received at a time. On drop, it deletes the snapshot file unless the snapshot was installed.
 #[derive(Debug)]
 pub(super) struct SnapshotSlot {
     pub(super) place: disk::DatabaseLocation,
     pub(super) receiving: Arc<AtomicBool>,
-    /// Keeps the catalogue open, so that the file beside it is not one that another process receives.
+    /// Keeps the catalogue open and locked, so that the snapshot file cannot belong to another process.
     pub(super) _open: Arc<dyn Any + Send + Sync>,
 }
 
@@ -91,7 +91,7 @@ impl SnapshotReader {
         })
     }
 
-    /// Takes the next bytes. They may end anywhere within a row.
+    /// Consumes the next chunk of the snapshot. Chunks need not end on a row boundary.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`], if they are no snapshot of this version; [`ClusterError::Catalogue`], if they cannot be
@@ -117,7 +117,7 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// Takes the header, one row or the end, and returns its length; `None`: it has not arrived completely.
+    /// Parses the next header, row or end marker. Returns its length in bytes, or `None` if it is incomplete or the snapshot has ended.
     fn step(
         &mut self,
         bytes: &[u8],

@@ -8,7 +8,7 @@ use crate::ids::{NodeKey, RaftId, StorageId};
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Member {
-    /// The member's number, never given to another one.
+    /// The member's ID, never given to another one.
     pub id: RaftId,
     /// The member's key.
     #[rkyv(with = NodeKeyDef)]
@@ -32,7 +32,7 @@ pub struct Member {
     pub joined: u64,
 }
 
-/// A ticket that was issued, and that no command has found expired.
+/// The catalogue's record of a join ticket. An expired ticket stays until a later command removes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Ticket {
     /// Hash of the ticket's secret.
@@ -47,11 +47,11 @@ pub struct Ticket {
     pub used_by: Option<RaftId>,
 }
 
-/// The range of a member's answers that are remembered.
+/// The range of a member's requests whose outcomes are remembered to detect duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub(super) struct AnswerWindow {
     /// The member's boot counter in the remembered requests.
     pub(super) boot: u64,
-    /// Serials below this one are not remembered.
+    /// The lowest request serial number whose outcome is still remembered.
     pub(super) floor: u64,
 }

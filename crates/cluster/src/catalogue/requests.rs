@@ -17,7 +17,7 @@ struct Answers {
     by_serial: BTreeMap<u64, Outcome>,
 }
 
-/// The answers of all members.
+/// The outcomes of each member's recent requests, kept so that a retried request takes effect only once.
 #[derive(Debug, Default)]
 pub(super) struct AnsweredRequests {
     nodes: BTreeMap<RaftId, Answers>,
@@ -51,7 +51,7 @@ impl AnsweredRequests {
         }
     }
 
-    /// Remembers the answer of a request that [`Self::look_up`] found new.
+    /// Records the outcome of a request that [`Self::look_up`] reported as new.
     pub(super) fn record(
         &mut self,
         request: RequestId,
@@ -79,7 +79,7 @@ impl AnsweredRequests {
         }
     }
 
-    /// Forgets a member's answers.
+    /// Drops the remembered request outcomes of member `node`.
     pub(super) fn drop_node(&mut self, node: RaftId, changes: &mut ChangedRows) {
         if let Some(answers) = self.nodes.remove(&node) {
             changes.window(node, None);
@@ -89,12 +89,12 @@ impl AnsweredRequests {
         }
     }
 
-    /// Restores a window from the disk.
+    /// Restores a member's [`AnswerWindow`] that was read from disk.
     pub(super) fn restore_window(&mut self, node: RaftId, window: AnswerWindow) {
         self.nodes.insert(node, Answers { window, by_serial: BTreeMap::new() });
     }
 
-    /// Restores an answer from the disk. `false`: its member has no window.
+    /// Restores a request outcome that was read from disk. Returns `false` if `node` has no [`AnswerWindow`].
     pub(super) fn restore_answer(&mut self, node: RaftId, serial: u64, outcome: Outcome) -> bool {
         let Some(answers) = self.nodes.get_mut(&node) else {
             return false;
@@ -103,19 +103,19 @@ impl AnsweredRequests {
         true
     }
 
-    /// How many windows and answers there are.
+    /// Returns the number of [`AnswerWindow`]s and the number of remembered outcomes.
     pub(super) fn counts(&self) -> (usize, usize) {
         let answers = self.nodes.values().map(|answers| answers.by_serial.len()).sum();
         (self.nodes.len(), answers)
     }
 
-    /// All windows, in the order of the members' numbers.
+    /// Iterates over each member's range of remembered requests, ordered by member ID.
     #[cfg(test)]
     pub(super) fn windows(&self) -> impl Iterator<Item = (RaftId, AnswerWindow)> {
         self.nodes.iter().map(|(node, answers)| (*node, answers.window))
     }
 
-    /// All answers, in the order of members and serials.
+    /// Iterates over the remembered request outcomes, ordered by member ID and serial number.
     #[cfg(test)]
     pub(super) fn answers(&self) -> impl Iterator<Item = ((RaftId, u64), Outcome)> {
         self.nodes.iter().flat_map(|(node, answers)| {

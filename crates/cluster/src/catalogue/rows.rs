@@ -62,7 +62,7 @@ impl Table {
     }
 }
 
-/// Number of rows in each table but the first. A lost page leaves rows that are valid, but too few.
+/// The row count of each table except the first. Used to detect a lost database page, after which the remaining rows still look valid.
 pub(super) type RowCounts = [u64; 5];
 
 #[derive(Debug, Archive, Serialize, Deserialize)]
@@ -125,7 +125,7 @@ fn sum(key: &[u8], archive: &[u8]) -> [u8; SUM_BYTES] {
     sum.sum().to_le_bytes()
 }
 
-/// Makes a row's value from an archive.
+/// Builds a row's stored value by adding a checksum to `archive`.
 #[cfg(test)]
 pub(super) fn sealed(key: &[u8], archive: &[u8]) -> Vec<u8> {
     [archive, &sum(key, archive)].concat()
@@ -233,7 +233,7 @@ impl CatalogueState {
     }
 }
 
-/// The archive in a row's value, if its checksum is right.
+/// Verifies the checksum of a stored row and returns its archive. Returns `None` on a mismatch.
 pub(super) fn open<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
     let (archive, found) = value.split_last_chunk::<SUM_BYTES>()?;
     (*found == sum(key, archive)).then_some(archive)
@@ -260,7 +260,7 @@ impl StateLoader {
             .ok_or_else(|| format!("a row of table {} is not a valid record", table.name()))?
     }
 
-    /// Adds a row to the state. `None`: the archive is not valid, or is under the wrong key.
+    /// Adds a row to the state. Returns `None` if the archive is not valid, or is under the wrong key.
     fn take(&mut self, table: Table, key: &[u8], archive: &[u8]) -> Option<Result<(), RowError>> {
         match table {
             Table::Meta if key == FORMAT_KEY => {
@@ -352,7 +352,7 @@ pub(super) fn check_format(found: &[u8]) -> Result<(), RowError> {
     }
 }
 
-/// Reads the catalogue's metadata and the expected numbers of rows. `None`: the archive is not valid.
+/// Reads the catalogue's metadata and the expected numbers of rows. Returns `None` if the archive is not valid.
 pub(super) fn read_meta(archive: &[u8]) -> Option<(CatalogueMeta, RowCounts)> {
     let record = view::<ArchivedMetaRecord>(archive)?;
     let meta = CatalogueMeta {

@@ -26,7 +26,7 @@ pub(super) const ROW_HEADER_BYTES: usize = 7;
 pub(super) const END: u8 = 0xFF;
 pub(super) const SUM_BYTES: usize = 32;
 
-/// The place in the log up to which a snapshot reaches.
+/// The last log position that a snapshot includes, and the Raft configuration at that position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CatalogueMark {
     /// Index of the last command in the snapshot.
@@ -40,7 +40,7 @@ pub struct CatalogueMark {
 /// The description of a complete snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
-    /// The place in the log up to which the snapshot reaches.
+    /// The last log position that the snapshot includes.
     pub mark: CatalogueMark,
     /// The snapshot's length in bytes, sum included.
     pub len: u64,
@@ -58,8 +58,8 @@ pub(super) fn mark_of(meta: CatalogueMeta) -> CatalogueMark {
 
 type Range = redb::Range<'static, &'static [u8], &'static [u8]>;
 
-/// Sends a snapshot. Blocks on the disk, so it must not run on a thread of the runtime. The database keeps all pages that it may still
-/// read.
+/// Serializes a catalogue snapshot in chunks. Does blocking I/O, so it must not run on a runtime thread. The database cannot reuse the
+/// snapshot's pages while the writer exists.
 pub struct SnapshotWriter {
     rows: Option<(Table, Range)>,
     txn: ReadTransaction,
@@ -109,7 +109,7 @@ impl SnapshotWriter {
         Ok(writer)
     }
 
-    /// The mark of the snapshot, known before the first chunk.
+    /// The last log position that the snapshot includes. Available before the first chunk is read.
     pub fn mark(&self) -> &CatalogueMark {
         &self.mark
     }
@@ -149,7 +149,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Appends one row, or what comes after the last one.
+    /// Appends the next row to the output buffer, or the snapshot's trailer if no rows are left.
     fn next_row(&mut self) -> Result<(), ClusterError> {
         let from = if self.sent == 0 { 0 } else { self.ready.len() };
         let Some((table, rows)) = &mut self.rows else {
@@ -183,7 +183,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Adds the appended bytes to the checksum; the first time, the header too.
+    /// Adds the buffered bytes from offset `from` onward to the snapshot's checksum and length.
     fn count(&mut self, from: usize) {
         let appended = self.ready.get(from..).unwrap_or_default();
         self.hasher.update(appended);

@@ -20,10 +20,10 @@ use super::requests::{AnsweredRequests, RequestState};
 use crate::error::ClusterError;
 use crate::ids::{ClusterId, ObjectId, RaftId};
 
-/// Number of entries that a long command changes before readers get a turn.
+/// Number of entries that a long-running command changes before it releases the lock for readers.
 const AT_ONCE: usize = 256;
 
-/// A place in the log.
+/// A position in the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Mark {
     /// Index of the entry.
@@ -55,7 +55,7 @@ pub(super) struct StartedCommand {
     pub(super) request: RequestId,
     /// The request was answered before, so nothing was done.
     pub(super) duplicate: bool,
-    /// Whether the command's answer is to be remembered.
+    /// Whether to record the command's outcome for duplicate detection.
     record: bool,
     outcome: Outcome,
 }
@@ -103,7 +103,7 @@ impl CatalogueState {
         StartedCommand { request, duplicate: false, record: !known, outcome }
     }
 
-    /// Ends a command of which no work remains, and remembers its outcome.
+    /// Finishes a fully executed command, and records its outcome to detect duplicates.
     pub(super) fn settle(
         &mut self,
         executed: &StartedCommand,
@@ -164,7 +164,7 @@ impl CatalogueState {
         }
     }
 
-    /// Whether the key has an object that can be served, and whether the condition holds for it.
+    /// Evaluates a precondition for `key`. Returns `(an unexpired object exists, condition is met)`.
     fn meets(&self, key: &str, condition: &ArchivedCondition, now_ms: u64) -> (bool, bool) {
         let live = self.index.get(key).filter(|entry| entry.live(now_ms));
         let met = match condition {
@@ -271,7 +271,7 @@ impl CatalogueState {
         Outcome::Purged(count)
     }
 
-    /// Does the next part of a long command. Between two parts the caller can release the state, so that readers get a turn.
+    /// Runs the next batch of a long-running command. The caller can unlock the state between batches, so that readers are not starved.
     pub(super) fn go_on(&mut self, effects: &mut CommandEffects<'_>) {
         match effects.rest.take() {
             None => {}
@@ -343,8 +343,8 @@ impl CatalogueState {
         Outcome::Done
     }
 
-    /// Removes a holder. `no_room`: it evicted the copy, which is not replaced; otherwise another member gets one. An entry without holders
-    /// is removed.
+    /// Removes a member from an object's holders, and removes the entry if no holder is left. If `no_room` is true, the copy was evicted
+    /// and is not replaced. Otherwise repair makes a new copy.
     fn release(
         &mut self,
         entry: &Arc<ObjectEntry>,

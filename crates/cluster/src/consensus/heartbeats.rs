@@ -9,7 +9,8 @@ pub(super) fn is_heartbeat(message: &Message) -> bool {
     message.get_msg_type() == MessageType::MsgHeartbeat
 }
 
-/// Keeps only the last queued heartbeat for each member, because its answer confirms all earlier reads too. Idle learners get none.
+/// Drops redundant heartbeats from Raft's outgoing queue. Only the last heartbeat per member is kept, because its response also confirms
+/// all earlier reads. Heartbeats to idle learners are dropped.
 pub(super) fn drop_needless(raft: &mut Raft<RaftStorage>) {
     let mut messages = std::mem::take(&mut raft.msgs);
     let mut receivers = Vec::new();

@@ -31,9 +31,9 @@ pub const ELECTION_TICKS: usize = 10;
 pub const HEARTBEAT_TICKS: usize = 2;
 /// Ticks after which a snapshot is offered again. A follower that is already fetching it ignores the offer.
 const OFFER_TICKS: usize = 100;
-/// Most bytes of entries that are read for one append message, or one entry of any length.
+/// Maximum total size of the entries in one append message, in bytes. A single entry may exceed it.
 pub(crate) const MAX_APPEND_BYTES: u64 = 256 << 10;
-/// Maximum number of append messages under way to one follower.
+/// Maximum number of append messages in progress to one follower.
 const MAX_INFLIGHT: usize = 32;
 /// Maximum number of bytes of entries proposed and not yet committed; further proposals are refused as busy.
 const MAX_UNCOMMITTED_BYTES: u64 = 64 << 20;
@@ -94,9 +94,9 @@ pub struct Output {
     pub persist: Vec<Persist>,
     /// Committed entries, to be applied in order. A change of members includes the configuration that it leads to.
     pub committed: Vec<Committed>,
-    /// Reads that were confirmed, with the index to wait for, or that failed.
+    /// Finished linearizable reads, each with the log index to wait for, or `None` if the read failed.
     pub reads: Vec<(ReadToken, Option<u64>)>,
-    /// Term, leader or role have changed.
+    /// The new term, leader and role, if any of them changed.
     pub leadership: Option<Leadership>,
 }
 
@@ -128,7 +128,7 @@ pub enum Committed {
 pub enum NotProposed {
     /// Another member leads; 0: no leader is known.
     NotLeader(RaftId),
-    /// Too much is under way, or leadership is being handed over: try again.
+    /// Too much is in progress, or leadership is being handed over: try again.
     Busy,
 }
 
@@ -154,8 +154,8 @@ impl fmt::Debug for Core {
 }
 
 impl Core {
-    /// Member `id`, with its log. The state machine has applied everything through `applied`. `election_ticks` is the base of its election
-    /// timeout; simulations give each member its own.
+    /// Creates the Raft core for member `id`. `applied` is the state machine's last applied index. `election_ticks` is the base election
+    /// timeout, which simulations vary per member.
     pub fn new(
         id: RaftId,
         storage: RaftStorage,
@@ -194,7 +194,7 @@ impl Core {
         })
     }
 
-    /// This member's number.
+    /// This member's ID.
     pub fn id(&self) -> RaftId {
         self.raw.raft.id
     }
@@ -219,8 +219,7 @@ impl Core {
         self.raw.raft.raft_log.last_index()
     }
 
-    /// For each member, the last index at which its log agrees with the leader's, and whether it was heard from lately. Empty unless this
-    /// member leads.
+    /// Returns `(member ID, matched index, recently active)` for each member. Empty unless this member is the leader.
     pub fn progress(&self) -> Vec<(RaftId, u64, bool)> {
         if !self.is_leader() {
             return Vec::new();
@@ -280,7 +279,7 @@ impl Core {
         }
     }
 
-    /// Stands for election at once, because an only voter need not wait.
+    /// Starts an election immediately. Used by a sole voter, which need not wait for the election timeout.
     pub fn campaign(&mut self) {
         if let Err(error) = self.raw.campaign() {
             tracing::debug!(%error, "an election could not be started");
@@ -293,7 +292,7 @@ impl Core {
         self.propose_entries(entries)
     }
 
-    /// Proposes a change of members. Raft replaces it by an empty entry while another change is under way.
+    /// Proposes a change of members. Raft replaces it by an empty entry while another change is in progress.
     pub fn propose_members(&mut self, change: &ConfChangeV2) -> Result<(), NotProposed> {
         let data = straightway_wire::raft::encode_conf_change_v2(change);
         let mut entry = Entry { data, ..Entry::default() };
@@ -311,8 +310,8 @@ impl Core {
         self.raw.raft.step(message).map_err(|_| NotProposed::Busy)
     }
 
-    /// Asks a majority whether this member still leads. The answer comes as [`Output::reads`]; `Err`: it does not lead, or
-    /// has nothing committed in its term yet.
+    /// Starts a linearizable read by asking a majority to confirm leadership. The result arrives in [`Output::reads`]. Fails if this member
+    /// is not the leader, or has not committed an entry in its term yet.
     pub fn read(&mut self, token: ReadToken) -> Result<(), NotProposed> {
         if !self.is_leader() {
             return Err(NotProposed::NotLeader(self.raw.raft.leader_id));
@@ -325,7 +324,7 @@ impl Core {
         Ok(())
     }
 
-    /// Whether a [`Core::read`] before the next poll would cause no further message.
+    /// Whether a [`Core::read`] now needs no extra message, because a heartbeat is already queued or this node is the only voter.
     pub(crate) fn is_read_free(&self) -> bool {
         let raft = &self.raw.raft;
         raft.prs().is_singleton() || raft.msgs.iter().any(heartbeats::is_heartbeat)
@@ -342,19 +341,19 @@ impl Core {
         heartbeats::resume(&mut self.raw.raft, peer);
     }
 
-    /// Notes that a peer could not take a snapshot.
+    /// Records that a peer could not take a snapshot.
     pub fn snapshot_failed(&mut self, peer: RaftId) {
         self.raw.report_snapshot(peer, SnapshotStatus::Failure);
     }
 
-    /// Notes that everything through `number` has reached the disk.
+    /// Records that everything through `number` has reached the disk.
     pub fn persisted(&mut self, number: u64) {
         self.persisted = self.persisted.max(number);
         self.raw.on_persist_ready(number);
     }
 
-    /// Notes that the state machine has applied everything through `index`. Call this again and again: an index that is not persisted here
-    /// yet, because a snapshot was installed before the log had it, counts only later.
+    /// Records that the state machine has applied the log through `index`. Call this repeatedly, because an index takes effect only once
+    /// the local log has persisted it, which can lag behind a snapshot installation.
     pub fn applied(&mut self, index: u64) {
         let log = &self.raw.raft.raft_log;
         let index = index.min(log.committed).min(log.persisted);

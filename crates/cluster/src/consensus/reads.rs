@@ -1,16 +1,16 @@
 //! Reads that wait for a majority to confirm the leader (Raft thesis, 6.4), many to one round of heartbeats.
 use std::collections::VecDeque;
 
-/// The caller's number for a read.
+/// A caller-chosen ID that matches a linearizable read with its result.
 pub type ReadToken = u64;
 
-/// Maximum number of rounds under way at a time. Reads that arrive meanwhile join the next one.
+/// Maximum number of concurrent rounds in which a majority confirms the leader. Further requests wait for the next round.
 const MAX_ROUNDS: usize = 4;
 
-/// Pending reads, by the round that will confirm them.
+/// Pending linearizable reads, grouped by the heartbeat round that will confirm leadership for them.
 #[derive(Debug, Default)]
 pub(super) struct PendingReads {
-    /// Reads that are in no round yet.
+    /// Reads that wait for the next round of leadership confirmation.
     waiting: Vec<ReadToken>,
     rounds: VecDeque<(u64, Vec<ReadToken>)>,
     last_round: u64,
@@ -21,7 +21,8 @@ impl PendingReads {
         self.waiting.push(token);
     }
 
-    /// The context of a round that should begin now.
+    /// Starts a round of leadership confirmation for the waiting reads, and returns its read-index context for Raft. Returns `None` if no
+    /// read is waiting or too many rounds are running.
     pub(super) fn begin(&mut self) -> Option<Vec<u8>> {
         if self.waiting.is_empty() || self.rounds.len() >= MAX_ROUNDS {
             return None;
@@ -31,7 +32,7 @@ impl PendingReads {
         Some(self.last_round.to_le_bytes().to_vec())
     }
 
-    /// Notes that a majority has answered this round, which also confirms all earlier ones.
+    /// Records that a majority has answered this round, which also confirms all earlier ones.
     pub(super) fn confirmed(
         &mut self,
         context: &[u8],

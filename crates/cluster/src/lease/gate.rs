@@ -70,12 +70,12 @@ impl LeaseGate {
         Err(if until.0 == 0 { NoLease::Never } else { NoLease::Expired { ago: now.since(until) } })
     }
 
-    /// The end of the lease; `None`: there is none.
+    /// When the lease expires, or `None` if no lease is held.
     pub fn until(&self) -> Option<BootTime> {
         Some(BootTime(self.until.load(Ordering::Acquire))).filter(|until| until.0 > 0)
     }
 
-    /// Puts a grant into force that lasts until `until`.
+    /// Extends the lease to `until`.
     pub(super) fn extend(&self, until: BootTime) {
         self.until.fetch_max(until.0, Ordering::AcqRel);
     }
@@ -90,7 +90,7 @@ mod models {
     use super::*;
     use loom::sync::Arc;
 
-    /// A reader that a grant lets in sees the effects of the entry that the grant requires.
+    /// A reader that sees a new lease also sees the effects of the log entry that the lease requires.
     #[test]
     fn a_grant_is_visible_only_after_its_required_entry() {
         loom::model(|| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::gate::{LeaseGate, LeaseHeld, NoLease};
 use super::{Ask, BootTime, Grant};
 
-/// Maximum number of requests that are remembered, and grants that wait until their index is applied.
+/// Maximum number of remembered lease requests, and separately of granted leases whose required log index is not applied yet.
 const REMEMBERED: usize = 8;
 /// The longest time for which a member uses a grant. A shorter lease is always safe.
 const LONGEST: Duration = Duration::from_mins(1);
@@ -33,17 +33,17 @@ const LONGEST: Duration = Duration::from_mins(1);
 pub struct LeaseHolder {
     gate: Arc<LeaseGate>,
     next_seq: u64,
-    /// Number and time of the last requests.
+    /// The sequence number and send time of each recent lease request.
     asks: VecDeque<(u64, BootTime)>,
-    /// Grants whose index is not applied yet: the index, and when they expire.
+    /// Granted leases that cannot be used until a log index is applied, as `(index, expiry time)`.
     waiting: VecDeque<(u64, BootTime)>,
     applied: u64,
     term: u64,
 }
 
 impl LeaseHolder {
-    /// A holder without a lease. `boot` counts the starts of this node, or is random: its lower 32 bits must differ from
-    /// start to start, so that no request has a number that was used before.
+    /// Creates a holder with no lease. `boot` is the node's boot counter or a random number. Its low 32 bits must differ on each start, so
+    /// that request numbers are never reused.
     pub fn new(boot: u64) -> Self {
         Self {
             gate: Arc::new(LeaseGate::new()),
@@ -55,12 +55,12 @@ impl LeaseHolder {
         }
     }
 
-    /// The gate that readers check.
+    /// Returns the shared handle through which readers check that the lease is valid.
     pub fn gate(&self) -> Arc<LeaseGate> {
         self.gate.clone()
     }
 
-    /// A request for the leader. Its lease counts from `now`, which must not be later than the sending.
+    /// Creates a lease request for the leader. The lease is measured from `now`, which must not be later than the time of sending.
     pub fn ask(&mut self, now: BootTime) -> Ask {
         let seq = self.next_seq;
         self.next_seq = self.next_seq.wrapping_add(1);
@@ -71,8 +71,8 @@ impl LeaseHolder {
         Ask { seq, applied: self.applied }
     }
 
-    /// Takes a grant. `false`: it is ignored, because it answers no request of this member, has expired, or comes from an earlier leader
-    /// than one that was heard already.
+    /// Accepts a lease from the leader. Returns `false` and ignores `grant` if it matches no request, has expired, or comes from an
+    /// outdated term.
     pub fn granted(&mut self, grant: &Grant, now: BootTime) -> bool {
         if grant.term < self.term {
             return false;
@@ -97,7 +97,7 @@ impl LeaseHolder {
         true
     }
 
-    /// Notes that the log is applied up to `index`: every lookup from now on sees the effects.
+    /// Records that the log is applied up to `index`: every lookup from now on sees the effects.
     pub fn applied(&mut self, index: u64) {
         self.applied = self.applied.max(index);
         let applied = self.applied;
@@ -111,7 +111,7 @@ impl LeaseHolder {
         });
     }
 
-    /// As [`LeaseGate::may_serve`].
+    /// Like [`LeaseGate::may_serve`].
     ///
     /// # Errors
     /// [`NoLease`].
@@ -126,7 +126,7 @@ impl LeaseHolder {
         self.waiting.clear();
     }
 
-    /// The end of the lease; `None`: there is none.
+    /// When the lease expires, or `None` if no lease is held.
     pub fn until(&self) -> Option<BootTime> {
         self.gate.until()
     }

@@ -43,10 +43,11 @@ pub use time::BootTime;
 
 /// How long a lease lasts, counted from the request.
 pub const LENGTH: Duration = Duration::from_secs(2);
-/// How often a member asks, even without an answer. So one or two lost messages in a row do not interrupt its lease.
+/// The interval between lease requests, whether or not they are answered. It is short enough for a lease to survive two lost messages in a
+/// row.
 pub const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// How long the leader records a lease: a tenth longer than it lasts, which is more than clocks differ by.
+/// How long the leader treats a lease as active: `length` plus 10%, to allow for clock drift.
 pub const fn recorded(length: Duration) -> Duration {
     let Some(eleven) = length.checked_mul(11) else { return Duration::MAX };
     match eleven.checked_div(10) {

@@ -5,12 +5,11 @@ use std::time::Duration;
 use super::{Ask, BootTime, Grant, LENGTH, recorded};
 use crate::ids::RaftId;
 
-/// Maximum number of confirmations under way at a time. Requests that arrive meanwhile join the next one.
+/// Maximum number of concurrent rounds in which a majority confirms the leader. Further requests wait for the next round.
 const MAX_ROUNDS: usize = 4;
-/// Maximum number of grants that are recorded separately for each member: those within one lease's length, at the pace at which members
-/// ask.
+/// Maximum number of lease grants that are tracked separately per member. This covers all renewals within one lease duration.
 const MAX_GRANTS: usize = 16;
-/// After this time a confirmation counts as failed. The members have asked again by then.
+/// The timeout for a majority to confirm leadership. Members have repeated their lease requests by then.
 const ROUND_LASTS: Duration = Duration::from_secs(1);
 
 /// The leader's record of serve leases: grants them, knows how long they last, and says when no member can serve purged objects any more.
@@ -23,11 +22,11 @@ pub struct LeaseTable {
     leading: Option<Leading>,
     rounds: VecDeque<Round>,
     next_round: u64,
-    /// Index of the change of members that is recorded here.
+    /// The log index of the latest recorded membership change.
     members_at: u64,
     /// Changes of members are known up to this index.
     scanned: u64,
-    /// Until when a removed member may hold a grant, from this leader or an earlier one.
+    /// The latest time at which a removed member may still hold a lease from this or an earlier leader.
     removed_until: BootTime,
 }
 
@@ -40,9 +39,9 @@ struct Member {
     applied: u64,
     /// When all leases that this leader granted to the member have certainly expired.
     until: BootTime,
-    /// The index that each unexpired grant requires, and when it expires. Both only grow.
+    /// The member's unexpired leases as `(required log index, expiry time)`, ascending in both values.
     grants: VecDeque<(u64, BootTime)>,
-    /// A request for which no confirmation has begun.
+    /// The sequence number of the member's lease request, while it waits for the next round of leadership confirmation.
     asked: Option<u64>,
 }
 
@@ -157,12 +156,12 @@ impl LeaseTable {
         self.removed_until = self.removed_until.max(now.after(recorded(self.length)));
     }
 
-    /// Notes that changes of members are known up to `index`, which is committed.
+    /// Records that changes of members are known up to `index`, which is committed.
     pub fn scanned(&mut self, index: u64) {
         self.scanned = self.scanned.max(index);
     }
 
-    /// Notes that this node has become leader. Call this before it grants a lease or confirms a purge.
+    /// Records that this node has become leader. Call this before it grants a lease or confirms a purge.
     pub fn became_leader(&mut self, term: u64, now: BootTime) {
         if self.leading.is_some_and(|leading| leading.term == term) {
             return;
@@ -171,14 +170,14 @@ impl LeaseTable {
         self.leading = Some(Leading { term, since: now });
     }
 
-    /// Notes that this node leads no longer. The next leader, perhaps this node again, waits until the grants have expired.
+    /// Records that this node leads no longer. The next leader, perhaps this node again, waits until the grants have expired.
     pub fn stepped_down(&mut self) {
         self.leading = None;
         self.rounds.clear();
         self.members.iter_mut().for_each(|member| member.asked = None);
     }
 
-    /// Records a member's request for a lease. `false`: it gets none here, because this node does not lead or does not know the member.
+    /// Queues a member's lease request. Returns `false` if this node is not the leader or does not know the member.
     pub fn asked(&mut self, member: RaftId, ask: &Ask) -> bool {
         self.applied(member, ask.applied);
         let leads = self.leading.is_some();
@@ -197,7 +196,8 @@ impl LeaseTable {
         asking.all(|member| member.until.since(now) >= self.length * 3 / 4)
     }
 
-    /// If a member has asked for a lease, begins a round: returns the number under which a majority is to confirm leadership from now on.
+    /// Starts a round of leadership confirmation for the waiting lease requests. Returns the round number for [`Self::confirmed`], or
+    /// `None` if no request is waiting or too many rounds are running.
     pub fn confirm_wanted(&mut self, now: BootTime) -> Option<u64> {
         self.rounds.retain(|round| now.since(round.began) < ROUND_LASTS);
         if self.rounds.len() >= MAX_ROUNDS {
@@ -244,7 +244,7 @@ impl LeaseTable {
         grants
     }
 
-    /// Notes that the round of this number has failed.
+    /// Records that a majority did not confirm leadership in `round`.
     pub fn failed(&mut self, round: u64) {
         for (id, seq) in self.end(round).unwrap_or_default() {
             if let Some(member) = self.find(id).filter(|member| member.current) {
@@ -253,7 +253,7 @@ impl LeaseTable {
         }
     }
 
-    /// Notes that a member (or this node) has applied the log up to `index`, so it serves no object that was purged before.
+    /// Records that a member (or this node) has applied the log up to `index`, so it serves no object that was purged before.
     pub fn applied(&mut self, member: RaftId, index: u64) {
         if let Some(member) = self.find(member) {
             member.applied = member.applied.max(index);
@@ -279,7 +279,7 @@ impl LeaseTable {
         if until > now { Wait::Until(until) } else { Wait::Released }
     }
 
-    /// Until when a member's lease, as granted here, may last.
+    /// Returns the latest time at which a lease that this node granted to `member` may still be valid.
     #[cfg(test)]
     pub(super) fn lease_of(&self, member: RaftId) -> Option<BootTime> {
         let found = self.members.iter().find(|other| other.id == member);

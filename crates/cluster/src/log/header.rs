@@ -23,7 +23,7 @@ pub(super) struct SegmentHeader {
     /// Number of the segment in the order of use. A recycled file gets a new one.
     pub(super) generation: u64,
     pub(super) storage: StorageId,
-    /// A random secret that never leaves the file.
+    /// A random value that is mixed into the segment's record checksums and never exposed outside the file.
     pub(super) salt: u64,
     /// Length of the file.
     pub(super) len: u64,

@@ -31,22 +31,22 @@ pub trait LogStore: Send + Debug {
     /// [`ClusterError::Poisoned`], nothing is written any more.
     fn append(&mut self, batch: Batch<'_>) -> Result<Synced, ClusterError>;
 
-    /// Makes the mark of an entry of the log durable, and frees segments that only entries before it needed.
+    /// Durably records `mark` as the compaction point, and frees the segments that only earlier entries needed.
     fn compact(&mut self, mark: &LogMark) -> Result<(), ClusterError>;
 
     /// Counters since the log was opened.
     fn stats(&self) -> LogStats;
 }
 
-/// A batch. Its mark is written first, then the entries, then the hard state.
+/// One write to the Raft log. The snapshot position is written first, then the entries, then the hard state.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Batch<'a> {
     /// Each entry follows the one before it, or replaces an earlier one.
     pub entries: &'a [Entry],
     /// Term, vote and commit.
     pub hard_state: Option<&'a HardState>,
-    /// A new mark. If the log has the marked entry with the same term, the entries after it stay. Otherwise the mark replaces the whole
-    /// log, because a snapshot was installed.
+    /// A new compaction point. If the log has an entry with the same index and term, later entries are kept. Otherwise the whole log is
+    /// discarded, because a snapshot was installed.
     pub snapshot: Option<&'a LogMark>,
 }
 
@@ -57,20 +57,20 @@ impl Batch<'_> {
     }
 }
 
-/// A position at which the log can be cut. The state machine has stored everything through this entry durably, so the log needs neither it
-/// nor the entries before it.
+/// A compaction point in the Raft log. The state machine has durably stored everything up to and including this entry, so the log can drop
+/// those entries.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct LogMark {
     /// The index of the marked entry.
     pub index: u64,
     /// The term of the marked entry.
     pub term: u64,
-    /// The members at that entry, or later.
+    /// The Raft configuration as of this entry or a later entry.
     pub conf_state: ConfState,
 }
 
 impl LogMark {
-    /// The mark of an installed snapshot.
+    /// Returns the index, term and Raft configuration of `snapshot`.
     pub fn of(snapshot: &Snapshot) -> Self {
         let meta = snapshot.get_metadata();
         Self { index: meta.index, term: meta.term, conf_state: meta.get_conf_state().clone() }
@@ -122,8 +122,8 @@ impl LogOptions {
         Self { storage, segment_bytes: 64 << 20, must_exist: false }
     }
 
-    /// Options with short segments for a member's log. Its entries are small, because bodies stay outside the log, and its first start
-    /// waits until two segments are zeroed.
+    /// Returns the options for a cluster member, which use small segments. Entries are small because object bodies are not logged, and the
+    /// first start must wait for two segments to be zeroed.
     pub(crate) fn of_member(storage: StorageId) -> Self {
         Self { segment_bytes: 8 << 20, ..Self::new(storage) }
     }
@@ -134,9 +134,9 @@ impl LogOptions {
 pub struct Recovered {
     /// Term, vote and commit; all 0 if none was written.
     pub hard_state: HardState,
-    /// The last mark.
+    /// The latest compaction point, if there is one.
     pub snapshot: Option<LogMark>,
-    /// All entries after the mark, without gaps.
+    /// All entries after the compaction point, without gaps.
     pub entries: Vec<Entry>,
     /// Bytes of an incomplete batch that a crash left, and that was dropped.
     pub torn_bytes: u64,
@@ -159,7 +159,7 @@ impl Recovered {
         }
     }
 
-    /// The term of an entry, or of the mark.
+    /// Returns the term at `index`, which may be an entry or the compaction point.
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         let base = self.snapshot.as_ref().map_or((0, 0), |mark| (mark.index, mark.term));
         if index == base.0 {

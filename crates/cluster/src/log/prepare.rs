@@ -18,7 +18,7 @@ const UNFINISHED: &str = "unfinished";
 const SPARE: &str = ".spare";
 /// Maximum number of files kept to be used again.
 const MAX_SPARES: usize = 2;
-/// Maximum number of segments that may wait to be retired, and the same number whose retirement has failed.
+/// Maximum number of segments that are queued for removal, and separately of segments whose removal has failed.
 const MAX_ORDERS: usize = 64;
 
 /// The name of the segment of a generation.
@@ -26,7 +26,7 @@ pub(super) fn segment_name(generation: u64) -> String {
     format!("{generation:016x}.log")
 }
 
-/// The generation of the segment with this name; `None`: the name is no segment's.
+/// Parses the generation (sequence number) from a segment's file name. Returns `None` for any other name.
 pub(super) fn generation_of(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(".log").filter(|digits| digits.len() == 16)?;
     u64::from_str_radix(digits, 16).ok().filter(|generation| segment_name(*generation) == name)
@@ -52,7 +52,8 @@ pub(super) struct SegmentFactory {
 struct State {
     next: u64,
     spares: Vec<String>,
-    /// Number of files that were ever kept. Part of their names, because a generation may be retired more than once.
+    /// Counts the files that were set aside for reuse. The count makes their names unique, because a segment number can be retired more
+    /// than once.
     put_away: u64,
 }
 
@@ -135,7 +136,7 @@ impl SegmentFactory {
         Ok(PreparedSegment { file, header })
     }
 
-    /// Retires a segment. After that it is no segment any more, not even after a crash.
+    /// Durably removes a segment from the log. Its file may be kept for reuse.
     pub(super) fn retire(&self, header: &SegmentHeader) -> Result<(), ClusterError> {
         let name = segment_name(header.generation);
         let mut state = self.state.lock();
@@ -166,7 +167,7 @@ impl SegmentFactory {
         !self.state.lock().spares.is_empty()
     }
 
-    /// Retires the newest segment, which has no records. The next one takes its number.
+    /// Removes the newest segment, which must have no records, so that the next segment reuses its generation number.
     pub(super) fn withdraw(&self, header: &SegmentHeader) -> Result<(), ClusterError> {
         self.retire(header)?;
         self.state.lock().next = header.generation;
@@ -250,7 +251,7 @@ impl SegmentPreparer {
         }
     }
 
-    /// Retires a segment soon; `false`: too many are waiting, so ask again later.
+    /// Queues a segment for removal in the background. Returns `false` if the queue is full, in which case the caller should retry later.
     pub(super) fn retire(&self, header: SegmentHeader) -> bool {
         self.orders.as_ref().is_some_and(|(_, retire)| retire.try_send(header).is_ok())
     }

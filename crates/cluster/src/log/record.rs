@@ -17,7 +17,7 @@ const LENGTHS: usize = 8;
 
 /// Flag of the last record of a batch. A batch without it is incomplete.
 pub(super) const LAST: u8 = 0x80;
-/// Flag of a mark that replaces the whole log: the entries before it are dropped.
+/// Flag on a compaction record that discards all entries written before it.
 pub(super) const REPLACES: u8 = 0x10;
 const CONTEXT: u8 = 0x01;
 const SYNC_LOG: u8 = 0x02;
@@ -27,7 +27,7 @@ const TYPE_MASK: u8 = 0x0c;
 /// The kind of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RecordKind {
-    /// The first record of a segment: the position of the log.
+    /// The first record of a segment. It states where in the log the segment starts.
     Start = 1,
     /// An entry of Raft.
     Entry = 2,
@@ -35,7 +35,7 @@ pub(super) enum RecordKind {
     HardState = 3,
     /// The state machine has stored everything through this entry.
     Mark = 4,
-    /// All entries from this one on are void.
+    /// Discards the entries from the record's index onward.
     Truncate = 5,
 }
 
@@ -70,7 +70,7 @@ pub(super) fn entry_len(entry: &Entry) -> usize {
 /// The payload's length of a hard state.
 pub(super) const HARD_STATE_LEN: usize = 8;
 
-/// The payload of a mark.
+/// Encodes the record payload for a compaction point.
 pub(super) fn mark_payload(mark: &LogMark) -> Vec<u8> {
     let conf = &mark.conf_state;
     let lists = [&conf.voters, &conf.learners, &conf.voters_outgoing, &conf.learners_next];
@@ -143,7 +143,7 @@ impl RecordHeader {
     }
 }
 
-/// Two bytes of the secret, by which most other bytes are rejected at once.
+/// Returns the two low bytes of the segment's salt. Each record carries them, so most garbage is rejected without computing a checksum.
 fn tag(salt: u64) -> [u8; 2] {
     let [a, b, ..] = salt.to_le_bytes();
     [a, b]
@@ -282,7 +282,7 @@ pub(super) enum RecordContent {
     Truncate { from: u64 },
 }
 
-/// Reads the record at byte `at` of a segment; `None`: there is none.
+/// Reads the record at byte `at` of a segment. Returns `None` if there is none.
 pub(super) fn read(segment: &[u8], at: usize, salt: u64) -> Option<RecordView<'_>> {
     let (bytes, rest) = segment.get(at..)?.split_first_chunk::<HEAD>()?;
     // These fields reject most positions without a record.
@@ -322,7 +322,7 @@ impl RecordView<'_> {
         self.head.flags & LAST != 0
     }
 
-    /// The record's content, copied; `None`: the payload does not fit its kind.
+    /// The record's content, copied. Returns `None` if the payload does not fit its kind.
     pub(super) fn op(&self) -> Option<RecordContent> {
         let RecordHeader { kind, flags, term, index, .. } = self.head;
         Some(match kind {

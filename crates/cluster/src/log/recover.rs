@@ -35,7 +35,7 @@ pub(super) struct ScannedLog {
     /// The segments with records, in order. Writing continues in the last one, at `at`.
     pub(super) used: Vec<UsedSegment>,
     pub(super) at: u64,
-    /// Whether the rest of an incomplete batch has to be overwritten behind `at`.
+    /// Whether an incomplete batch left bytes after offset `at`, which must be zeroed.
     pub(super) dirty: bool,
     /// Segments after the last one with records.
     pub(super) unused: Vec<SegmentHeader>,
@@ -70,7 +70,7 @@ pub(super) fn generations(volume: &dyn Volume) -> Result<Vec<u64>, ClusterError>
     Ok(generations)
 }
 
-/// Reads the log. `None`: there is none.
+/// Reads the log. Returns `None` if there is none.
 pub(super) fn recover(
     volume: &dyn Volume,
     options: &LogOptions,
@@ -106,7 +106,7 @@ struct Walk<'a> {
     volume: &'a dyn Volume,
     log: Replay,
     used: Vec<UsedSegment>,
-    /// End of the last complete batch in the last segment of `used`, the checksum of its last record, and its number.
+    /// The offset after the last complete batch in the last segment of `used`.
     at: usize,
     chain: u32,
     batch: u64,
@@ -133,7 +133,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Reads the records of a segment; `false`: it has no complete batch.
+    /// Reads the records of a segment. Returns `false` if it has no complete batch.
     fn segment(&mut self, data: &[u8], header: SegmentHeader) -> Result<bool, ClusterError> {
         let mut chain = self.chain;
         let mut staged: Vec<RecordContent> = Vec::new();
@@ -202,8 +202,8 @@ impl<'a> Walk<'a> {
             && (head.kind == RecordKind::Start) == (at == HEADER)
     }
 
-    /// Searches for records from `from` on, where only the batch that was being written may have left any. Returns the distance from `from`
-    /// to the end of the last one.
+    /// Scans `data` from offset `from` for leftovers of an interrupted write. Only records of the interrupted batch are allowed there.
+    /// Returns the number of bytes from `from` to the end of the last record found.
     fn search(
         &mut self,
         data: &[u8],

@@ -6,14 +6,14 @@ use raft::prelude::{Entry, HardState};
 use super::{Batch, LogMark};
 use crate::error::ClusterError;
 
-/// A log's outline.
+/// The log's index range, terms and hard state, without the entries' data.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LogOutline {
     /// The index of the entry before the first one that is kept.
     base: u64,
     base_term: u64,
     last: u64,
-    /// The start of each term, in order.
+    /// The `(first index, term)` of each term in the log, in order.
     runs: VecDeque<(u64, u64)>,
     pub(super) hard_state: Option<HardState>,
     pub(super) mark: Option<LogMark>,
@@ -49,7 +49,7 @@ impl LogOutline {
         self.runs.get(run.checked_sub(1)?).map(|(_, term)| *term)
     }
 
-    /// Whether `mark` belongs to another history than this log, and so replaces it.
+    /// Whether the snapshot position `mark` does not match this log, so that the log must be discarded.
     pub(super) fn is_replaced_by(&self, mark: &LogMark) -> bool {
         self.term(mark.index) != Some(mark.term)
     }
@@ -76,7 +76,7 @@ impl LogOutline {
         }
     }
 
-    /// Applies a mark.
+    /// Moves the compaction point to `mark`. If `replaces` is true, all entries are discarded.
     pub(super) fn set_mark(&mut self, mark: &LogMark, replaces: bool) {
         if replaces {
             self.runs.clear();

@@ -34,15 +34,15 @@ struct Tail {
 }
 
 impl RaftStorage {
-    /// The storage of a log with only a mark, as the first member of a new cluster has it.
+    /// Creates storage for an empty log that starts after `mark`, as the first member of a new cluster needs.
     pub fn new(mark: &LogMark) -> Self {
         let mut tail = Tail::default();
         tail.install(mark);
         Self(Arc::new(RwLock::new(tail)))
     }
 
-    /// The storage for the recovered content of a log. The state machine has applied everything through `applied`, which also names the
-    /// members; `None`: nothing.
+    /// Creates storage from a recovered log. `applied` is the state machine's last applied position and membership, or `None` if nothing
+    /// was applied.
     ///
     /// The commit index on the disk may be too low, because it is not written at every change. Applied entries were committed.
     pub fn recover(recovered: Recovered, applied: Option<LogMark>) -> Result<Self, ClusterError> {
@@ -127,8 +127,8 @@ impl RaftStorage {
         Ok(())
     }
 
-    /// Drops entries through `through`. Returns the mark of the last one for [`super::LogStore::compact`]; `None`: there was nothing to
-    /// drop.
+    /// Drops the entries up to and including index `through`. Returns the position to pass to [`super::LogStore::compact`], or `None` if
+    /// nothing was dropped.
     pub fn cut(&self, through: u64) -> Option<LogMark> {
         let mut tail = self.0.write();
         let index = through.min(tail.last());
@@ -147,7 +147,8 @@ impl RaftStorage {
         std::mem::take(&mut self.0.write().wanted)
     }
 
-    /// Sets the snapshot that followers get whose next entry has been cut from the log. It serves until entries behind it are cut.
+    /// Sets the snapshot for followers that need entries which were already compacted. The snapshot is usable until the log is compacted
+    /// past its index.
     pub fn set_snapshot(&self, snapshot: Snapshot) {
         self.0.write().snapshot = Some(snapshot);
     }
@@ -162,7 +163,7 @@ impl RaftStorage {
         self.0.read().last()
     }
 
-    /// The term of an entry that is kept, or of the one before the first.
+    /// Returns the term of the entry at `index`. Also works for the last compacted entry.
     #[cfg(test)]
     pub(crate) fn entry_term(&self, index: u64) -> Option<u64> {
         self.0.read().term(index)
@@ -302,8 +303,8 @@ impl Storage for RaftStorage {
     }
 }
 
-/// Copies entries if together they have less than an eighth of the `frame_len` bytes of the frame in which they were received, and which
-/// they would keep in memory. Returns the number of copied bytes.
+/// Copies the entries' data out of their network frame if it totals less than `frame_len / 8` bytes, so that small entries do not keep a
+/// large buffer alive. Returns the number of bytes copied.
 ///
 /// The entries of a frame are judged together, because they are cut from the log at about the same time. So 64 entries that fill their
 /// frame waste nothing without a copy. `Bytes` does not know how much memory it keeps alive, so the receiver of the frame passes

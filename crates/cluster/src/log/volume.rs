@@ -26,13 +26,13 @@ pub(super) trait Volume: Send + Sync + Debug {
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes names durable.
+    /// Syncs the directory, so that file creations, renames and removals are durable.
     fn sync(&self) -> io::Result<()>;
 }
 
 /// A file of fixed length.
 pub(super) trait SegmentFile: Send + Debug {
-    /// Writes a part of `parts` from the first one on, and returns the number of written bytes.
+    /// Performs one vectored write at offset `at`. Returns the number of bytes written, which may be fewer than `parts` holds.
     fn write_at(&self, parts: &[IoSlice<'_>], at: u64) -> io::Result<usize>;
     /// Makes everything written durable.
     fn sync_data(&self) -> io::Result<()>;
@@ -47,7 +47,7 @@ pub(super) fn write_all(
     parts: &mut [IoSlice<'_>],
     mut at: u64,
 ) -> Result<u64, (u64, io::Error)> {
-    /// Most parts that the system accepts in one call.
+    /// Maximum number of buffers in one vectored write.
     const MAX_PARTS: usize = 1024;
     let begin = at;
     let mut calls = 0;

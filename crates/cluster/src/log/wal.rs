@@ -32,9 +32,9 @@ pub struct SegmentLog {
     shape: LogOutline,
     /// Full segments, oldest first.
     older: VecDeque<UsedSegment>,
-    /// The segment that is being written; `None`: none could be created.
+    /// The segment that is being written, or `None` if none could be created.
     active: Option<Active>,
-    /// The checksum of the last record, and the number of the last batch.
+    /// The checksum of the last record written.
     chain: u32,
     batch: u64,
     frame: EncodedBatch,
@@ -148,7 +148,7 @@ impl SegmentLog {
         }
     }
 
-    /// Notes a failure. Nothing more is written after it.
+    /// Records a failure. Nothing more is written after it.
     fn poison(&mut self, act: &str, name: &str, error: &io::Error) -> ClusterError {
         let first = format!("cannot {act} {}: {error}", self.volume.path(name).display());
         self.poison_with(first)
@@ -231,7 +231,7 @@ impl SegmentLog {
         made
     }
 
-    /// Creates a segment that is longer than usual, in place of the prepared ones without records.
+    /// Creates an oversized segment of `len` bytes, replacing the empty segments that were prepared in advance.
     fn large(&mut self, len: u64) -> Result<PreparedSegment, ClusterError> {
         let ready = self.usual()?;
         let empty = self.active.take_if(|active| active.is_empty());
@@ -322,7 +322,7 @@ impl SegmentLog {
         Ok(())
     }
 
-    /// Applies the written batch to the outline. Returns whether it replaced the whole log.
+    /// Updates the in-memory log metadata after `batch` was written. Returns whether the batch replaced the whole log.
     fn accept(&mut self, batch: &Batch<'_>) -> bool {
         self.stats.batches += 1;
         self.stats.entries += batch.entries.len() as u64;
@@ -401,7 +401,7 @@ impl LogStore for SegmentLog {
     }
 }
 
-/// The headers, with the entries' bytes between them.
+/// Interleaves the record headers with the entries' data for a vectored write.
 fn thread<'a>(frame: &'a EncodedBatch, entries: &'a [Entry]) -> Vec<IoSlice<'a>> {
     let mut parts = Vec::with_capacity(3 * frame.cuts.len() + 1);
     let with_bytes =

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use crate::error::ClusterError;
 use crate::ids::{ClusterId, NodeKey};
 
-/// Addresses that a beacon names, at most.
+/// Maximum number of addresses in one discovery beacon.
 pub const MAX_ADDRESSES: usize = 8;
 /// How often a beacon is sent.
 pub const BEACON_PERIOD: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ const ADDRESS_BYTES: usize = 18;
 const MAC_BYTES: usize = 16;
 const MAX_BYTES: usize = HEAD_BYTES + MAX_ADDRESSES * ADDRESS_BYTES + MAC_BYTES;
 const VERSION: u8 = 1;
-/// Maximum number of members whose last hint is remembered, so that it is reported once.
+/// Maximum number of members whose last announced addresses are remembered to suppress duplicate reports.
 const MAX_REMEMBERED: usize = super::MAX_PEERS;
 
 /// The addresses of a node.
@@ -64,7 +64,7 @@ impl Beacon {
         bytes
     }
 
-    /// Reads a beacon of this cluster; `None`: the bytes are something else.
+    /// Reads a beacon of this cluster. Returns `None` if the bytes are something else.
     pub fn decode(bytes: &[u8], cluster: ClusterId) -> Option<Self> {
         let (content, proof) = bytes.split_last_chunk::<MAC_BYTES>()?;
         let (head, addresses) = content.split_first_chunk::<HEAD_BYTES>()?;
@@ -98,7 +98,7 @@ fn mac(cluster: ClusterId, bytes: &[u8]) -> [u8; MAC_BYTES] {
     mac
 }
 
-/// A hint where a member may be found.
+/// Unverified addresses of a member, learned from its discovery beacon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hint {
     /// The member.

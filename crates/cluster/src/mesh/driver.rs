@@ -19,7 +19,8 @@ use crate::timer::{next_period, period_number};
 
 /// Maximum number of events that may wait to be received; more are dropped and counted.
 const MAX_EVENTS: usize = 256;
-/// Maximum number of datagrams that may wait to be sent; more are dropped and counted. Twice what a tick of a full mesh sends.
+/// Capacity of the outgoing datagram queue. Excess datagrams are dropped and counted. This is twice what a node sends per tick in the
+/// largest cluster.
 const MAX_WAITING: usize = 256;
 /// Maximum number of batches that are received before other tasks get a turn.
 const BATCHES_A_TURN: usize = 8;
@@ -75,7 +76,7 @@ impl Out for Sending<'_> {
 }
 
 impl Pump {
-    /// A mesh over a socket, which becomes non-blocking, and its events.
+    /// Creates a mesh on a socket, and returns it with the receiver for its events. Sets the socket to non-blocking mode.
     ///
     /// # Errors
     /// [`ClusterError::Config`] when the socket cannot be used.
@@ -111,7 +112,7 @@ impl Pump {
         self.flush();
     }
 
-    /// Receives datagrams up to a limit, and answers them; `false`: none is left.
+    /// Receives and handles a limited number of datagrams. Returns `false` once the socket is drained.
     pub fn receive(&mut self, now: BootTime) -> bool {
         for _ in 0..BATCHES_A_TURN {
             match self.receiver.try_receive() {
@@ -253,7 +254,7 @@ impl MeshHandle {
         self.shared.lock().mesh.nearest(ids);
     }
 
-    /// The state of a peer. `None`: the mesh does not know it.
+    /// The state of a peer. Returns `None` if the mesh does not know it.
     pub fn status(&self, id: RaftId) -> Option<PeerStatus> {
         self.shared.lock().mesh.status(id)
     }

@@ -39,7 +39,7 @@ pub use seal::MAX_DATAGRAM;
 pub const PERIOD: Duration = Duration::from_millis(250);
 /// Maximum number of peers.
 pub const MAX_PEERS: usize = 64;
-/// Nodes that may forward a heartbeat; its answer may take as many again.
+/// Maximum number of nodes that may relay a heartbeat. The same limit applies separately to the reply.
 pub const MAX_HOPS: u32 = 3;
 
 /// The identity of this node in the mesh, and its timeouts.
@@ -49,14 +49,14 @@ pub struct MeshConfig {
     pub me: RaftId,
     /// The node's key.
     pub key: NodeKey,
-    /// How often a heartbeat is sent to each peer, at most.
+    /// The minimum interval between heartbeats to each peer.
     pub period: Duration,
     /// Periods without an answer after which a peer is suspected.
     pub missed: u32,
 }
 
 impl MeshConfig {
-    /// The default periods.
+    /// Creates a configuration with the default heartbeat interval and timeout.
     pub fn new(me: RaftId, key: NodeKey) -> Self {
         Self { me, key, period: PERIOD, missed: 4 }
     }
@@ -84,7 +84,7 @@ pub enum Event {
     },
 }
 
-/// A sealed message. It is built in place and moved into the sender's queue without an allocation.
+/// An authenticated mesh message. It is built on the stack and queued without allocating.
 pub type Datagram = StackBuffer<MAX_DATAGRAM>;
 
 /// Receives the output of a [`Mesh`].

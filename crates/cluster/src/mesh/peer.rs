@@ -8,8 +8,8 @@ use super::seal::SealKeys;
 use crate::ids::RaftId;
 use crate::lease::BootTime;
 
-/// Maximum number of secrets of a peer that are accepted. Both sides dial, and dial again, and do not switch to a new secret at the same
-/// moment.
+/// Maximum number of shared secrets that are accepted per peer. Each new connection yields a new secret, and the two sides do not switch at
+/// the same moment.
 const SECRETS: usize = 4;
 /// Maximum number of heartbeats that may be unanswered at a time.
 const PROBES: usize = 32;
@@ -73,15 +73,16 @@ pub(super) struct MeshPeer {
     pub(super) id: RaftId,
     pub(super) mac: MacAddr,
     pub(super) addr: Option<SocketAddr>,
-    /// The keys that are shared with the peer. The newest is last and seals outgoing messages.
+    /// The authentication keys shared with the peer, oldest first. Outgoing messages use the newest keys.
     pub(super) keys: Vec<SealKeys>,
     probes: [Probe; PROBES],
     next_probe: usize,
-    /// The last direct heartbeats, the newest in the lowest bit, 1 for an answered one; and their number.
+    /// The results of recent direct heartbeats, as `(bitmap, count)`. Bit 0 is the newest heartbeat, and a set bit means that it was
+    /// answered.
     outcomes: (u64, u32),
     pub(super) direct: Rtt,
     pub(super) relayed: Rtt,
-    /// The path of the last forwarded answer.
+    /// The `(relaying member, hop count)` of the last relayed reply.
     pub(super) via: (RaftId, u32),
     /// When this node began to send heartbeats to the peer.
     pub(super) since: Option<BootTime>,
@@ -118,7 +119,7 @@ impl MeshPeer {
         }
     }
 
-    /// Adds a secret. A known one becomes the newest and keeps its counters.
+    /// Makes `secret` the newest secret for authenticating this peer's datagrams. A secret that is already known keeps its replay counters.
     pub(super) fn secret(&mut self, secret: [u8; 32], me: RaftId) {
         if let Some(place) = self.keys.iter().position(|keys| keys.is_of(&secret)) {
             self.keys[place..].rotate_left(1);
@@ -130,7 +131,7 @@ impl MeshPeer {
         self.keys.push(SealKeys::new(secret, me, self.id));
     }
 
-    /// Notes that a heartbeat of that number is being sent.
+    /// Records that a heartbeat of that number is being sent.
     pub(super) fn probing(&mut self, id: u32, at: BootTime, relayed: bool) {
         self.count_lost(self.next_probe);
         self.probes[self.next_probe] = Probe { id, at, relayed, open: true, late: false };
@@ -140,7 +141,8 @@ impl MeshPeer {
         self.is_awaited = true;
     }
 
-    /// Skips one heartbeat, which then does not count as silence. `false`: the peer needs it, because it has not answered.
+    /// Skips one heartbeat and treats the peer as having replied. Returns `false` and does nothing if a reply is outstanding or the peer is
+    /// not directly reachable.
     pub(super) fn skip_heartbeat(&mut self, now: BootTime) -> bool {
         if self.is_awaited || self.reach != Reach::Direct {
             return false;
@@ -149,7 +151,8 @@ impl MeshPeer {
         true
     }
 
-    /// Takes the answer to the heartbeat `id`; `None`: it was answered before, is too old, or was never sent.
+    /// Records the reply to heartbeat `id` and returns its measurement. Returns `None` if that heartbeat was already answered, is too old,
+    /// or was never sent.
     pub(super) fn answer(&mut self, id: u32, now: BootTime) -> Option<ProbeAnswer> {
         let probe = self.probes.iter_mut().find(|probe| probe.open && probe.id == id)?;
         probe.open = false;
@@ -196,7 +199,8 @@ impl MeshPeer {
         self.outcomes = ((bits << 1) | u64::from(answered), (count + 1).min(u64::BITS));
     }
 
-    /// Whether the peer has not answered directly within `doubt` and the expected round trip.
+    /// Whether the direct path to the peer may be down: the peer is already relayed or suspected, or has been silent for `doubt` plus the
+    /// expected round-trip time.
     pub(super) fn is_doubtful(
         &self,
         now: BootTime,
@@ -210,8 +214,8 @@ impl MeshPeer {
             || silent.is_some_and(|silent| silent >= doubt.saturating_add(self.direct.patience()))
     }
 
-    /// How the peer is reached, if silence longer than `limit` and the expected round trip counts. Time in which this node did not run does
-    /// not count as silence: a peer keeps its state for the full limit after the pause.
+    /// Determines whether the peer is reachable directly, through a relay, or not at all. A path is down after silence for `limit` plus the
+    /// expected round-trip time. If this node was paused, the timeout for the current path restarts at `awake_since`.
     pub(super) fn reached(&self, now: BootTime, awake_since: BootTime, limit: Duration) -> Reach {
         let within = |last: Option<BootTime>, stands: bool, patience: Duration| {
             let from = if stands { awake_since } else { BootTime(0) };
@@ -270,7 +274,7 @@ impl Rtt {
         self.smoothed = Some(smoothed.saturating_mul(7).saturating_add(rtt) / 8);
     }
 
-    /// How long an answer may take: the smoothed time and four times its variation.
+    /// The reply timeout: `smoothed RTT + 4 * RTT variation`.
     pub(super) fn patience(&self) -> Duration {
         self.smoothed.unwrap_or_default().saturating_add(self.variation.saturating_mul(4))
     }

@@ -15,11 +15,11 @@ use crate::error::ClusterError;
 use crate::ids::{NodeKey, RaftId};
 use crate::lease::BootTime;
 
-/// Messages that are forwarded between two ticks, at most.
+/// Maximum number of messages that this node relays per tick.
 const MAX_PASSED_ON: u32 = 256;
-/// The interval between heartbeats to a peer that answers grows by one tick for every this many members.
+/// A responsive peer gets a heartbeat every `members / MEMBERS_PER_TICK` ticks, which limits traffic in large clusters.
 const MEMBERS_PER_TICK: usize = 3;
-/// The most ticks between two heartbeats to a peer, which limits how late a failure is noticed.
+/// Maximum number of ticks between heartbeats to a peer. This bounds the time to detect a failure.
 const MAX_TICKS_APART: usize = 8;
 
 /// One node of the mesh.
@@ -31,12 +31,12 @@ pub struct Mesh {
     rejected: Rejected,
     next_id: u32,
     ticks: usize,
-    /// The number of the period of the last tick.
+    /// The index of the heartbeat period in which the last tick ran.
     period_number: u128,
     passed_on: u32,
     started: Option<BootTime>,
     last_tick: Option<BootTime>,
-    /// Since when this node has been running without a pause. Silence before that was its own.
+    /// When this node started or last resumed from a pause. Earlier silence does not count against its peers.
     awake_since: BootTime,
 }
 
@@ -58,7 +58,7 @@ impl Mesh {
         }
     }
 
-    /// Adds a peer, or changes its address. Without an address, it is sent to at the address from which its first message came.
+    /// Adds a peer or updates its address. If no address is given, the source address of the peer's first message is used.
     ///
     /// # Errors
     /// [`ClusterError::Busy`] beyond [`MAX_PEERS`]; [`ClusterError::Config`] for this node itself.
@@ -104,7 +104,8 @@ impl Mesh {
         self.tick_in_period(self.period_number + 1, now, out);
     }
 
-    /// As [`Self::tick`]. Members that number their periods alike send to all peers in the same ones.
+    /// Like [`Self::tick`], with an explicit period `number`. Members that use the same numbering send their full heartbeat rounds at the
+    /// same time.
     pub(super) fn tick_in_period(&mut self, number: u128, now: BootTime, out: &mut impl Out) {
         let two = self.config.period.saturating_mul(2);
         let gap = self.last_tick.is_none_or(|last| now.since(last) > two);
@@ -276,7 +277,7 @@ impl Mesh {
         }
     }
 
-    /// Notes that a peer has answered through `neighbour`.
+    /// Records that a peer has answered through `neighbour`.
     fn answered(
         &mut self,
         speaker: usize,
@@ -332,7 +333,7 @@ impl Mesh {
         Ok(())
     }
 
-    /// Chooses a peer that answers, a different one at each tick.
+    /// Picks a relay among the directly reachable peers that satisfy `fits`, rotating with each tick. Returns the peer's index.
     fn relay(&self, fits: impl Fn(&MeshPeer) -> bool) -> Option<usize> {
         let direct = |(_, peer): &(usize, &MeshPeer)| peer.reach == Reach::Direct && fits(peer);
         let count = self.peers.iter().enumerate().filter(direct).count();
@@ -357,7 +358,8 @@ impl Mesh {
         }
     }
 
-    /// Sends a message for `to` to a peer; `false`: it has no address or no secret yet.
+    /// Sends a message addressed to `to` through the peer at index `by`. Returns `false` if it cannot be sent, for example because that
+    /// peer has no address or shared secret yet.
     fn send(&mut self, by: usize, to: MacAddr, control: Control, out: &mut impl Out) -> bool {
         let me = self.config.me;
         let mac = self.mac;

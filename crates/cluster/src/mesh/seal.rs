@@ -43,7 +43,7 @@ impl SealKeys {
         self.secret == *secret
     }
 
-    /// Appends the trailer. `None`: there is no room, or the counter is exhausted.
+    /// Appends the trailer. Returns `None` if there is no room, or the counter is exhausted.
     pub(super) fn seal(&mut self, datagram: &mut Datagram, me: RaftId) -> Option<()> {
         self.counter = self.counter.checked_add(1)?;
         let mut trailer = [0; TRAILER_BYTES];
@@ -55,7 +55,7 @@ impl SealKeys {
         datagram.extend_from(&trailer).ok()
     }
 
-    /// Whether the peer sealed the datagram with this secret.
+    /// Whether the datagram's authentication code is valid for these keys.
     pub(super) fn proves(&self, sealed: &SealedDatagram<'_>) -> bool {
         let expected = mac(&self.receive, sealed.message, &sealed.trailer[..17]);
         // Compare all bytes, so that the time does not depend on the first difference.
@@ -63,7 +63,7 @@ impl SealKeys {
         pairs.fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
     }
 
-    /// Accepts a counter once; `false`: it was used, or is too old to tell.
+    /// Records a datagram's counter for replay protection. Returns `false` if the counter was already seen or is too old to check.
     pub(super) fn take(&mut self, counter: u64) -> bool {
         self.window.take(counter)
     }
@@ -113,7 +113,7 @@ impl<'a> SealedDatagram<'a> {
     }
 }
 
-/// The accepted counters: the highest, and which of the 63 before it.
+/// A sliding window for replay protection. Tracks the highest accepted counter and the 63 counters below it.
 #[derive(Debug, Clone, Copy, Default)]
 struct ReplayWindow {
     highest: u64,

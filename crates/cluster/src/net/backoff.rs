@@ -1,7 +1,7 @@
 //! How long to wait before dialling again. The caller does the waiting.
 use std::time::Duration;
 
-/// Waits before dialling: doubled each time, with jitter so that nodes do not dial in step.
+/// Exponential backoff between connection attempts, with jitter so that nodes do not retry in lockstep.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     first: Duration,
@@ -19,7 +19,7 @@ impl Backoff {
         self.next = self.first;
     }
 
-    /// The next pause: three quarters to five quarters of the present wait, which is then doubled.
+    /// Returns the current delay with ±25% jitter, and doubles the delay for the next call.
     pub(crate) fn wait(&mut self) -> Duration {
         let wait = self.next;
         self.next = (wait * 2).min(self.longest);

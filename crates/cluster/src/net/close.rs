@@ -96,7 +96,8 @@ pub(crate) struct CloseReason {
 }
 
 impl CloseReason {
-    /// The reason in a connection's error. `None`: the peer did not close the connection, because it was lost or closed by this node.
+    /// The reason in a connection's error. Returns `None` if the peer did not close the connection, because it was lost or closed by this
+    /// node.
     pub(crate) fn of(error: &ConnectionError) -> Option<Self> {
         match error {
             ConnectionError::ApplicationClosed(ApplicationClose { error_code, reason }) => {

@@ -20,11 +20,11 @@ use super::refused::ConnectionRefusal;
 use super::rpc;
 use super::state::{Held, Inbound, NetworkState};
 
-/// Handles the messages of one lane that a member dialled.
+/// Handles the messages that arrive on one inbound connection from a member.
 pub(crate) struct Dispatcher {
     inbox: Arc<LaneInbox>,
     handler: RaftProtocolHandler<Arc<LaneInbox>, Calls>,
-    /// Immediate answers of the handler. They form one part, which is queued completely or not at all.
+    /// The handler's immediate responses, encoded. They are queued as a unit, either all or none.
     out: Segments,
 }
 
@@ -118,38 +118,37 @@ fn refused(error: &WireError) -> ConnectionRefusal {
     ConnectionRefusal::new(Refusal::RaftMessage, CloseCode::Protocol, error.to_string())
 }
 
-/// The node's queue, as one member's lane writes to it.
+/// Passes the Raft messages from one inbound connection to the node's queue.
 struct LaneInbox {
     shared: Arc<NetworkState>,
     peer: Arc<Peer>,
     lane: Lane,
-    /// How much memory a slice of the current frame's payload keeps alive. This does not count against the peer's share, which is taken
-    /// before the message is read: most messages have no slice of their frame, and would take a thousand times what they need. The receiver
-    /// of the message counts it, once it is known which parts are slices and which were copied out.
+    /// The size of the buffer that a slice of the current frame keeps alive. It is not charged to the peer's memory budget, which is
+    /// reserved before decoding: most messages keep no slice, and would be overcharged a thousandfold. The receiver accounts for the buffer
+    /// after decoding.
     kept: AtomicUsize,
 }
 
-/// Room for one message: a share of the peer's memory, as large as the message itself will be
-/// ([`memory_of`]: its bytes and the list of its entries), and a place in the queue.
+/// A reservation for one inbound message: a queue slot, and the message's size ([`memory_of`]) from the peer's memory budget.
 struct Room<'a> {
     held: Held,
     place: mpsc::Permit<'a, Inbound>,
 }
 
 impl LaneInbox {
-    /// The bytes of the peer's memory share that a message takes. A message that is larger than the whole share takes all of it.
+    /// Returns how much of the peer's memory budget a message takes: `bytes`, capped at the whole budget.
     fn share(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.clamp(1, self.shared.limits.inbound(self.lane))).unwrap_or(u32::MAX)
     }
 
-    /// Room for a message, if there is some now.
+    /// Reserves memory and a queue slot for a message without waiting. Returns `None` if either is unavailable.
     fn room_now(&self, bytes: usize) -> Option<Room<'_>> {
         let share = self.share(bytes);
         let held = Arc::clone(self.peer.received(self.lane)).try_acquire_many_owned(share).ok()?;
         Some(Room { held: Held::new(held), place: self.shared.inbound.try_reserve().ok()? })
     }
 
-    /// Waits for room; `None`: the node stops.
+    /// Waits to reserve memory and a queue slot for a message. Returns `None` if the node is stopping.
     async fn room(&self, bytes: usize) -> Option<Room<'_>> {
         let share = self.share(bytes);
         let held =
@@ -200,7 +199,8 @@ impl RaftSink for LaneInbox {
         left.map_or(Ok(()), |_| Err(WireError::Full { what: "the node's queue of messages" }))
     }
 
-    /// Takes room first, so that a message that does not fit is returned unchanged.
+    /// Tries to queue `message` without waiting. Capacity is reserved before decoding, so a message that does not fit is returned
+    /// unchanged.
     fn offer(&self, _: u64, message: Frame) -> Result<Option<Frame>, WireError> {
         let room = self.room_now(memory_of(&message.payload));
         let Some(room) = room else { return Ok(Some(message)) };

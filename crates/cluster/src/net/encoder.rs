@@ -106,7 +106,7 @@ impl Encoder {
         encode_frame_borrowed(&mut self.segments, &ping.header().without_sum(), &ping.payload)
     }
 
-    /// Appends the next chunk of a long message; `false`: it was the last one.
+    /// Appends the next chunk of a long message. Returns whether more chunks follow.
     pub(crate) fn next_chunk(&mut self) -> Result<bool, WireError> {
         let Some(long) = &mut self.long else { return Ok(false) };
         let more = long.next_chunk(&mut self.segments);

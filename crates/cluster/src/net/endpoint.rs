@@ -23,7 +23,7 @@ pub(crate) const JOIN_ALPN: &[u8] = b"straightway/join/1";
 /// All lanes.
 pub(crate) const LANES: [Lane; 3] = [Lane::Control, Lane::Append, Lane::Bulk];
 
-/// A lane's protocol in the handshake: the version is part of the name.
+/// Returns the ALPN protocol name for `lane`. The name includes the protocol version.
 pub(crate) fn alpn(lane: Lane) -> &'static [u8] {
     match lane {
         Lane::Control => b"straightway/ctl/1",
@@ -36,17 +36,17 @@ pub(crate) fn lane_of_alpn(protocol: &[u8]) -> Option<Lane> {
     LANES.into_iter().find(|lane| alpn(*lane) == protocol)
 }
 
-/// The prefix of an extra protocol name in the handshake of a lane. That protocol is never chosen, and only tells which node is dialled.
+/// The prefix of an extra ALPN name that identifies the node being dialled. That name is never negotiated.
 pub(crate) const ADDRESSEE: &[u8] = b"straightway/to/";
 
-/// The extra protocol name that tells which node is dialled. The library sends a handshake to every address that a peer has ever had, and
-/// uses the node that answers first. So a nearer member that has taken over one of them must be able to stay silent.
+/// Builds the extra ALPN name that identifies the node being dialled. The QUIC library tries every address that a peer has ever had, and
+/// uses the first responder. With this name, another member that now has such an address knows to ignore the handshake.
 pub(crate) fn addressee(key: PublicKey) -> Vec<u8> {
     [ADDRESSEE, &blake3::derive_key("straightway addressee 1", key.as_bytes())[..8]].concat()
 }
 
-/// One stream's window. From 3 MiB on, the QUIC library gives up connections whose reader lags (it allows 1024 gaps in a
-/// stream's buffer, and counts packets).
+/// The flow-control window of one stream, in bytes. With 3 MiB or more, a slow reader can exceed the QUIC library's limit of 1024 gaps per
+/// stream buffer, which counts packets, and the connection is closed.
 const STREAM_WINDOW: u32 = 1 << 20;
 /// The window of all streams of a control or append connection together.
 const LANE_WINDOW: u32 = 4 << 20;
@@ -238,7 +238,7 @@ pub(crate) async fn dial(
     }
 }
 
-/// A secret key that only the two sides of a connection know.
+/// Exports keying material from the connection's TLS session. Only the two endpoints can compute it.
 pub(crate) fn exported(connection: &Connection, label: &[u8], context: &[u8]) -> Option<[u8; 32]> {
     let mut key = [0; 32];
     connection.export_keying_material(&mut key, label, context).ok()?;

@@ -49,7 +49,7 @@ impl RateLimiter {
         Self { all, per_address, total: None, addresses: HashMap::new(), swept: None }
     }
 
-    /// Whether more than half of the burst has been used, of all addresses together or of this one.
+    /// Whether more than half of the global burst allowance, or of the allowance for `address`, is used up.
     pub(crate) fn is_busy(&mut self, address: IpAddr, now: Instant) -> bool {
         let used = |bucket: Option<&mut Bucket>, rate: Rate| {
             bucket.is_some_and(|bucket| {

@@ -15,7 +15,7 @@ use crate::error::ClusterError;
 
 const PROTOCOL: [u8; 20] = *b"straightway/greet/1\n";
 const MAX_MESSAGE_BYTES: u16 = 4096;
-/// Minimum length of the secret, because a recorded greeting lets an attacker guess it offline.
+/// Minimum length of the cluster secret in bytes. A short secret could be brute-forced offline from a recorded handshake.
 const MIN_SECRET_BYTES: usize = 32;
 /// A member's answer to a wrong secret. A node that is no member answers with an empty message. Neither has a valid MAC.
 const REFUSED_BY_MEMBER: &[u8] = b"member";
@@ -39,7 +39,7 @@ impl ClusterSecret {
         Ok(Self(blake3::derive_key("straightway cluster secret 1", text.as_bytes())))
     }
 
-    /// The secret of the ticket that every node with this secret can write for itself.
+    /// Derives a join ticket's secret from the cluster secret, so that any node with the cluster secret can build its own ticket.
     pub(crate) fn ticket(&self) -> TicketSecret {
         TicketSecret(blake3::derive_key("straightway cluster secret 1: ticket", &self.0))
     }
@@ -51,7 +51,7 @@ impl fmt::Debug for ClusterSecret {
     }
 }
 
-/// The result of a greeting.
+/// The result of a discovery handshake, in which two nodes prove that they know the cluster secret.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum GreetingOutcome<T> {
     /// The other side has proved the secret, and sent this message.
@@ -60,7 +60,7 @@ pub(crate) enum GreetingOutcome<T> {
     OtherSecret { is_member: bool },
 }
 
-/// Greets a server. The caller limits the time.
+/// Runs the client side of the discovery handshake. The caller must apply a timeout.
 pub(crate) async fn greet<T: Serialize + DeserializeOwned>(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     secret: &ClusterSecret,
@@ -72,7 +72,8 @@ pub(crate) async fn greet<T: Serialize + DeserializeOwned>(
     receive(&mut stream, &keys.server).await
 }
 
-/// Answers a client, which learns `local_message` only if it has the secret. The caller limits the time.
+/// Runs the server side of the discovery handshake. Sends `local_message` only to a client that knows the cluster secret. The caller must
+/// apply a timeout.
 pub(crate) async fn answer<T: Serialize + DeserializeOwned>(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     secret: &ClusterSecret,

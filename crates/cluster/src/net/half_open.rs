@@ -11,7 +11,7 @@ struct Counts {
     per_address: HashMap<IpAddr, usize>,
 }
 
-/// Handshakes under way.
+/// Handshakes in progress.
 #[derive(Debug)]
 pub(crate) struct HalfOpen {
     all: usize,
@@ -31,7 +31,7 @@ impl HalfOpen {
         Arc::new(Self { all, per_address, counts: Mutex::default() })
     }
 
-    /// Whether more than half of the places are taken, of all or of this address.
+    /// Whether the pending handshakes exceed half of the global limit, or half of the limit for `address`.
     pub(crate) fn is_busy(&self, address: IpAddr) -> bool {
         let counts = self.counts.lock();
         let per_address = counts.per_address.get(&address.to_canonical());
@@ -39,7 +39,7 @@ impl HalfOpen {
             || per_address.is_some_and(|per_address| *per_address > self.per_address / 2)
     }
 
-    /// Takes a place, if one is free.
+    /// Reserves a handshake slot for `address`. Returns `None` if a limit is reached.
     pub(crate) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<HandshakePermit> {
         let address = address.to_canonical();
         let mut counts = self.counts.lock();

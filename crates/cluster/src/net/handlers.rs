@@ -20,7 +20,7 @@ pub trait Service: fmt::Debug + Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Bytes, String>>;
 }
 
-/// Serves what peers open on the bulk lane.
+/// Handles the streams that peers open on the bulk connection, which carries objects and snapshots.
 pub trait BulkHandler: fmt::Debug + Send + Sync + 'static {
     /// Serves one transfer, to its end.
     fn serve(&self, peer: RaftId, send: SendStream, receive: RecvStream) -> BoxFuture<'_, ()>;

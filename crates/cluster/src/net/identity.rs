@@ -17,8 +17,8 @@ use crate::ids::{ClusterId, NodeKey, RaftId, StorageId};
 const KEY_FILE: &str = "identity";
 const RECORD_FILE: &str = "node.json";
 const LOCK_FILE: &str = "lock";
-/// Longest record. Usually it has a few hundred bytes. Until the first snapshot has arrived, it also holds the members, as in the answer to
-/// a node that joins. A longer file is damaged.
+/// Maximum size of the node record file. A larger file is treated as corrupt. The record is usually a few hundred bytes, but also holds the
+/// member list until the first snapshot arrives.
 const MAX_RECORD_BYTES: u64 = 256 << 10;
 
 /// The record that a node keeps across starts.
@@ -240,8 +240,8 @@ fn read_key(path: &Path) -> Result<Option<SecretKey>, ClusterError> {
     Ok(Some(SecretKey::from_bytes(&key)))
 }
 
-/// Whether the mode is from Kubernetes. When that mounts a volume, it lets the pod's group read and write all files, and marks all folders
-/// setgid.
+/// Whether the file's permissions look like the result of Kubernetes' `fsGroup` setting: mode `0o660`, in a group-writable setgid
+/// directory.
 fn is_by_fs_group(path: &Path, mode: u32) -> bool {
     let folder = path.parent().and_then(|folder| folder.metadata().ok());
     mode == 0o660 && folder.is_some_and(|folder| folder.permissions().mode() & 0o2070 == 0o2070)

@@ -23,9 +23,10 @@ use super::refusals::Refusal;
 use super::refused::ConnectionRefusal;
 use super::state::NetworkState;
 
-/// Maximum number of pieces that are read together.
+/// Maximum number of chunks that are read from a QUIC stream in one call.
 const PIECES: usize = 64;
-/// A piece of a packet keeps at least this much memory alive, because the packets that QUIC received together share one buffer.
+/// The minimum amount of memory that a slice of a received packet is assumed to keep alive, because QUIC receives several packets into one
+/// buffer.
 const SLICED_FROM: usize = 64 << 10;
 
 /// Serves a lane that a member dialled.
@@ -142,7 +143,7 @@ async fn serve_bulk(
     }
 }
 
-/// The received bytes of a lane: pieces of QUIC's packets, by reference.
+/// The chunks read from a QUIC stream, held without copying.
 #[derive(Debug)]
 struct Pieces {
     stream: RecvStream,
@@ -170,7 +171,7 @@ impl Source for Pieces {
 struct Reader {
     messages: MessageReader<Pieces>,
     limits: Limits,
-    /// The parser's counts that were already added to the lane's.
+    /// The parser's counters at the time when they were last added to the connection's statistics.
     counted: ParserStats,
 }
 

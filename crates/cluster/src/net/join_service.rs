@@ -11,10 +11,10 @@ use crate::net::members::MemberAddress;
 use crate::net::ticket::{JoinRole, TicketId};
 use crate::store::BoxFuture;
 
-/// Limits on a joiner's description: the length of each text, and the number of addresses.
+/// Maximum length of each string in a join request.
 pub(super) const MAX_TEXT: usize = 256;
 pub(super) const MAX_ADDRESSES: usize = 16;
-/// How long the cluster may take to agree.
+/// The timeout for the cluster to commit a join.
 pub(super) const AGREEING: Duration = Duration::from_secs(10);
 
 /// A node that wants to join, as it describes itself.
@@ -50,7 +50,7 @@ pub struct JoinRequest {
 pub struct JoinAnswer {
     /// The id of the cluster that the node has joined.
     pub cluster: ClusterId,
-    /// The joiner's number.
+    /// The joiner's ID.
     pub raft_id: RaftId,
     /// All members.
     pub members: Vec<MemberAddress>,

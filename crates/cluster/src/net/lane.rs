@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 use super::close::CloseCode;
 use super::queue::{LaneQueue, OutgoingMessage, QueueLimits, QueueOutcome};
 
-/// Counters of a lane.
+/// Counters for one lane, which is a connection to a peer for one class of traffic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LaneStats {
     /// Whether the lane is connected.
@@ -77,7 +77,7 @@ struct Waiting {
     open: bool,
 }
 
-/// The sending half of a lane.
+/// The send queue and connection state for one class of traffic (a lane) to one peer.
 #[derive(Debug)]
 pub(crate) struct OutLane {
     pub(crate) lane: Lane,
@@ -119,7 +119,7 @@ impl OutLane {
         }
     }
 
-    /// Puts a message into the queue; `false`: it was dropped.
+    /// Puts a message into the queue. Returns `false` if it was dropped.
     pub(crate) fn put(&self, item: OutgoingMessage) -> bool {
         let put = {
             let mut waiting = self.waiting.lock();
@@ -141,12 +141,13 @@ impl OutLane {
         }
     }
 
-    /// Whether the failure still has to be reported. It is reported once, until the queue has been sent again.
+    /// Marks the peer as reported unreachable. Returns `true` only for the first call since the queue was last sent in full, so that each
+    /// outage is reported once.
     pub(crate) fn tell_once(&self) -> bool {
         !self.reported_unreachable.swap(true, Ordering::Relaxed)
     }
 
-    /// Whether this reason differs from the last one that was reported.
+    /// Records the peer's refusal code. Returns `true` if it differs from the last reported code and so should be reported.
     pub(crate) fn tell_refusal(&self, code: CloseCode) -> bool {
         self.refused.lock().replace(code) != Some(code)
     }
@@ -166,8 +167,8 @@ impl OutLane {
         self.redial.send_modify(|times| *times = times.wrapping_add(1));
     }
 
-    /// As [`Self::redial`], but only without a connection: ends the wait before the next dial, and restarts a dial whose first packets may
-    /// have been lost.
+    /// Like [`Self::redial`], but only without a connection: ends the wait before the next dial, and restarts a dial whose first packets
+    /// may have been lost.
     pub(crate) fn redial_if_down(&self) {
         if self.connection.lock().is_none() {
             self.redial();
@@ -202,7 +203,7 @@ impl OutLane {
         }
     }
 
-    /// Notes that a ping is sent; `false`: the last one still waits for its echo.
+    /// Records that a ping is being sent. Returns `false` if the previous ping is still awaiting its echo.
     pub(crate) fn pinged(&self, id: RequestId) -> bool {
         let mut pinged = self.pinged.lock();
         if pinged.is_some_and(|(_, since)| since.elapsed() < LOST_ECHO) {
@@ -212,7 +213,7 @@ impl OutLane {
         true
     }
 
-    /// Notes an echo.
+    /// Records an echo.
     pub(crate) fn echoed(&self, id: RequestId) {
         let mut pinged = self.pinged.lock();
         if let Some((_, since)) = pinged.take_if(|(waits, _)| *waits == id) {
@@ -226,7 +227,7 @@ impl OutLane {
         add(&self.counters.connections, 1);
     }
 
-    /// Drops the queue, and all messages from now on.
+    /// Marks the connection as down. Queued messages are dropped, and so are new messages until it reconnects.
     pub(crate) fn closed(&self) {
         *self.connection.lock() = None;
         // The next connection has a round-trip time of its own.

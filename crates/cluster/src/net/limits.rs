@@ -10,11 +10,11 @@ use crate::catalogue::limits::COMMAND;
 use crate::consensus::MAX_APPEND_BYTES;
 use crate::error::ClusterError;
 
-/// Messages of the greatest length that a peer may have under way on its control lane.
+/// Number of maximum-size messages that a peer may have in flight on its control connection.
 const CONTROL_AT_ONCE: usize = 16;
 
-/// The smallest limit of an append lane: the entries that the leader sends to a follower that it probes, and as much again for the overhead
-/// of short entries. With a lower limit, the entries that such a follower needs would be dropped each time.
+/// The lowest allowed message size limit for the append connection. It is twice the size of one batch of entries, to allow for per-entry
+/// overhead. With a lower limit, the batch that a lagging follower needs would always be dropped.
 const LEAST_APPEND: u64 = 2 * MAX_APPEND_BYTES;
 const _: () = assert!(COMMAND as u64 + (64 << 10) <= LEAST_APPEND);
 
@@ -23,7 +23,7 @@ const _: () = assert!(COMMAND as u64 + (64 << 10) <= LEAST_APPEND);
 pub struct NetLimits {
     /// A connection on which nothing arrives for this time is lost.
     pub idle: Duration,
-    /// A lane without messages carries a ping or its echo about this often.
+    /// The approximate interval between pings or echoes on an idle connection.
     pub keep_alive: Duration,
     /// How long dialling may take.
     pub dial: Duration,
@@ -37,7 +37,7 @@ pub struct NetLimits {
     pub control_queue: QueueLimits,
     /// The queue of the append lane.
     pub append_queue: QueueLimits,
-    /// Most bytes that are written at once.
+    /// Maximum number of bytes in one write.
     pub batch_bytes: usize,
     /// Largest message on the control lane; at least 64 KiB.
     pub control_message: u32,
@@ -51,11 +51,11 @@ pub struct NetLimits {
     pub calls_answered: usize,
     /// Maximum number of calls that wait for one peer's answer.
     pub calls_pending: usize,
-    /// Maximum number of transfers of one peer in each direction, of each [sort](super::TransferSort) but snapshots, of which there is one.
+    /// Maximum number of concurrent transfers per peer, direction and [kind](super::TransferSort). Snapshots are limited to one at a time.
     pub transfers: usize,
-    /// Maximum number of handshakes under way, in all.
+    /// Maximum number of handshakes in progress, in all.
     pub half_open: usize,
-    /// Maximum number of handshakes under way with one address.
+    /// Maximum number of handshakes in progress with one address.
     pub half_open_each: usize,
     /// The maximum rate of connections that are let in, in all.
     pub connections: Rate,
@@ -113,7 +113,7 @@ impl NetLimits {
         Ok(())
     }
 
-    /// Bytes of one peer's messages that may be under way on a lane.
+    /// Maximum total size in bytes of one peer's unprocessed messages on `lane`.
     pub(crate) fn inbound(&self, lane: Lane) -> usize {
         match lane {
             Lane::Control => {
@@ -123,7 +123,7 @@ impl NetLimits {
         }
     }
 
-    /// Transfers of one peer in each direction, of all sorts together.
+    /// Maximum number of concurrent transfers of all kinds, per peer and direction.
     pub(crate) fn streams(&self) -> usize {
         self.transfers.saturating_mul(2).saturating_add(1)
     }

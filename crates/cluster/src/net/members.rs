@@ -10,7 +10,7 @@ use crate::ids::{NodeKey, RaftId, StorageId};
 /// A member, as the catalogue knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberAddress {
-    /// The member's number.
+    /// The member's ID.
     pub id: RaftId,
     /// The member's key.
     pub key: NodeKey,

@@ -30,7 +30,7 @@ use crate::ids::{NodeKey, RaftId};
 /// Label of [`Network::exporter_key`].
 const MESH_LABEL: &[u8] = b"straightway mesh 1";
 
-/// How long a transfer waits for its turn.
+/// The timeout for acquiring a transfer permit.
 const TURN: Duration = Duration::from_secs(10);
 
 /// Counters of the network.

@@ -18,10 +18,10 @@ use super::members::MemberAddress;
 use super::silence::{SignsOfLife, SilenceAction, SilenceDetector};
 use crate::ids::{NodeKey, RaftId};
 
-/// Addresses of a hint that are used at most.
+/// Maximum number of discovered addresses that are used per peer.
 const MAX_HINTED: usize = 8;
 
-/// The purpose of a transfer. Each sort has permits of its own.
+/// The purpose of a transfer. Each kind has a separate concurrency limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransferSort {
     /// An object is copied from store to store, as fast as both allow.
@@ -35,7 +35,7 @@ pub enum TransferSort {
 /// The state of a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStats {
-    /// The peer's number.
+    /// The peer's ID.
     pub id: RaftId,
     /// The peer's key.
     pub key: NodeKey,
@@ -49,11 +49,11 @@ pub struct PeerStats {
     pub append: LaneStats,
     /// Whether there is a bulk connection that this node dialled.
     pub bulk: bool,
-    /// Lanes that the peer dialled: control, append, bulk.
+    /// Whether the peer has an inbound connection of each kind: `[control, append, bulk]`.
     pub inbound: [bool; 3],
 }
 
-/// Connections that the peer dialled. All of them come from its latest start.
+/// A peer's inbound connections, all opened since the peer last restarted.
 #[derive(Debug, Default)]
 struct Inbound {
     boot: u64,
@@ -69,7 +69,7 @@ struct Addresses {
     known: Vec<SocketAddr>,
     /// Unverified addresses from discovery. The most recent hint replaces earlier ones.
     hinted: Vec<SocketAddr>,
-    /// When a hint last made this node dial.
+    /// When newly discovered addresses last triggered a connection attempt.
     followed: Option<Instant>,
 }
 
@@ -127,8 +127,8 @@ impl Peer {
         }
     }
 
-    /// Permits for bytes that the peer sends on a lane. Each lane has its own, so that votes and heartbeats do not wait for entries that
-    /// are kept back.
+    /// Returns the semaphore that limits the peer's unprocessed bytes on `lane`. Each lane has a separate limit, so that deferred log
+    /// entries cannot block votes and heartbeats.
     pub(crate) fn received(&self, lane: Lane) -> &Arc<Semaphore> {
         &self.received[usize::from(lane != Lane::Control)]
     }
@@ -145,8 +145,8 @@ impl Peer {
         known.iter().chain(more).copied().collect()
     }
 
-    /// Takes a hint about the peer's addresses. A lane that is not connected dials at once, unless a hint made it do so a moment ago: hints
-    /// may be forged, and must not make this node send packets without limit.
+    /// Records unverified addresses from discovery, and redials any connection that is down. Redials happen at most once per `pause`, so
+    /// that forged addresses cannot cause unlimited traffic.
     pub(crate) fn hint(&self, addresses: &[SocketAddr], pause: Duration, now: Instant) {
         {
             let mut known = self.addresses.write();
@@ -187,7 +187,8 @@ impl Peer {
         &self.control
     }
 
-    /// The features and limits that this node's `hello` and the peer's have in common on a lane. `None`: the peer's has not arrived yet.
+    /// Negotiates the features and limits for `lane` from this node's `hello` and the peer's. Returns `None` until the peer's hello has
+    /// arrived.
     pub(crate) fn agreed(&self, lane: Lane, hello: &Hello) -> Option<Agreed> {
         self.inbound.lock().hellos[lane as usize].map(|theirs| hello.agree(&theirs))
     }
@@ -201,8 +202,8 @@ impl Peer {
         *self.bulk_connection.lock() = Some(connection.clone());
     }
 
-    /// Accepts a connection that the peer dialled. There is one for each lane, and all come from the peer's latest start; older ones are
-    /// closed. `Err`: this connection comes from an older start.
+    /// Registers an inbound connection from the peer. Closes the previous connection on the same lane, and all connections from before the
+    /// peer's last restart. Fails if the new connection itself predates that restart.
     pub(crate) fn take_in(
         &self,
         lane: Lane,

@@ -18,7 +18,7 @@ use super::silence::until_ping;
 use super::state::NetworkState;
 use crate::timer::steady_time;
 
-/// After a connection that lasted this long, the wait before the next dial is short again.
+/// The reconnect backoff is reset after a connection has lasted this long.
 const GOOD: Duration = Duration::from_secs(1);
 
 /// After this many unanswered dials in a row, the connection that the peer dialled is closed, if there is one. While there is any
@@ -134,7 +134,7 @@ impl Lost {
         NotDialled { closed: None, silent: false, busy: false, reason: String::new() };
 }
 
-/// A connection on `lane`, and the stream on which the hello was sent.
+/// Connects to the peer for `lane` and sends the hello. Returns the connection and its send stream.
 pub(crate) async fn dial_with_hello(
     shared: &NetworkState,
     peer: &Peer,

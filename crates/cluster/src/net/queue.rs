@@ -31,7 +31,7 @@ pub(crate) enum OutgoingMessage {
     },
     /// Answers of the handler, already encoded.
     Frames(Bytes),
-    /// The echo of a ping, already encoded. It replaces one that still waits, because the last one is enough.
+    /// An encoded ping reply. It replaces any queued reply, because only the latest reply matters.
     Echo(Bytes),
 }
 
@@ -78,7 +78,7 @@ impl Bounded {
         Self { items: VecDeque::new(), bytes: 0, limits }
     }
 
-    /// Queues a message; `false`: there is no room. A single message may exceed the limit of bytes if it is alone in the queue.
+    /// Queues a message. Returns `false` if there is no room. A single message may exceed the limit of bytes if it is alone in the queue.
     fn push(&mut self, item: OutgoingMessage) -> bool {
         let weight = item.weight();
         let fits = self.bytes.saturating_add(weight) <= self.limits.bytes || self.items.is_empty();
@@ -109,7 +109,7 @@ impl LaneQueue {
         Self { raft: Bounded::new(limits), calls: Bounded::new(limits) }
     }
 
-    /// Queues a message. A heartbeat replaces an older one if it says everything that the older one does.
+    /// Queues a message. A heartbeat replaces a queued heartbeat that it makes redundant.
     pub(crate) fn put(&mut self, item: OutgoingMessage) -> QueueOutcome {
         let OutgoingMessage::Raft(message) = item else {
             if let OutgoingMessage::Echo(_) = item
@@ -196,8 +196,8 @@ impl LaneQueue {
     }
 }
 
-/// Whether `newer` says everything that `older` does. One that carries a read request's mark is only replaced by one that carries a
-/// mark too: the answer to a later mark confirms the earlier ones.
+/// Whether the heartbeat `newer` makes `older` redundant. If `older` carries a read-index context, `newer` must carry a context too,
+/// because the response to a later context confirms the earlier reads.
 fn covers(newer: &Message, older: &Message) -> bool {
     older.get_msg_type() == MessageType::MsgHeartbeat
         && older.term <= newer.term

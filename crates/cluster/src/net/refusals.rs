@@ -13,21 +13,21 @@ pub enum Refusal {
     Stranger,
     /// More connections than the limit, from one address or from all.
     RateLimited,
-    /// Too many handshakes under way.
+    /// Too many handshakes in progress.
     HalfOpen,
     /// A protocol that is not spoken here.
     WrongAlpn,
     /// The handshake failed, or took too long.
     Handshake,
-    /// No `Hello`, or one that does not fit.
+    /// The peer's `Hello` was missing or invalid.
     Hello,
     /// Bytes that are no frame, or a frame over the limit.
     Frame,
     /// A frame that has no place on its lane, or content that is not valid.
     Message,
-    /// A Raft message that no member sends: it would have misled this node, or stopped it.
+    /// A Raft message that no correct member would send, and that could have misled or crashed this node.
     RaftMessage,
-    /// More calls at once than are answered.
+    /// The peer exceeded the limit on concurrent RPCs.
     Calls,
     /// A ticket that is unknown, used, expired or not proven.
     Ticket,
@@ -76,7 +76,7 @@ impl RefusalCounters {
         }
     }
 
-    /// The count to be logged, if a line is due.
+    /// Counts a refusal. Returns the number of such refusals since the last log line, or `None` if it is too soon to log again.
     fn count_at(&self, why: Refusal, now: Instant) -> Option<u64> {
         let total = self.counts[why as usize].fetch_add(1, Ordering::Relaxed) + 1;
         let last_logged = &mut self.last_logged.lock()[why as usize];

@@ -14,9 +14,9 @@ use super::state::NetworkState;
 use crate::error::ClusterError;
 use crate::ids::RaftId;
 
-/// Longest arguments or results. With the header they fit into one frame of the control lane.
+/// Maximum size in bytes of an RPC request or response payload, chosen so that payload and header fit in one control frame.
 pub const MAX_CALL_BYTES: usize = LARGE_MESSAGE_THRESHOLD - 512;
-/// Time limit for calls whose caller named none.
+/// The timeout for an RPC whose caller did not specify a timeout.
 const LONGEST: Duration = Duration::from_mins(1);
 /// The answer to a call above the limit [`super::NetLimits::calls_answered`].
 const BUSY: &str = "busy: too many calls at once";

@@ -13,15 +13,15 @@ pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(4);
 pub(crate) const IDLE: Duration = Duration::from_secs(15);
 /// Time between two checks.
 pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(250);
-/// Checks between two pings to a doubtful peer.
+/// Number of liveness checks between pings to a peer that may be down.
 const PING_CHECKS: u32 = 2;
-/// Checks for which a peer has been silent when the mesh misses it.
+/// Number of liveness checks that a peer is assumed to have missed by the time its mesh heartbeats time out.
 const MESH_CHECKS: u32 = 4;
-/// Checks after which a silent peer is disconnected.
+/// Number of consecutive missed liveness checks after which a peer is disconnected.
 const LOST_CHECKS: u32 = 12;
 
-/// How long a lane that has become quiet at `time` waits with its ping. All lanes ping at the same moments, so that they share wake-ups.
-/// A ping and its echo keep the connections of both directions alive, so the two sides take turns. QUIC's keep-alives fill any gap.
+/// Returns the delay before the next ping on a connection that went idle at `time`. Pings are aligned across connections to share wake-ups.
+/// The two peers alternate, as set by `goes_first`, because a ping and its echo keep both directions alive. QUIC keep-alives cover any gap.
 pub(super) fn until_ping(time: Duration, keep_alive: Duration, goes_first: bool) -> Duration {
     let least = keep_alive / 4;
     // Apart from the heartbeats of a large mesh, whose round trips the pings would lengthen.
@@ -49,7 +49,7 @@ pub(super) enum SilenceAction {
     Disconnect,
 }
 
-/// For how long a doubtful peer has been silent.
+/// Counts the consecutive liveness checks that a peer has missed, to decide when to ping or disconnect it.
 #[derive(Debug, Default)]
 pub(super) struct SilenceDetector {
     last: SignsOfLife,

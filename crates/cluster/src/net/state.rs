@@ -36,9 +36,9 @@ pub enum Inbound {
         lane: Lane,
         /// The message; its entries are slices of the frame.
         message: Box<Message>,
-        /// Bytes that the message's entries keep in memory: the frame's, or more where those are part of something larger.
+        /// The size of the buffer that the message's entries keep alive. This is at least the frame's size.
         frame_bytes: usize,
-        /// The peer's share of memory; given back when this is dropped.
+        /// A permit that charges a received message to its sender's memory budget until it is dropped.
         held: Held,
     },
     /// Messages to a peer were lost, because its queue is full or the connection is gone. Reported once, until the queue was sent
@@ -63,7 +63,7 @@ pub enum Inbound {
     },
 }
 
-/// The memory of a message, as a permit from its sender's share.
+/// A permit that charges a received message to its sender's memory budget until it is dropped.
 #[derive(Debug, Default)]
 pub struct Held {
     _share: Option<OwnedSemaphorePermit>,
@@ -75,7 +75,7 @@ impl Held {
     }
 }
 
-/// Reports about a peer that wait for the node; the latest of each kind.
+/// The connectivity events of one peer that are not yet delivered to the node. Only the latest event of each kind is kept.
 #[derive(Debug, Default)]
 struct News {
     refused: Option<(CloseCode, String)>,
@@ -218,7 +218,8 @@ impl NetworkState {
         self.wake.notify_one();
     }
 
-    /// Passes reports to the node as fast as it takes them. Waiting reports are kept for each peer, so their number is limited.
+    /// Delivers peer connectivity events to the node as fast as it accepts them. Pending events are coalesced per peer, so memory is
+    /// bounded.
     pub(crate) async fn tell_news(self: Arc<Self>) {
         loop {
             self.wake.notified().await;

@@ -15,7 +15,7 @@ use crate::ids::{ClusterId, NodeKey};
 
 const PREFIX: &str = "swjoin";
 const VERSION: &str = "1";
-/// Members that a ticket names at most.
+/// Maximum number of members listed in a ticket.
 pub const MAX_MEMBERS: usize = 3;
 /// Maximum number of addresses that a ticket names for each member.
 pub const MAX_ADDRESSES: usize = 4;

@@ -17,7 +17,7 @@ use crate::node::peers::methods::{
 use crate::node::threads::inbox::DriverInput;
 use crate::store::BoxFuture;
 
-/// Answers members. Holds the node weakly: the network must not keep it alive.
+/// Handles RPCs from other members. Holds a weak reference, so that the network does not keep the node alive.
 #[derive(Debug)]
 pub(crate) struct CallHandler(pub(crate) DeferredWeak<Node>);
 

@@ -61,7 +61,7 @@ pub(crate) struct Node {
     pub(crate) _snapshots: Arc<SnapshotFetcher>,
     /// The task that sends and receives beacons, if there is one.
     pub(crate) beacons: Mutex<Option<Discovery>>,
-    /// The tasks that greet peers, if the member has a list of them.
+    /// The peer discovery tasks. Empty unless a peer list is configured.
     pub(crate) discovery: Mutex<JoinSet<()>>,
     pub(crate) threads: Mutex<Option<Threads>>,
 }
@@ -74,7 +74,7 @@ impl fmt::Debug for Cluster {
 
 /// This member.
 impl Cluster {
-    /// This member's number.
+    /// This member's ID.
     pub fn id(&self) -> RaftId {
         self.0.peers.id
     }
@@ -94,7 +94,7 @@ impl Cluster {
         self.0.lease.gate.may_serve(boot_clock()).is_ok()
     }
 
-    /// Waits until this node has heard from a majority, so that it can serve; `false`: not within `patience`.
+    /// Waits until this node has heard from a majority and can serve. Returns `false` if the timeout `patience` expires first.
     pub async fn ready(&self, patience: Duration) -> bool {
         self.0.leader.barrier(patience).await.is_ok()
     }
@@ -132,12 +132,12 @@ impl Cluster {
 
 /// Changes of objects.
 impl Cluster {
-    /// A number for an object that is about to be stored here.
+    /// Allocates an ID for an object that is about to be stored on this node.
     pub fn new_object(&self) -> NewObject {
         self.0.unannounced.number(0)
     }
 
-    /// As [`Self::new_object`], for an object with attributes. A member that receives a copy asks the sender for them.
+    /// Like [`Self::new_object`], for an object with attributes. A member that receives a copy asks the sender for them.
     pub fn new_object_with_attributes(&self) -> NewObject {
         self.0.unannounced.number(ObjectId::ATTRIBUTES)
     }
@@ -148,7 +148,7 @@ impl Cluster {
         self.0.writes.room.set_limit(bytes);
     }
 
-    /// Whether an object of this description can be announced.
+    /// Checks that the metadata in `info` is within the catalogue's limits.
     ///
     /// # Errors
     /// [`ClusterError::Config`] with the field that is over its limit.
@@ -156,8 +156,8 @@ impl Cluster {
         self.0.writes.check(info)
     }
 
-    /// Makes `object`, which the store of this node holds completely, the object of its key in the whole cluster. Returns once a majority of
-    /// members has stored the bytes and committed the entry. `info` must have length and digest.
+    /// Publishes `object` under its key across the cluster. The local store must already hold the whole body, and `info` must include the
+    /// length and digest. Returns once a majority of members has stored the body and committed the entry.
     ///
     /// Cancel-safe: if the future is dropped, the object may or may not have been announced.
     pub async fn put(
@@ -169,8 +169,8 @@ impl Cluster {
         self.0.writes.put(object, info, condition).await
     }
 
-    /// Removes the object of `key` on all members. Returns once no member serves it. `false`: there was none. `None`: the condition does
-    /// not hold.
+    /// Removes the object under `key` from all members, and waits until no member serves it. Returns whether the object existed, or `None`
+    /// if the precondition failed.
     pub async fn remove(
         &self,
         key: &str,
@@ -187,8 +187,8 @@ impl Cluster {
 
 /// Reads.
 impl Cluster {
-    /// The object of `key`. A majority is asked if this member has no serve lease, or knows no unexpired object under the key; the read fails if
-    /// none answers.
+    /// Looks up `key` in the catalogue. Checks with a majority first if this member has no lease to serve locally, or finds no unexpired
+    /// object. Fails if that check gets no majority.
     pub async fn read(
         &self,
         key: &str,
@@ -197,14 +197,14 @@ impl Cluster {
         read(&self.0.leader, &self.0.lease.gate, key, consistency).await
     }
 
-    /// Brings an object here from the nearest member that has it, unless that is under way. It is stored here whether or not its bytes are
-    /// read.
+    /// Fetches an object from the nearest member that has it, or joins a fetch in progress. The object is stored locally even if the caller
+    /// does not read it.
     #[expect(clippy::unused_async, reason = "programs await it")]
     pub async fn fetch(&self, entry: &Arc<ObjectEntry>) -> Result<Fetched, ClusterError> {
         self.0.fetches.fetch(entry)
     }
 
-    /// Fetches an object into this member's store without reading it; `false`: it cannot be stored here.
+    /// Fetches an object into this member's store without reading it. Returns `false` if it cannot be stored here.
     ///
     /// # Errors
     /// [`ClusterError::Refused`]: no member could send it; [`ClusterError::Busy`].
@@ -246,7 +246,8 @@ impl Cluster {
         }
     }
 
-    /// Which of these objects no put will announce any more. Objects of members that cannot be asked are left out.
+    /// Returns the `objects` that no running put can still add to the catalogue. An object is omitted if the member that created it cannot
+    /// be reached.
     pub async fn abandoned(&self, objects: impl IntoIterator<Item = ObjectId>) -> Vec<ObjectId> {
         self.0.unannounced.abandoned(objects).await
     }
@@ -254,8 +255,8 @@ impl Cluster {
 
 /// Data that members keep outside the log.
 impl Cluster {
-    /// The member that is responsible for `key`, for things that members share without agreeing on each of them: the one that ranks
-    /// highest for the key (rendezvous hashing) among those that answer. `None`: this member.
+    /// Picks the member that is responsible for `key`, by rendezvous hashing over the reachable members. Returns `None` if that is this
+    /// member. Used for data that is shared without going through Raft.
     ///
     /// Members that see each other differently may name different ones, for as long as that lasts.
     pub fn keeper(&self, key: &str) -> Option<Arc<Member>> {
@@ -268,20 +269,22 @@ impl Cluster {
         self.0.unlogged.ranking(key)
     }
 
-    /// Whether another member may keep something under `key` that is not in the log ([`crate::Observer::keeps`]). A member that does not
-    /// answer in time may. Nothing is written for this question, so it costs one round trip.
+    /// Whether another member may have data for `key` outside the Raft log, such as a cached response ([`crate::Observer::keeps`]). A
+    /// timeout counts as `true`. The check writes nothing and costs one round trip.
     pub async fn others_may_keep(&self, key: &str) -> bool {
         self.0.unlogged.others_may_keep(key).await
     }
 
-    /// As [`Self::purge`], but only for data outside the log: each member calls [`crate::Observer::purging_softly`], and the objects stay.
+    /// Like [`Self::purge`], but only for data outside the log: each member calls [`crate::Observer::purging_softly`], and the objects
+    /// stay.
     #[doc(hidden)]
     pub async fn purge_softly(&self, scope: PurgeScope, value: &str) -> Result<(), ClusterError> {
         self.0.writes.purge_softly(scope, value).await
     }
 
-    /// Puts up to 56 KiB into the log, and perhaps a purge into the same entry. Each member gives them to
-    /// [`crate::Observer::attached`] once, unless it installs a snapshot in their place. Returns as [`Self::purge`] does.
+    /// Appends up to 56 KiB of application data to the Raft log, optionally with a purge in the same entry. Each member passes the data to
+    /// [`crate::Observer::attached`] once, unless it skips the entry by installing a snapshot. Waits for the members as [`Self::purge`]
+    /// does.
     #[doc(hidden)]
     pub async fn append(
         &self,
@@ -291,8 +294,8 @@ impl Cluster {
         self.0.writes.append(attachment, purge).await
     }
 
-    /// Sends a question to [`crate::Observer::answer`] of a member, which may be this one. Returns within `patience`, and at once if the
-    /// member's heartbeats are missing.
+    /// Sends an application request to a member, possibly this one, where [`crate::Observer::answer`] handles it. Times out after
+    /// `patience`, and fails at once if the member's heartbeats are missing.
     #[doc(hidden)]
     pub async fn ask(
         &self,
@@ -303,7 +306,8 @@ impl Cluster {
         self.0.unlogged.ask(member, question, patience).await
     }
 
-    /// As [`Self::ask`], for an answer of any length from [`crate::Observer::open_unlogged`]. It travels as the copies of objects do.
+    /// Like [`Self::ask`], but streams a response of any length from [`crate::Observer::open_unlogged`] over the connection for object
+    /// transfers.
     #[doc(hidden)]
     pub async fn pull_unlogged(
         &self,
@@ -320,7 +324,7 @@ impl Cluster {
         [state.voters, state.voters_outgoing]
     }
 
-    /// Whether a member votes or has joined to do so. Any other one may be removed without an operator.
+    /// Whether `member` is a voter or joined to become a voter. Other members can be removed automatically when they are unreachable.
     #[doc(hidden)]
     pub fn is_lasting(&self, member: RaftId) -> bool {
         !self.0.peers.is_learner(member)
@@ -333,20 +337,20 @@ impl Cluster {
         member == self.id() || self.0.peers.mesh.answers(member)
     }
 
-    /// As [`Self::keeper`], but [lasting](Self::is_lasting) members go first.
+    /// Like [`Self::keeper`], but prefers members that cannot be removed automatically ([`Self::is_lasting`]).
     #[doc(hidden)]
     pub fn lasting_keeper(&self, key: &str) -> Option<Arc<Member>> {
         self.0.unlogged.keeper(key, |member| self.is_lasting(member))
     }
 
-    /// Text by which `peer` recognises this member outside the cluster's own connections. It holds for this pair and direction only,
-    /// and only while their control connection lasts. `None`: they are not connected.
+    /// Returns a token that authenticates this member to `peer` outside the cluster's connections, or `None` if the two are not connected.
+    /// The token is valid only for this pair and direction, and only while their control connection lasts.
     #[doc(hidden)]
     pub fn proof_for(&self, peer: RaftId) -> Option<String> {
         Some(format!("{}:{}", self.id(), self.proof(peer, self.id())?.to_hex()))
     }
 
-    /// Whether another member has made this text for this one, with [`Self::proof_for`].
+    /// Whether `text` is a valid token that another member created for this member with [`Self::proof_for`].
     #[doc(hidden)]
     pub fn is_proof(&self, text: &str) -> bool {
         let check = || {

@@ -36,7 +36,7 @@ pub struct ClusterConfig {
     /// After this time without an answer, a member counts as lost, and its copies are made elsewhere. If it joined as a
     /// learner, it is removed. Zero: never.
     pub repair_after: Duration,
-    /// Number of durably applied entries at which the log is cut. A member that was away for longer needs a snapshot.
+    /// The log is compacted when it holds this many durably applied entries. A member that needs compacted entries gets a snapshot instead.
     pub log_entries: u64,
     /// Whether this node finds other members, and can be found, by multicast on the local network.
     pub discover: bool,

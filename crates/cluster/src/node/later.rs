@@ -11,7 +11,7 @@ impl<T> DeferredWeak<T> {
         let _ = self.0.set(Arc::downgrade(part));
     }
 
-    /// The part. `None`: it is not built yet, or the node is being stopped.
+    /// Returns the component, or `None` if it is not built yet or the node is stopping.
     pub(crate) fn upgrade(&self) -> Option<Arc<T>> {
         self.0.get().and_then(Weak::upgrade)
     }

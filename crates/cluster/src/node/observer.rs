@@ -11,28 +11,28 @@ use crate::transfer::{ChunkSource, UnloggedSource};
 pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     /// Reports an event, with its log index.
     fn event(&self, index: u64, event: &Event);
-    /// A purge is about to be applied here. This method must remove everything that it covers from what the node keeps beside the
-    /// catalogue, durably. May block.
+    /// Called before a purge is applied on this node. Must durably remove all matching data that the node stores outside the catalogue. May
+    /// block.
     fn purging(&self, index: u64, scope: PurgeScope, value: &str) {
         let _ = (index, scope, value);
     }
-    /// As [`Self::purging`], for [`crate::Cluster::purge_softly`]: the data may stay if it is marked stale.
+    /// Like [`Self::purging`], for [`crate::Cluster::purge_softly`]: the data may stay if it is marked stale.
     #[doc(hidden)]
     fn purging_softly(&self, index: u64, scope: PurgeScope, value: &str) {
         self.purging(index, scope, value);
     }
-    /// The attachment of [`crate::Cluster::append`] is about to be applied here. It takes the place of [`Self::purging`] if the entry has a
-    /// purge. A start after a crash may repeat an index. May block.
+    /// Called with the data from [`crate::Cluster::append`] before its entry is applied. If the entry also has a purge, [`Self::purging`]
+    /// is not called. The same index may be delivered again after a crash. May block.
     #[doc(hidden)]
     fn attached(&self, index: u64, attachment: &[u8]) {
         let _ = (index, attachment);
     }
 
-    /// As [`Self::purging`], for a snapshot that may include any number of purges.
+    /// Like [`Self::purging`], but called before a snapshot is installed. The skipped log entries may contain any purge.
     fn skipping(&self, index: u64) {
         let _ = index;
     }
-    /// Whether the node keeps something under this key beside the catalogue, or is about to. Called on a thread of the runtime.
+    /// Whether the node stores, or is about to store, data for `key` outside the catalogue. Called on a runtime thread.
     fn keeps<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
         let _ = key;
         Box::pin(std::future::ready(false))
@@ -43,14 +43,14 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
         let _ = question;
         Box::pin(std::future::ready(Err("this member answers no questions".to_owned())))
     }
-    /// Answers [`crate::Cluster::pull_unlogged`], within ten seconds. `None`: there is no such data here.
+    /// Answers [`crate::Cluster::pull_unlogged`], within ten seconds. Returns `None` if there is no such data here.
     #[doc(hidden)]
     fn open_unlogged(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
         let _ = question;
         Box::pin(std::future::ready(None))
     }
 
-    /// A snapshot was installed. Earlier events that were not reported yet will not be.
+    /// Called after a snapshot was installed. The events of the skipped log entries are never reported.
     fn skipped(&self);
     /// This member follows another leader, or the same one in another term. Not in order with the events: called on a thread of the
     /// runtime, and only for the last of several quick changes.

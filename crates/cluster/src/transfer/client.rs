@@ -218,7 +218,7 @@ fn at(peer: RaftId, error: ClusterError) -> ClusterError {
     }
 }
 
-/// The expected length and digest, as far as they are known before.
+/// The expected length and digest of a body, if they are known before the transfer.
 struct Promised {
     len: Option<u64>,
     digest: Option<[u8; 32]>,
@@ -266,7 +266,8 @@ impl<About> Pull<About> {
         &self.about
     }
 
-    /// The next bytes. Each chunk was checked; `None`: the body has ended, and length and digest of a complete one are right.
+    /// Returns the next verified chunk, or `None` at the end of the body. For a whole body, `None` also means that its length and digest
+    /// were correct.
     ///
     /// # Errors
     /// [`ClusterError::Store`] with [`StoreError::Digest`] if the received bytes do not match the announcement. The caller must then

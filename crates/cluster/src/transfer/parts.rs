@@ -119,7 +119,7 @@ impl TransferParser {
         Self { pool, current: Bytes::new(), queue: VecDeque::new(), state: State::START, seq: 0 }
     }
 
-    /// Takes a piece. Take all parts with [`Self::next_part`] before the next one.
+    /// Supplies the next received bytes. Drain all frames with [`Self::next_part`] before calling this again.
     pub(crate) fn feed(&mut self, piece: Bytes) {
         if self.current.is_empty() {
             self.current = piece;
@@ -128,12 +128,12 @@ impl TransferParser {
         }
     }
 
-    /// Whether the last piece ended with a complete part.
+    /// Whether the input so far ends on a frame boundary.
     pub(crate) fn is_idle(&self) -> bool {
         self.current.is_empty() && matches!(self.state, State::Header { have: 0, .. })
     }
 
-    /// The next part, if it has arrived completely. After an error, the rest of the stream cannot be read.
+    /// Returns the next frame, or `None` if more input is needed. After an error, the rest of the stream cannot be parsed.
     pub(crate) fn next_part(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
         loop {
             match &mut self.state {
@@ -180,7 +180,7 @@ impl TransferParser {
         }
     }
 
-    /// The part, if its payload is there in one piece.
+    /// Validates `header` and starts reading its payload. Returns the frame if the whole payload is already buffered.
     fn begin(&mut self, header: MessageHeader) -> Result<Option<TransferFrame>, ClusterError> {
         let len = header.payload_len as usize;
         let limit = match header.msg_type {

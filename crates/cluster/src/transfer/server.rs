@@ -25,17 +25,17 @@ pub type OpenSnapshot = (SnapshotMark, Box<dyn ChunkSource>);
 
 /// Provides snapshots of the state machine.
 pub trait SnapshotStore: fmt::Debug + Send + Sync + 'static {
-    /// The snapshot at `index`, 0 for the newest; `None`: there is none.
+    /// The snapshot at `index`, 0 for the newest. Returns `None` if there is none.
     fn open(&self, index: u64) -> BoxFuture<'_, Result<Option<OpenSnapshot>, StoreError>>;
 }
 
 /// Provides the attributes of objects that other members send.
 pub trait AttributeSource: fmt::Debug + Send + Sync + 'static {
-    /// The attributes of an object that `peer` is sending; empty if the peer has none of it.
+    /// Fetches the attributes of an object that `peer` is sending. The result is empty if the peer has no attributes for the object.
     fn of(&self, peer: RaftId, object: ObjectId) -> BoxFuture<'_, Result<Bytes, ClusterError>>;
 }
 
-/// Provides what the program keeps outside the log.
+/// Provides application data that is stored outside the Raft log, for transfer to other members.
 pub(crate) trait UnloggedSource: fmt::Debug + Send + Sync + 'static {
     fn open(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>>;
 }
@@ -75,7 +75,7 @@ struct Counters {
 pub struct TransferServer {
     store: Arc<dyn ObjectStore>,
     snapshots: Arc<dyn SnapshotStore>,
-    /// Provides the attributes of received objects. `None`: received objects are stored without attributes.
+    /// Provides the attributes of received objects. If `None`, objects are stored without attributes.
     attributes: Option<Arc<dyn AttributeSource>>,
     pub(crate) unlogged: Option<Box<dyn UnloggedSource>>,
     pool: MemoryPool,

@@ -10,7 +10,7 @@ use crate::store::{BoxFuture, ObjectReader, ObjectStore, StoreError};
 
 /// Bytes to be sent, in order.
 pub trait ChunkSource: Send {
-    /// The next bytes, of any length but 0; `None`: that was all.
+    /// Returns the next non-empty chunk, or `None` at the end.
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>>;
 
     /// Whether [`ChunkSource::digest`] returns the digest. Otherwise it is computed while sending.
@@ -18,7 +18,7 @@ pub trait ChunkSource: Send {
         false
     }
 
-    /// SHA-256 of all bytes, called after the last chunk. `None`: the receiver needs no digest of this source.
+    /// SHA-256 of all bytes, called after the last chunk. Returns `None` if the receiver needs no digest of this source.
     fn digest(&self) -> Option<[u8; 32]> {
         None
     }

@@ -16,13 +16,13 @@ use super::talk::{Trailer, decode_trailer, encode_trailer, invalid};
 use crate::error::ClusterError;
 use crate::store::{BoxFuture, StoreError};
 
-/// Longest time without progress.
+/// A transfer times out after this long without progress.
 pub(crate) const PROGRESS: Duration = Duration::from_secs(10);
 /// How often a sender without data sends a heartbeat.
 const ALIVE: Duration = Duration::from_secs(2);
-/// A shorter body is sent in one write, with the frames before and after it.
+/// A body below this size in bytes is sent in a single write, together with the frames before and after it.
 const TOGETHER: usize = 16 << 10;
-/// Maximum number of pieces that are read together.
+/// Maximum number of chunks that are read from a QUIC stream in one call.
 const PIECES: usize = 64;
 /// The code with which a stream is aborted.
 const ABANDONED: VarInt = VarInt::from_u32(1);
@@ -42,7 +42,7 @@ impl TransferReceiver {
         Self { stream, parts: TransferParser::new(pool), pieces, ready: 0..0 }
     }
 
-    /// The next part, heartbeats included; `None`: the sender has ended the stream.
+    /// Reads the next frame, which may be a heartbeat. Returns `None` at the end of the stream.
     async fn any(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
         loop {
             if let Some(part) = self.parts.next_part()? {
@@ -65,7 +65,7 @@ impl TransferReceiver {
         }
     }
 
-    /// The next part except heartbeats. `within`: longest silence.
+    /// Reads the next frame, skipping heartbeats. Times out if nothing arrives for the duration `within`.
     pub(crate) async fn next(&mut self, within: Duration) -> Result<TransferFrame, ClusterError> {
         loop {
             let Ok(part) = tokio::time::timeout(within, self.any()).await else {

@@ -8,9 +8,9 @@ use crate::error::ClusterError;
 use crate::ids::ObjectId;
 use crate::store::{ObjectInfo, StoreError};
 
-/// Longest frame besides chunks.
+/// Maximum payload size in bytes of a request, response or trailer frame.
 pub(crate) const MAX_TALK: usize = 64 << 10;
-/// Longest text of a failure.
+/// Maximum length of an error message.
 const MAX_WORDS: usize = 512;
 
 /// The first frame on a stream: which transfer the peer requests.
@@ -22,7 +22,7 @@ pub(crate) enum TransferRequest {
     Pull { id: [u8; 16], offset: u64, len: Option<u64> },
     /// Fetches a snapshot; 0: the newest.
     PullSnapshot { index: u64 },
-    /// Fetches what the program keeps outside the log. Earlier versions end the stream.
+    /// Fetches application data that is stored outside the Raft log. Older releases do not know this request and close the stream.
     PullUnlogged { question: Vec<u8> },
 }
 

@@ -72,7 +72,7 @@ pub async fn join(
 
 /// Why no member of a ticket let this node in.
 struct NotJoined {
-    /// For how long trying again may succeed.
+    /// How long the join is worth retrying after this error.
     again: Duration,
     error: ClusterError,
 }

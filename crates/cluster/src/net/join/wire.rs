@@ -23,7 +23,7 @@ use crate::net::ticket::{JoinRole, TicketId};
 const LABEL: &[u8] = b"straightway join 1";
 /// Maximum length of a request or answer in bytes.
 const MAX_BYTES: u32 = 64 << 10;
-/// The one call that a joiner makes.
+/// The RPC service name of a join request.
 const SERVICE: &str = "join";
 const METHOD: &str = "join";
 
@@ -126,7 +126,7 @@ pub(super) async fn asked(
     Ok((id, from_json(&request.payload)?))
 }
 
-/// Receives the member's answer to the request of this id, which may take until the cluster has agreed.
+/// Waits for the response to the join request with the given ID. The wait can last until the cluster has committed the join.
 pub(super) async fn answer(
     stream: &mut RecvStream,
     id: RequestId,
@@ -144,7 +144,7 @@ pub(super) async fn answer(
     }
 }
 
-/// Reads the only message of a stream. `idle` limits the wait for its beginning, `step` each later step.
+/// Reads the single message on a stream. `idle` is the timeout for the message to start, and `step` the timeout for each later step.
 async fn read(
     stream: &mut RecvStream,
     kind: MessageType,

@@ -20,7 +20,8 @@ use crate::node::threads::progress::RaftProgress;
 
 /// How long a change may take.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
-/// A change without an outcome is proposed again after this time. The state machine recognises its number, so it takes effect once.
+/// The retry interval for a proposal that has no outcome yet. The state machine deduplicates by request ID, so the change takes effect only
+/// once.
 const AGAIN: Duration = Duration::from_millis(500);
 /// Pause between two attempts while the leader is unknown or refuses.
 const PAUSE: Duration = Duration::from_millis(25);
@@ -55,7 +56,7 @@ impl LeaderClient {
         Self { peers, progress, health, letterbox, pending, releases: Releases::default() }
     }
 
-    /// This member's number.
+    /// This member's ID.
     pub(crate) fn id(&self) -> RaftId {
         self.peers.id
     }
@@ -72,7 +73,7 @@ impl LeaderClient {
         self.change_with(op, &[]).await
     }
 
-    /// As [`Self::change`], with an attachment unless that is empty.
+    /// Like [`Self::change`], but also carries application data in the log entry, unless `attachment` is empty.
     pub(crate) async fn change_with(
         &self,
         op: Op,
@@ -81,7 +82,8 @@ impl LeaderClient {
         self.change_as(op, attachment, |request| request).await
     }
 
-    /// As [`Self::change`], as a soft purge, which the state machine refuses.
+    /// Like [`Self::change`], but proposes `op` as a soft purge, which marks cached data as stale. The state machine rejects the command by
+    /// design, so the catalogue is unchanged.
     pub(crate) async fn change_softly(&self, op: Op) -> Result<SettledCommand, ClusterError> {
         self.change_as(op, &[], as_soft).await
     }
@@ -142,7 +144,7 @@ impl LeaderClient {
         self.peers.call(leader, methods::PROPOSE, command, AGAIN).await.map(drop)
     }
 
-    /// Asks Raft's thread of this node.
+    /// Sends a request to this node's Raft thread and waits for the response.
     pub(crate) async fn ask_driver<T>(
         &self,
         input: impl FnOnce(ReplySender<T>) -> DriverInput,
@@ -231,8 +233,8 @@ impl LeaderClient {
         }
     }
 
-    /// Asks the leader once for all requests that wait here: if the objects removed up to an index are released, so are those removed
-    /// before it. One call for each request would leave the leader no room to answer this node's other calls.
+    /// Waits for `leader` to confirm that no member can still serve the objects removed up to `index`. All local waiters share one RPC,
+    /// because a confirmation covers earlier indexes too. One RPC per waiter would exhaust the leader's concurrency limit for this node.
     async fn released_by(&self, leader: RaftId, index: u64) -> Result<(), ClusterError> {
         self.releases.wanted.fetch_max(index, Ordering::Relaxed);
         let mut confirmed = self.releases.confirmed.lock().await;

@@ -12,10 +12,10 @@ use crate::node::threads::inbox::DriverInput;
 use crate::node::threads::lease::ServeLease;
 use crate::timer::next_period;
 
-/// Timeout of a request. A later answer would bring too short a lease. The next request does not wait for it, because members may be far
-/// apart.
+/// The timeout of a lease request. A later response would leave too little of the lease. Requests may overlap, because latency between
+/// members can be high.
 const PATIENCE: Duration = LENGTH.saturating_sub(ASK_EVERY);
-/// Most requests under way.
+/// Maximum number of concurrent lease requests.
 const ASKS: usize = 3;
 
 /// Requests leases until the node stops.
@@ -68,7 +68,7 @@ fn encode(ask: &Ask) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(&ask.encode())
 }
 
-/// Reports removals to the leader, until the node stops.
+/// Sends the applied index to the leader after each removal, so that the leader can acknowledge purges early. Runs until the node stops.
 pub(crate) async fn report(client: Weak<LeaderClient>, lease: Arc<ServeLease>) {
     loop {
         lease.removal().await;

@@ -22,13 +22,14 @@ pub(super) struct Announcement {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum JoinStage {
-    /// The node is in no cluster. `vote` is its choice of a founder: the node with the highest `priority`.
+    /// The node has not joined a cluster. `vote` is the key of the node that it wants to found the cluster, chosen by highest `priority`.
     New { priority: u64, vote: Option<PublicKeyBytes> },
-    /// The node is a member. `admits`: it has started, and is in touch with a majority.
+    /// The node is a cluster member. `admits` is true once it has started and can reach a majority, so that other nodes can join through
+    /// it.
     Member { cluster: [u8; 16], admits: bool },
 }
 
-/// The result of greeting one name from the list of peers.
+/// The result of the discovery handshake with one host in the peer list.
 #[derive(Debug, Clone)]
 pub(super) enum NameStatus {
     Node(Announcement),
@@ -39,12 +40,12 @@ pub(super) enum NameStatus {
     Nothing(String),
 }
 
-/// The result of greeting several names.
+/// The results of one round of discovery handshakes, by host name.
 #[derive(Debug)]
 pub(super) struct GreetingRound(pub(super) Vec<(PeerName, NameStatus)>);
 
 impl GreetingRound {
-    /// The nodes that have proved the secret.
+    /// Iterates over the nodes that proved that they know the cluster secret.
     pub(super) fn nodes(&self) -> impl Iterator<Item = (&PeerName, &Announcement)> {
         self.0.iter().filter_map(|(name, found)| match found {
             NameStatus::Node(node) => Some((name, node)),
@@ -52,7 +53,7 @@ impl GreetingRound {
         })
     }
 
-    /// The name of a node, if exactly one leads to it.
+    /// Returns the host name at which the node with `key` responded, or `None` unless there is exactly one such name.
     pub(super) fn name_of(&self, key: &PublicKeyBytes) -> Option<&PeerName> {
         let mut names = self.nodes().filter(|(_, node)| node.key == *key).map(|(name, _)| name);
         names.next().filter(|_| names.next().is_none())

@@ -14,7 +14,7 @@ pub(super) enum DiscoveryStep {
     Found,
     /// Join this cluster by asking these members.
     Join(ClusterId, Vec<TicketMember>),
-    /// Announce this founder, and greet again.
+    /// Vote for the node with this key to found the cluster, then contact the peers again.
     Vote(PublicKeyBytes),
     /// Wait, for this reason.
     Wait(&'static str),
@@ -29,7 +29,7 @@ const TWO_CLUSTERS: &str =
 const NO_MAJORITY: &str = "the cluster admits this node once a majority of its members has started";
 const NOT_ALL: &str = "no member answers, and a new cluster is founded only when each name of --cluster-peers leads to a node of its own";
 
-/// Decides for the node with the key `local_key`, from a round over all names.
+/// Decides what the local node does next, given the handshake results for the whole peer list in `round`.
 pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> DiscoveryStep {
     if has_wrong_secret(local_key, round) {
         return DiscoveryStep::GiveUp;

@@ -15,17 +15,19 @@ use crate::catalogue::Member;
 use crate::node::cluster::{Cluster, Node};
 use crate::node::peers::directory::peer_name_of;
 
-/// The pause between two rounds of greetings.
+/// The delay between two rounds of discovery handshakes.
 const PAUSE: Duration = Duration::from_secs(1);
-/// One of this many rounds greets all names, also if no member is missing.
+/// Every Nth discovery round contacts the whole peer list, even if no member is missing.
 const FULL_ROUND: u64 = 30;
-/// Rounds in a row in which a predecessor must be silent. This member may have only just begun to dial it.
+/// Number of consecutive discovery rounds that the previous owner of this node's host name must miss before it is removed. One round is not
+/// enough, because this node may still be connecting.
 const SILENT_ROUNDS: u32 = 4;
-/// The suffix of a name that is only claimed. If the claimant is lost too, the suffix tells the next one to remove both.
+/// The suffix on a host name that a node is still taking over from a lost member. If that node is lost too, the suffix tells its
+/// replacement to remove both members.
 const CLAIMED: char = '?';
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Greets missing peers and claims this member's name, until the member is dropped.
+/// Contacts missing peers and registers this member's host name from the peer list, until the member is dropped.
 pub(super) async fn follow(greeter: Arc<Greeter>) {
     let mut silent_rounds = 0;
     let mut outsiders = Vec::new();
@@ -55,7 +57,7 @@ pub(super) async fn follow(greeter: Arc<Greeter>) {
     }
 }
 
-/// Whether this member has yet to own a name. A learner needs none.
+/// Whether this member still has to register its host name from the peer list. Always `false` for a member that joined as a learner.
 pub(super) fn lacks_name(node: &Node) -> bool {
     owned_name(node).is_none() && !node.peers.is_learner(node.peers.id)
 }
@@ -66,7 +68,7 @@ fn owned_name(node: &Node) -> Option<String> {
         .map(str::to_owned)
 }
 
-/// The members that own or claim this name.
+/// Returns the members that have registered the host name `name` or are taking it over.
 fn holders(node: &Node, name: &PeerName) -> Vec<Arc<Member>> {
     let name = name.to_string();
     let mut members = node.peers.catalogue.members();
@@ -76,13 +78,15 @@ fn holders(node: &Node, name: &PeerName) -> Vec<Arc<Member>> {
     members
 }
 
-/// The name that leads to this node. If the list has the node's host name, as for a pod, any other is a stale record of a reused address.
+/// Finds this node's name in the peer list. If the list contains the node's host name, as for a Kubernetes pod, only that name counts. Any
+/// other name that reaches the node is then a stale DNS record.
 fn own_name<'a>(node: &Node, round: &'a GreetingRound) -> Option<&'a PeerName> {
     let is_listed = round.0.iter().any(|(name, _)| name.is_of(&node.name));
     round.name_of(&node.admission.key.0).filter(|name| !is_listed || name.is_of(&node.name))
 }
 
-/// Takes the name if it is free or can be freed. Returns for how many rounds its holders have now been silent.
+/// Registers `name` for this node, first removing previous owners that have been unreachable for long enough. Returns the updated
+/// `silent_rounds`, the number of consecutive rounds without a response from them.
 async fn take_name(node: &Node, name: &PeerName, round: &GreetingRound, silent_rounds: u32) -> u32 {
     if owned_name(node) == Some(name.to_string())
         || node.leader.barrier(BARRIER_TIMEOUT).await.is_err()

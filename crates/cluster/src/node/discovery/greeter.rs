@@ -19,12 +19,12 @@ use crate::net::refusals::{Refusal, RefusalCounters};
 use crate::node::cluster::{Cluster, Node};
 use crate::node::later::DeferredWeak;
 
-/// The timeout of one greeting, including the time to connect.
+/// The timeout of one discovery handshake, including the time to connect.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a failure to accept, such as for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// This node's side of all greetings.
+/// Starts and accepts discovery handshakes, in which nodes prove that they know the cluster secret.
 #[derive(Debug)]
 pub(super) struct Greeter {
     pub(super) list: PeerList,
@@ -36,7 +36,7 @@ pub(super) struct Greeter {
 }
 
 impl Greeter {
-    /// Greets these names side by side.
+    /// Runs a discovery handshake with each of `names` concurrently.
     pub(super) async fn round(self: &Arc<Self>, names: Vec<PeerName>) -> GreetingRound {
         let find = |name| {
             let greeter = Arc::clone(self);
@@ -101,7 +101,7 @@ impl Greeter {
         Ok(greeted)
     }
 
-    /// Answers greetings until the future is dropped.
+    /// Accepts discovery handshakes until the future is dropped.
     pub(super) async fn serve(self: Arc<Self>, listener: TcpListener) {
         let limits = NetLimits::default();
         let half_open = HalfOpen::new(limits.half_open, limits.half_open_each);

@@ -126,7 +126,7 @@ impl PeerList {
         ports.next().filter(|first| ports.all(|port| port == *first)).unwrap_or(DEFAULT_PORT)
     }
 
-    /// This machine's address in the network of the peers. `former` stands in for them while no name resolves.
+    /// Finds the local IP address that routes to the peers. Falls back to the route to `former` if DNS gives no usable result.
     pub(super) async fn own_ip(&self, former: Option<SocketAddr>) -> Option<IpAddr> {
         let lookup = |name: PeerName| async move { name.resolve().await.ok()?.first().copied() };
         let mut lookups: JoinSet<_> = self.names.iter().cloned().map(lookup).collect();

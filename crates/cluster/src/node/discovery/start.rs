@@ -22,11 +22,11 @@ use crate::node::lifecycle::enrol::{advertised, listen_ip};
 use crate::node::observer::Observer;
 use crate::store::{BoxFuture, ObjectStore};
 
-/// The pause between two rounds of greetings while a node waits.
+/// The delay between two rounds of discovery handshakes.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How often the log repeats what the node waits for.
 const REMINDER: Duration = Duration::from_secs(30);
-/// How long a new member and one that returns wait to be settled, and how often they check.
+/// Maximum time that a new member waits for the cluster to become stable before it reports readiness.
 const SETTLE_NEW: Duration = Duration::from_secs(30);
 const SETTLE_AGAIN: Duration = Duration::from_secs(5);
 const SETTLE_CHECK: Duration = Duration::from_millis(50);
@@ -38,8 +38,9 @@ pub struct PeerDiscovery {
 }
 
 impl PeerDiscovery {
-    /// As [`Cluster::start`], but a node that is no member and has no ticket first waits until its peers let it join or found a cluster.
-    /// The node with the highest `priority` founds. An error is the lowest priority, and is returned if this node would have to found.
+    /// Like [`Cluster::start`], but a new node without a ticket first waits for its peers, and then joins or founds a cluster. The node
+    /// with the highest `priority` is the founder. An `Err` priority ranks lowest, and that error is returned if this node would have to be
+    /// the founder.
     ///
     /// Cancel-safe: the next start goes on from the data folder.
     ///
@@ -126,8 +127,8 @@ impl PeerDiscovery {
         })
     }
 
-    /// Admits nodes with the secret from now on. Then waits, for at most 30 seconds, until the majority could spare another voter,
-    /// because that is what a rolling restart takes readiness to mean.
+    /// Starts admitting nodes that know the cluster secret. Then waits up to 30 seconds until the cluster can lose another voter and keep
+    /// its majority, because a rolling restart stops the next node as soon as this node is ready.
     pub async fn admit_peers(self) {
         let Some(node) = self.greeter.node.upgrade() else { return };
         node.admission.standing_ticket.get_or_init(|| self.greeter.list.secret.ticket());
@@ -177,7 +178,7 @@ async fn listen_address(
     }
 }
 
-/// The URL of a listener on all addresses, as the peers reach it. `None`: it has an address of its own.
+/// Replaces a wildcard address in `url`, such as `0.0.0.0`, with `ip`. Returns `None` if `url` has no wildcard address.
 fn with_ip(url: &str, ip: IpAddr) -> Option<String> {
     let (scheme, address) = url.split_once("://")?;
     let address =
@@ -213,7 +214,7 @@ async fn find_cluster(greeter: &Arc<Greeter>, priority: u64) -> Result<Start, Cl
     }
 }
 
-/// Logs what the node waits for when that changes, and now and then.
+/// Logs why the node is waiting, whenever the reason changes and periodically as a reminder.
 #[derive(Default)]
 struct Waiting(Option<(String, Instant)>);
 

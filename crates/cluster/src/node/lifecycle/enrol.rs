@@ -35,7 +35,8 @@ pub(crate) fn clear(data_dir: &Path) -> Result<(), ClusterError> {
     Ok(())
 }
 
-/// The IP address to listen on. QUIC's socket has one family, so "all addresses" are those of IPv4 if only such are advertised.
+/// Returns the IP address to listen on. A wildcard address becomes `0.0.0.0` if only IPv4 addresses are advertised, because the QUIC socket
+/// supports only one address family.
 pub(crate) fn listen_ip(config: &ClusterConfig) -> IpAddr {
     let is_ipv4 = !config.advertise.is_empty() && config.advertise.iter().all(SocketAddr::is_ipv4);
     if is_ipv4 && config.listen.ip().is_unspecified() {
@@ -80,7 +81,7 @@ pub(crate) fn advertised(config: &ClusterConfig, listen: SocketAddr) -> Vec<Sock
     if config.advertise.is_empty() { vec![listen] } else { config.advertise.clone() }
 }
 
-/// The mesh's socket, beside the cluster's own if that is free.
+/// Binds the UDP socket for mesh heartbeats to the port of `listen` plus one, or to any free port if that fails.
 pub(crate) fn mesh_socket(listen: SocketAddr) -> Result<UdpSocket, ClusterError> {
     let beside = SocketAddr::new(listen.ip(), listen.port().wrapping_add(1));
     UdpSocket::bind(beside).or_else(|_| UdpSocket::bind(SocketAddr::new(listen.ip(), 0))).map_err(

@@ -65,7 +65,7 @@ use crate::transfer::{TransferServer, Transfers};
 const INBOUND: usize = 256;
 /// Capacity of the applying thread's queue. Raft's thread lets far fewer batches wait there (`MAX_AHEAD` in `driver/feeding.rs`).
 const TASKS: usize = 256;
-/// Maximum number of puts at a time whose last copies are made after the answer.
+/// Maximum number of puts that continue to replicate in the background after they have returned.
 const LATE: usize = 1024;
 /// Capacity of the queue of the log's thread.
 const JOBS: usize = 1024;

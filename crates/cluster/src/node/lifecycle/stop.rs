@@ -16,8 +16,8 @@ const STOP_PAUSE: Duration = Duration::from_millis(10);
 const HAND_OVER: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    /// Stops the member: hands leadership over if it can, then closes connections, log and catalogue. Changes and reads that are still
-    /// under way fail with [`ClusterError::Stopped`], and transfers as their connections end. It is then not known whether such a change
+    /// Stops the member: hands leadership over if it can, then closes connections, log and catalogue. Changes and reads that are still in
+    /// progress fail with [`ClusterError::Stopped`], and transfers as their connections end. It is then not known whether such a change
     /// took effect.
     pub async fn stop(&self) {
         self.stop_boxed().await;

@@ -16,7 +16,7 @@ use crate::node::threads::inbox::PeerInput;
 use crate::node::threads::progress::RaftProgress;
 use crate::timer::next_period;
 
-/// Pause while the queue of Raft's thread is full.
+/// Pause while the queue of the Raft thread is full.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
 /// Pause between two checks of this node's entry in the catalogue.
 const INTRODUCE_PAUSE: Duration = Duration::from_millis(500);
@@ -54,7 +54,7 @@ pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inboun
     }
 }
 
-/// Passes the secrets of new connections to the mesh, and closes the connections of silent peers.
+/// Periodically passes each new connection's shared secret to the heartbeat mesh, and disconnects unresponsive peers.
 pub(crate) async fn watch_connections(peers: Weak<Peers>) {
     loop {
         next_period(silence::CHECK_PERIOD).await;
@@ -100,7 +100,8 @@ pub(crate) async fn introduce(leader: Weak<LeaderClient>, me: NodeDescription) {
     }
 }
 
-/// This node's entry as it should be, if the catalogue has another.
+/// Returns the command that updates this node's name and addresses in the catalogue, or `None` if they are current or the node has no
+/// entry.
 fn correction(peers: &Peers, me: &NodeDescription) -> Option<MemberChanged> {
     let known = peers.catalogue.member(peers.id)?;
     let mut addresses = texts(&me.addresses);

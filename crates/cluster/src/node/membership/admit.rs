@@ -20,7 +20,7 @@ use crate::store::BoxFuture;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Members that a cluster should have at least.
 const FORMING: usize = 3;
-/// Learners that one ticket admits: as many as the log can count.
+/// Number of learners that one ticket admits. This is the maximum of the ticket's use counter.
 const LEARNERS: u8 = u8::MAX;
 /// Lifetime of the ticket that a member issues and uses at once, for a node with the cluster secret.
 const EXCHANGED: Duration = Duration::from_mins(1);
@@ -46,7 +46,7 @@ pub(crate) struct Admission {
     pub(crate) key: NodeKey,
     pub(crate) leader: Arc<LeaderClient>,
     pub(crate) membership: Arc<Membership>,
-    /// The ticket that follows from the cluster secret. It is not in the log, so it ends when the members get another secret.
+    /// The join ticket that is derived from the cluster secret. It is not stored in the log, so changing the cluster secret revokes it.
     pub(crate) standing_ticket: OnceLock<TicketSecret>,
 }
 

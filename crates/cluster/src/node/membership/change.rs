@@ -185,14 +185,15 @@ impl Membership {
         self.leader.ask_driver(|answer| DriverInput::Members(proposal, answer)).await
     }
 
-    /// Answers another member, which takes this one for the leader.
+    /// Handles a membership change request from a member that believes this node is the leader.
     pub(crate) async fn answer(&self, payload: &Bytes) -> Result<Bytes, ClusterError> {
         let change: MembershipChange = deserialize_payload(payload)?;
         self.begin(&change).await?;
         Ok(Bytes::new())
     }
 
-    /// The voter with the longest log, among those that answer if any does. The mesh may be blocked where Raft gets through.
+    /// Picks the member of `among` with the longest log, preferring members that answer mesh heartbeats. The others stay eligible, because
+    /// a firewall may block the mesh but not Raft.
     pub(crate) fn healthiest(&self, among: impl Iterator<Item = RaftId>) -> Option<RaftId> {
         let progress = self.leader.progress.detail().members;
         let matched = |id: RaftId| {
@@ -230,7 +231,7 @@ pub(crate) async fn promote(membership: Weak<Membership>) {
     }
 }
 
-/// Which learners make the number of voters odd.
+/// Selects as many `ready` learners for promotion as possible, such that the number of voters is odd and at most [`MAX_VOTERS`].
 fn to_promote(voters: usize, ready: &[RaftId]) -> Vec<RaftId> {
     let room = MAX_VOTERS.saturating_sub(voters).min(ready.len());
     let count = if (voters + room) % 2 == 1 { room } else { room.saturating_sub(1) };

@@ -30,7 +30,7 @@ impl RemovalWatch {
         Self { any: AtomicBool::new(false), members: Mutex::default(), id, progress, health }
     }
 
-    /// Notes that a member refuses this node as a non-member.
+    /// Records that a member refuses this node as a non-member.
     pub(crate) fn refused(self: &Arc<Self>, by: RaftId) {
         self.members.lock().insert(by);
         if !self.any.swap(true, Ordering::Relaxed) {
@@ -38,7 +38,7 @@ impl RemovalWatch {
         }
     }
 
-    /// Notes a Raft message from a member, which shows that it treats this node as a member.
+    /// Records a Raft message from a member, which shows that it treats this node as a member.
     pub(crate) fn heard(&self, from: RaftId) {
         if self.any.load(Ordering::Relaxed) {
             let mut members = self.members.lock();

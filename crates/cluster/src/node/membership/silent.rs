@@ -32,7 +32,7 @@ pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, patienc
     }
 }
 
-/// The members that never vote, and answer neither heartbeats nor Raft. None unless this node leads.
+/// Returns the permanent learners that respond to neither heartbeats nor Raft messages. Empty unless this node is the leader.
 fn silent_learners(membership: &Membership) -> Vec<RaftId> {
     let leader = &membership.leader;
     if !leader.is_self() {
@@ -55,7 +55,8 @@ fn silent_learners(membership: &Membership) -> Vec<RaftId> {
 struct Silences(HashMap<RaftId, Duration>);
 
 impl Silences {
-    /// Records one check. Returns a learner that has been silent for `patience`, whose time then begins again.
+    /// Records which learners are `silent` at this check. Returns a learner that has been silent for `patience`, if any, and resets its
+    /// timer.
     fn look(&mut self, silent: &[RaftId], patience: Duration) -> Option<RaftId> {
         self.0.retain(|id, _| silent.contains(id));
         for id in silent {

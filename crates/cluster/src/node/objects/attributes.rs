@@ -27,13 +27,13 @@ const _: () = assert!(MAX_ATTRIBUTES_BYTES <= MAX_CALL_BYTES);
 
 /// How long one member may take to answer.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Maximum number of concurrent calls. A member answers 64 calls of another one at a time, and proposals and leases must find room among
-/// them.
+/// Maximum number of concurrent RPCs. A member handles 64 RPCs per peer at a time, and some of that capacity must stay free for proposals
+/// and leases.
 const AT_ONCE: usize = 16;
 /// Maximum number of objects whose attributes are remembered. A reader asks for them before the object is fetched, and the copy needs them
 /// after that.
 const RECENT: usize = 64;
-/// How long a member that gets a copy asks the sender before it refuses the copy, and the pause between two questions.
+/// How long the receiver of an object copy retries fetching the attributes from the sender before it rejects the copy.
 const COPY_PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -41,12 +41,12 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(crate) struct AttributeExchange {
     peers: Arc<Peers>,
     replicas: Arc<Replicas>,
-    /// Permits for questions to other members.
+    /// Limits the number of concurrent requests to other members.
     turns: Semaphore,
     recent: Recent,
 }
 
-/// The latest answers.
+/// A cache of recently fetched object attributes.
 #[derive(Debug, Default)]
 struct Recent(Mutex<VecDeque<(ObjectId, Bytes)>>);
 
@@ -56,7 +56,7 @@ impl Recent {
         recent.iter().find(|(known, _)| *known == object).map(|(_, attributes)| attributes.clone())
     }
 
-    /// Caches the attributes of an object. They never change, because a number stands for one version of an object.
+    /// Caches an object's attributes. The cache never goes stale, because an object ID identifies one immutable version.
     fn remember(&self, object: ObjectId, attributes: &Bytes) {
         let mut recent = self.0.lock();
         recent.retain(|(known, _)| *known != object);
@@ -122,8 +122,8 @@ impl AttributeExchange {
         Ok(Bytes::copy_from_slice(&found))
     }
 
-    /// The attributes of an object that `peer` is sending. If they cannot be fetched, the copy is refused. Without them, the attributes
-    /// would be lost together with the other holders.
+    /// Fetches the attributes of an object that `peer` is sending. On failure the copy must be rejected, because a copy without attributes
+    /// could not replace the other copies.
     async fn of_sender(&self, peer: RaftId, object: ObjectId) -> Result<Bytes, ClusterError> {
         let deadline = Instant::now() + COPY_PATIENCE;
         loop {

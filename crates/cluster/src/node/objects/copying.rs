@@ -15,14 +15,14 @@ use crate::store::{ObjectInfo, StoreError};
 
 /// How long other members may take to store a copy after the put is answered.
 pub(crate) const LATE_COPIES: Duration = Duration::from_mins(1);
-/// If the copies take longer than this time plus the body's length at `SLOW_RATE`, another member is asked as well.
+/// The base delay for hedging: if replication takes longer than `HEDGE + body length / SLOW_RATE`, a copy is sent to one more member.
 const HEDGE: Duration = Duration::from_secs(1);
 const SLOW_RATE: u64 = 16 << 20;
 /// Maximum number of holders that an entry can name.
 const MOST: u8 = 64;
 const _: () = assert!(MOST as usize == limits::HOLDERS);
 
-/// Copies an object of this node to other members. Dropping it cancels the copies that are under way.
+/// Copies an object of this node to other members. Dropping it cancels the copies that are in progress.
 pub(crate) struct PutReplication {
     replicas: Arc<Replicas>,
     object: ObjectId,
@@ -38,13 +38,13 @@ pub(crate) struct PutReplication {
     again: BTreeSet<RaftId>,
     /// Number of holders that the object should have.
     due: usize,
-    /// The permit to continue after the put has returned.
+    /// The permit that lets replication continue in the background after the put has returned.
     late: Option<OwnedSemaphorePermit>,
 }
 
 impl PutReplication {
-    /// Begins as many copies as make `needed` holders with this node. If `late` has a permit, also begins the further ones up to `copies`,
-    /// to members that answer.
+    /// Starts replicating `object` so that `needed` members hold it, counting this node. If `late` has a free permit, also starts extra
+    /// copies to reachable members, up to a total of `copies`.
     pub(crate) fn begin(
         replicas: &Arc<Replicas>,
         object: ObjectId,
@@ -105,7 +105,7 @@ impl PutReplication {
         Ok(self.holders.split_off(holders.len()))
     }
 
-    /// The number of holders that the object should have, within the limit of an entry.
+    /// Returns the target number of copies, capped at the maximum that a catalogue entry can record.
     pub(crate) fn due(&self) -> u8 {
         u8::try_from(self.due).map_or(MOST, |due| due.min(MOST))
     }
@@ -137,7 +137,7 @@ impl PutReplication {
         Ok(())
     }
 
-    /// Continues the copies that are under way after the put has returned: all members know the object by now. Repair makes those that
+    /// Continues the copies that are in progress after the put has returned: all members know the object by now. Repair makes those that
     /// fail.
     pub(crate) fn go_on(mut self) {
         // Without a permit, too many copies are under way already, and these are cancelled.
@@ -155,7 +155,7 @@ impl PutReplication {
         }
     }
 
-    /// Notes the end of a copy. Returns whether it succeeded.
+    /// Records the end of a copy. Returns whether it succeeded.
     fn came(&mut self, copied: Result<(RaftId, Result<(), ClusterError>), JoinError>) -> bool {
         if let Ok((peer, result)) = &copied {
             self.asked.remove(peer);
@@ -171,7 +171,7 @@ impl PutReplication {
         self.failures.count(copied)
     }
 
-    /// Begins a copy to the next of the others, if there is one.
+    /// Starts sending a copy to the next candidate member, if any is left.
     fn begin_one(&mut self) {
         if let Some(peer) = self.others.pop_front() {
             self.asked.insert(peer);
@@ -193,7 +193,7 @@ struct Failures {
 }
 
 impl Failures {
-    /// Records the result of a copy. `false`: the copy failed.
+    /// Records the result of a copy. Returns `false` if the copy failed.
     fn count(&mut self, copied: Result<(RaftId, Result<(), ClusterError>), JoinError>) -> bool {
         let error = match copied {
             Ok((_, Ok(()))) => return true,

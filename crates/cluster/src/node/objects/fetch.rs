@@ -33,11 +33,11 @@ use crate::store::{ObjectInfo, ObjectSink, StoreError};
 
 /// Maximum number of objects fetched at a time.
 const MAX_FETCHES: usize = 256;
-/// Maximum number of readers with a passage: a transfer of their own, whose bytes are not stored here.
+/// Maximum number of pass-through transfers, each of which streams to one reader without storing the bytes locally.
 const MAX_PASSING: usize = 256;
-/// Further passages, for readers of a transfer that has stopped.
+/// Maximum number of extra pass-through transfers for readers whose shared fetch has stalled.
 const MAX_SECOND: usize = 64;
-/// How long a reader waits for the next bytes of a shared transfer before it gets a passage.
+/// How long a reader waits on a stalled shared fetch before it starts a separate transfer.
 const SECOND: Duration = Duration::from_secs(2);
 
 /// The result of asking for an object that another member holds.
@@ -53,7 +53,7 @@ pub enum Fetched {
 #[derive(Debug)]
 pub struct Arriving {
     way: Way,
-    /// Reports the end of the fetch. `None`: the object is not being stored here.
+    /// Receives the outcome of the fetch. `None` if the object is not being stored locally.
     ended: Option<watch::Receiver<Option<FetchOutcome>>>,
 }
 
@@ -89,13 +89,13 @@ const _: fn() = || {
 };
 
 impl Arriving {
-    /// The next bytes, or why there are none. `None`: no more will come. If bytes are missing, the object is stored here or will be soon:
-    /// see [`Arriving::stored`].
+    /// Returns the next chunk, or `None` when the stream ends. If the stream ends early, read the rest from the local store after
+    /// [`Arriving::stored`].
     pub async fn next(&mut self) -> Option<Result<Bytes, ClusterError>> {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// As [`Arriving::next`].
+    /// Like [`Arriving::next`].
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, ClusterError>>> {
         loop {
             let along = match &mut self.way {
@@ -133,7 +133,8 @@ impl Arriving {
         }
     }
 
-    /// Waits until the object is stored here. `false`: it will not be, and [`crate::Cluster::fetch_range`] has the rest.
+    /// Waits until the object is stored locally. Returns `false` if it will not be stored. In that case, read the rest with
+    /// [`crate::Cluster::fetch_range`].
     pub async fn stored(&mut self) -> bool {
         match &mut self.ended {
             Some(ended) => FetchOutcome::of(ended).await == FetchOutcome::Stored,
@@ -152,7 +153,8 @@ impl Along {
         self.patience.get_or_insert_with(arrived).1.as_mut().poll(cx)
     }
 
-    /// Gets a passage, if nothing has arrived during the timeout and there are not too many. Otherwise the reader waits again.
+    /// Starts a separate transfer for this reader after the shared fetch has timed out. Returns `None` if bytes have arrived meanwhile or
+    /// the concurrency limit is reached.
     fn go_past(
         &mut self,
         ended: Option<&watch::Receiver<Option<FetchOutcome>>>,
@@ -165,7 +167,7 @@ impl Along {
         Some(pass(&self.fetches.replicas, &self.entry, self.rest(), turn, ended.cloned()))
     }
 
-    /// Continues with a passage, because the object will not be stored here.
+    /// Switches this reader to a separate pass-through transfer, because the object will not be stored locally.
     fn pass_on(&self) -> Result<Arriving, ClusterError> {
         self.fetches.fetch_range(&self.entry, self.rest())
     }
@@ -179,7 +181,7 @@ impl Along {
     }
 }
 
-/// Fetches objects from other members, and knows the fetches that are under way.
+/// Fetches objects from other members, and knows the fetches that are in progress.
 pub(crate) struct ObjectFetcher {
     replicas: Arc<Replicas>,
     attributes: Arc<AttributeExchange>,
@@ -188,7 +190,7 @@ pub(crate) struct ObjectFetcher {
     second: Arc<Semaphore>,
 }
 
-/// A fetch under way.
+/// A fetch in progress.
 #[derive(Debug, Clone)]
 struct UnderWay {
     arrival: Arc<Arrival>,
@@ -222,7 +224,7 @@ impl ObjectFetcher {
         Ok(Fetched::Arriving(Arriving { way, ended: Some(ended) }))
     }
 
-    /// Fetches an object without reading it; `false`: it cannot be stored here.
+    /// Fetches an object without reading it. Returns `false` if it cannot be stored here.
     pub(crate) async fn bring(
         self: &Arc<Self>,
         entry: &Arc<ObjectEntry>,
@@ -235,7 +237,7 @@ impl ObjectFetcher {
         }
     }
 
-    /// Starts to fetch an object, unless that is under way.
+    /// Starts to fetch an object, unless that is in progress.
     fn begin_fetch(self: &Arc<Self>, entry: &Arc<ObjectEntry>) -> Result<UnderWay, ClusterError> {
         let mut here = self.here.lock();
         if let Some(under_way) = here.get(&entry.object) {
@@ -274,7 +276,7 @@ impl ObjectFetcher {
     }
 }
 
-/// A fetch in the list of those under way. Dropping it removes it from the list and notifies its readers.
+/// A fetch in the list of those in progress. Dropping it removes it from the list and notifies its readers.
 struct Fetch {
     fetches: Arc<ObjectFetcher>,
     entry: Arc<ObjectEntry>,

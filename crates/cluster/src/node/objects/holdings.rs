@@ -10,9 +10,10 @@ use crate::error::ClusterError;
 use crate::ids::{ObjectId, RaftId};
 use crate::node::agreement::leader::LeaderClient;
 
-/// Capacity of the report queue. A report that does not fit is dropped. A reader that then finds no copy there reports it again.
+/// Capacity of the queue for reports of gained and lost copies. Excess reports are dropped. A lost copy is reported again when a reader
+/// fails to find it.
 const MAX_NEWS: usize = 16_384;
-/// Most reports in one command.
+/// Maximum number of gained or lost copies that one Raft command reports.
 const MAX_BATCH: usize = 2048;
 /// How long reports are gathered.
 const GATHER: Duration = Duration::from_millis(50);
@@ -87,7 +88,7 @@ pub(crate) async fn run(leader: Weak<LeaderClient>, mut news: mpsc::Receiver<Cop
     }
 }
 
-/// The last report about each copy, by member.
+/// Groups `batch` into one command per member, keeping the latest report for each copy.
 fn sorted(batch: &[CopyReport]) -> Vec<Holders> {
     let mut last: BTreeMap<(RaftId, ObjectId), Fate> = BTreeMap::new();
     for CopyReport { node, object, fate } in batch {

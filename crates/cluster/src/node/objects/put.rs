@@ -20,7 +20,8 @@ use crate::node::peers::directory::Peers;
 use crate::node::threads::pending::SettledCommand;
 use crate::store::ObjectInfo;
 
-/// How often a put checks the required number of holders, which may grow meanwhile. Members come and go one at a time.
+/// Maximum number of times that a put rechecks how many copies a majority needs. Membership changes can raise that number, one member at a
+/// time.
 const COMPLETED: usize = 8;
 
 /// The result of a put.
@@ -41,7 +42,7 @@ pub(crate) struct ObjectWriter {
     pub(crate) replicas: Arc<Replicas>,
     /// Copies that an object should have, at most one for each voter.
     pub(crate) copies: usize,
-    /// Permits of puts whose last copies are made after the answer.
+    /// Limits how many puts continue to replicate in the background after they have returned.
     pub(crate) late: Arc<Semaphore>,
     pub(crate) room: CatalogueRoom,
 }
@@ -101,8 +102,8 @@ impl ObjectWriter {
         encode(&Command { request, op: Op::Put(put) }, &[]).map(drop)
     }
 
-    /// Removes the object of `key` on all members. Returns once no member serves it. `false`: there was none. `None`: the
-    /// condition does not hold.
+    /// Removes the object under `key` from all members, and waits until no member serves it. Returns whether the object existed, or `None`
+    /// if the precondition failed.
     pub(crate) async fn remove(
         &self,
         key: &str,
@@ -194,8 +195,8 @@ impl ObjectWriter {
         }
     }
 
-    /// The members may have changed between the start of the copies and the put's place in the log. Makes any further copies that a
-    /// majority now needs, and records them in the log before the put returns.
+    /// Makes any further copies that a majority needs because membership changed during the put. Records the new copies in the log before
+    /// the put returns.
     async fn complete(
         &self,
         object: ObjectId,
@@ -232,7 +233,7 @@ impl ObjectWriter {
     }
 }
 
-/// The command that announces an object. Fields that are not known yet are left empty.
+/// Builds the command that adds an object to the catalogue. Fields that are not known yet are left empty.
 fn put_of(
     object: ObjectId,
     info: &ObjectInfo,

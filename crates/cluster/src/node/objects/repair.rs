@@ -30,14 +30,13 @@ const AT_ONCE: usize = 256;
 const PAUSE: Duration = Duration::from_millis(10);
 /// How often the reachability of the members is checked.
 const LOOK: Duration = Duration::from_secs(5);
-/// The first wait after a failure.
+/// The initial delay before a failed repair is retried.
 const AGAIN: Duration = Duration::from_secs(5);
-/// Most bytes that are copied in a second, on average over some objects.
+/// Maximum repair rate in bytes per second, averaged over several objects.
 const RATE: u64 = 64 << 20;
 /// An object that expires within this time gets no copy.
 const SOON_MS: u64 = 60_000;
-/// The divisor for the delay of repairs. New missing copies are left alone for a tenth of the time after which a member counts as lost, but
-/// at least for `GATHER_LEAST` and at most for [`LATE_COPIES`].
+/// Repair of newly missing copies is delayed by `repair_after / GATHER_PART`, clamped between `GATHER_LEAST` and [`LATE_COPIES`].
 const GATHER_PART: u32 = 10;
 const GATHER_LEAST: Duration = Duration::from_secs(1);
 
@@ -58,7 +57,7 @@ pub(crate) struct RepairProgress {
 }
 
 impl RepairProgress {
-    /// Notes that the members have changed.
+    /// Records that the members have changed.
     pub(crate) fn news(&self) {
         self.news.notify_one();
     }
@@ -106,8 +105,8 @@ fn going(repairer: &Weak<Repairer>) -> Option<Arc<Repairer>> {
     repairer.upgrade().filter(|repairer| !repairer.health.is_stopping())
 }
 
-/// Repairs the objects that were put up to index `known` and have missing copies, or all entries if a member was lost. `None`: the node
-/// stops.
+/// Repairs the under-replicated objects up to log index `known`. If a member was lost, also scans the whole catalogue. Returns `None` if
+/// the node is stopping.
 async fn work(repairer: &Weak<Repairer>, watch: &mut Watch, known: u64) -> Option<()> {
     let mut after = watch.begin();
     // Newer objects are left for the next pass, so that this one ends.
@@ -137,7 +136,7 @@ async fn work(repairer: &Weak<Repairer>, watch: &mut Watch, known: u64) -> Optio
     Some(())
 }
 
-/// A walk over all entries.
+/// The progress of a full catalogue scan for missing copies.
 #[derive(Debug, PartialEq, Eq)]
 enum Walk {
     Done,
@@ -156,17 +155,17 @@ struct Watch {
     lost: BTreeSet<RaftId>,
     /// [`Catalogue::fell_short`]: grows when copies are damaged or their members are removed.
     fell_short: u64,
-    /// Whether the members, their reachability or `fell_short` have changed since the last pass.
+    /// Whether membership, reachability or `fell_short` has changed since the last repair run.
     news: bool,
-    /// A walk over all entries, due when another member is lost.
+    /// The progress of the full catalogue scan that follows the loss of a member.
     walk: Walk,
-    /// Whether the walk left missing copies.
+    /// Whether the last full scan failed to repair some objects and must be repeated.
     again: bool,
     /// Objects that were put up to this index were checked.
     seen: u64,
-    /// Whether this pass repeats earlier failures.
+    /// Whether the current repair run retries earlier failures.
     retried: bool,
-    /// When failed repairs were last retried, and the time until the next retry.
+    /// When failed repairs were last retried.
     tried: Instant,
     wait: Duration,
 }
@@ -235,7 +234,7 @@ impl Watch {
             && (self.walk != Walk::Done || !catalogue.short(from.., 1).is_empty())
     }
 
-    /// Begins a pass. Returns the index up to which objects are skipped.
+    /// Starts a repair run. Returns the log index up to which objects were already checked, or 0 if failed repairs are to be retried.
     fn begin(&mut self) -> u64 {
         self.retried = self.retries();
         if std::mem::take(&mut self.news) {
@@ -247,12 +246,12 @@ impl Watch {
         if self.retried { 0 } else { self.seen }
     }
 
-    /// Whether the pass is interrupted by a change of the members.
+    /// Whether a change among the members requires the current repair run to stop early.
     fn interrupted(&self) -> bool {
         self.news || self.walk != Walk::Done
     }
 
-    /// Ends a pass. `left`: copies are still missing.
+    /// Finishes a repair run. `left` is true if copies are still missing.
     fn done(&mut self, left: bool) {
         // New failures must not delay the repetition of older ones.
         if self.retried {

@@ -13,12 +13,13 @@ use crate::catalogue::{Holders, Op, Put, entry_memory, limits};
 use crate::error::ClusterError;
 use crate::node::agreement::leader::{DEADLINE, LeaderClient};
 
-/// Memory of the entries that a member may have proposed and not applied yet. Each member can exceed the limit by this.
+/// Maximum memory in bytes of the catalogue entries that one member has proposed but not yet applied. Each member can overshoot the
+/// catalogue's memory limit by this amount.
 const IN_FLIGHT_BYTES: u32 = 1 << 20;
-/// An eviction frees this much more than it must, so that not every put needs one.
+/// Extra bytes that each eviction frees, so that not every put has to evict.
 const SPARE_BYTES: u64 = 512 << 10;
 
-/// Admits this member's puts to the catalogue.
+/// Enforces the catalogue's memory limit on this member's puts.
 pub(crate) struct CatalogueRoom {
     limit: AtomicU64,
     in_flight: Semaphore,

@@ -21,16 +21,16 @@ const MAX_IDS: usize = 2048;
 const PATIENCE: Duration = Duration::from_secs(2);
 const ID_BYTES: usize = 16;
 
-/// Numbers of objects of puts that are under way, here and at other members.
+/// Allocates object IDs, and tracks the objects that running puts have not yet added to the catalogue.
 pub(crate) struct UnannouncedObjects {
     leader: Arc<LeaderClient>,
     /// The next object's number; its upper bits count the starts of this node.
     serial: AtomicU64,
-    /// The objects that puts of this node may still announce.
+    /// The objects that this node's running puts may still add to the catalogue.
     under_way: Mutex<HashSet<ObjectId>>,
 }
 
-/// A number for an object that is to be put. While this value exists, no member deletes the object's bytes.
+/// A reserved ID for an object that is about to be put. No member deletes the object's body while this guard exists.
 pub struct NewObject {
     unannounced: Arc<UnannouncedObjects>,
     id: ObjectId,
@@ -61,7 +61,7 @@ impl UnannouncedObjects {
         Self { leader, serial: AtomicU64::new(boot << 40), under_way: Mutex::default() }
     }
 
-    /// A number for a new object. `bits` are added to it: 0 or [`ObjectId::ATTRIBUTES`].
+    /// Allocates an ID for a new object. `bits` are flags for the ID: 0 or [`ObjectId::ATTRIBUTES`].
     pub(crate) fn number(self: &Arc<Self>, bits: u64) -> NewObject {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed) | bits;
         let id = ObjectId { node: self.leader.id(), serial };
@@ -69,7 +69,8 @@ impl UnannouncedObjects {
         NewObject { unannounced: self.clone(), id }
     }
 
-    /// Which of these objects no put will announce any more. Those of members that cannot be asked are not among them.
+    /// Returns the `objects` that no running put can still add to the catalogue. An object is omitted if the member that created it cannot
+    /// be reached.
     pub(crate) async fn abandoned(
         &self,
         objects: impl IntoIterator<Item = ObjectId>,
@@ -118,7 +119,7 @@ impl UnannouncedObjects {
         Ok(decode(&answer.await?)?.collect())
     }
 
-    /// Answers another member: which of these objects may still be announced.
+    /// Handles a peer's request: returns the object IDs in `payload` that a running put may still add to the catalogue.
     pub(crate) fn answer(&self, payload: &[u8]) -> Result<Bytes, ClusterError> {
         let under_way = self.under_way.lock();
         Ok(encode(decode(payload)?.filter(|id| under_way.contains(id))))

@@ -19,8 +19,8 @@ use crate::node::peers::methods;
 
 /// How long the others may take to answer.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// Maximum number of concurrent calls. A member answers 64 calls of another one at a time, and proposals and leases must find room among
-/// them.
+/// Maximum number of concurrent RPCs. A member handles 64 RPCs per peer at a time, and some of that capacity must stay free for proposals
+/// and leases.
 const AT_ONCE: usize = 16;
 
 /// Data that members keep outside the log, such as cached responses.
@@ -28,9 +28,9 @@ pub(crate) struct UnloggedData {
     peers: Arc<Peers>,
     /// The program's observer. Weak, because the observer may hold the member.
     observer: Weak<dyn Observer>,
-    /// Permits for questions to other members.
+    /// Limits the number of concurrent requests to other members.
     questions: Semaphore,
-    /// Permits for the program's questions, which may take much longer.
+    /// Limits the number of concurrent application requests ([`crate::Cluster::ask`]), which can be slow.
     long_questions: Semaphore,
     runtime: Handle,
 }
@@ -64,7 +64,7 @@ impl UnloggedData {
         others
     }
 
-    /// Whether another member may keep something under `key`. A member that does not answer in time may.
+    /// Whether another member may have data for `key` outside the Raft log. A timeout counts as `true`.
     pub(crate) async fn others_may_keep(&self, key: &str) -> bool {
         let Peers { id, catalogue, mesh, .. } = &*self.peers;
         let others = catalogue.members().into_iter().map(|member| member.id);
@@ -93,7 +93,7 @@ impl UnloggedData {
         false
     }
 
-    /// Sends a question to the program of a member. See [`crate::Cluster::ask`].
+    /// Sends an application request to a member. See [`crate::Cluster::ask`].
     pub(crate) async fn ask(
         &self,
         member: RaftId,
@@ -115,7 +115,7 @@ impl UnloggedData {
         timeout(patience, asked).await.unwrap_or(Err(late))
     }
 
-    /// Has the program answer one of its own questions.
+    /// Passes an application request to the local [`Observer`] and returns the response.
     pub(crate) async fn answer_question(&self, question: &[u8]) -> Result<Bytes, ClusterError> {
         let answer = match self.observer.upgrade() {
             Some(observer) => observer.answer(question).await,

@@ -1,8 +1,8 @@
 //! The rendezvous hash of the members, for places of different sizes.
 use super::unlogged::rank;
 
-/// The rank of a place for a key. Each place ranks highest for a share of all keys that is proportional to its weight. Places of equal
-/// weight are in the order of the members' own ranks.
+/// Computes the weighted rendezvous hash of `key` for the candidate with ID `place`. Each candidate scores highest for a share of keys
+/// proportional to its `weight`. With equal weights, the order matches the unweighted member ranking.
 #[doc(hidden)]
 pub fn weighted_rank(key: &str, place: u64, weight: u64) -> f64 {
     // Strictly between 0 and 1.

@@ -9,8 +9,8 @@ use crate::ids::NodeKey;
 use crate::mesh::discovery::{self, BEACON_PERIOD, Beacon, Discovery, GROUP, Hint};
 use crate::node::peers::directory::Peers;
 
-/// Begins to send beacons and to listen for those of others, until the result is dropped. `None`: the network has no multicast. The node
-/// starts all the same.
+/// Starts multicast discovery, which runs until the result is dropped. Returns `None` if multicast is unavailable, which does not prevent
+/// the node from starting.
 pub(crate) fn start(peers: &Arc<Peers>, listen: IpAddr, beacon: Beacon) -> Option<Discovery> {
     match begin(peers, listen, beacon) {
         Ok((beacons, hints)) => {

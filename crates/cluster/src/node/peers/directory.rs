@@ -11,7 +11,8 @@ use crate::ids::RaftId;
 use crate::net::{Identity, MemberAddress, Network};
 use crate::node::peers::mesh::MemberMesh;
 
-/// Marks a member's name in the list of peers among its addresses in the catalogue. All versions skip texts there that are no address.
+/// The prefix that marks a member's discovery host name within its address list in the catalogue. This is backward compatible, because all
+/// releases skip list items that are not socket addresses.
 pub(crate) const PEER_NAME: &str = "peer:";
 
 /// The other members, as this one reaches them.
@@ -26,8 +27,8 @@ pub(crate) struct Peers {
     pub(crate) own_name: Mutex<Option<String>>,
     /// The log index of the member list that the network got from another member. Earlier changes of members must not replace that list.
     pub(crate) expected: Mutex<u64>,
-    /// Locks the data folder. Here, because each task that uses the catalogue holds this part, so the folder stays locked until the last
-    /// one ends.
+    /// Holds the lock on the data folder. Every task that uses the catalogue holds this struct, so the folder stays locked until the last
+    /// such task ends.
     pub(crate) _identity: Identity,
 }
 
@@ -50,7 +51,8 @@ impl Peers {
         self.mesh.nearest(&others)
     }
 
-    /// The other members in the order in which they get copies: as [`Self::by_distance`], but learners behind the voters that answer.
+    /// Returns the other members in order of preference for new copies: reachable members first, then voters before learners, then the
+    /// nearest first.
     pub(crate) fn for_copies(&self) -> Vec<RaftId> {
         let mut others = self.by_distance();
         others.sort_by_key(|id| (!self.mesh.answers(*id), self.is_learner(*id)));
@@ -73,7 +75,7 @@ impl Peers {
         self.mesh.nearest(&others)
     }
 
-    /// Connects to the members of a later log index.
+    /// Connects to `members`, the member list at log index `index`, unless this node already knows a list that is at least as new.
     pub(crate) fn expect_members(&self, index: u64, members: &[MemberAddress]) {
         let mut expected = self.expected.lock();
         if index > self.catalogue.applied().index.max(*expected) {

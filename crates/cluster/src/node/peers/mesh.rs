@@ -16,7 +16,7 @@ use crate::net::Network;
 pub(crate) struct MemberMesh {
     me: RaftId,
     handle: MeshHandle,
-    /// The last secret that the mesh got for each peer.
+    /// The shared secret that was last passed to the mesh for each peer, to authenticate heartbeats.
     secrets: Mutex<HashMap<RaftId, [u8; 32]>>,
 }
 

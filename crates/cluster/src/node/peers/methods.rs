@@ -19,14 +19,15 @@ pub(crate) const SNAPSHOT_FAILED: &str = "snapshot-failed";
 pub(crate) const MEMBERS: &str = "members";
 /// The members that the asked one knows. Answer: `MemberList` in `membership/missed.rs`, as JSON.
 pub(crate) const MEMBER_LIST: &str = "member-list";
-/// Which of these objects may still be announced by puts of the asked member. Payload and answer: numbers of 16 bytes.
+/// Asks which of the given objects the member's running puts may still add to the catalogue. Request and response are lists of 16-byte
+/// object IDs.
 pub(crate) const UNANNOUNCED: &str = "unannounced";
-/// The attributes of an object that the asked member holds. Payload: its number, 16 bytes. Answer: the attributes, empty if the member
-/// has none of it.
+/// Fetches an object's attributes. The request is the 16-byte object ID. The response is empty if the member has no attributes for the
+/// object.
 pub(crate) const ATTRIBUTES: &str = "attributes";
-/// Whether the asked member keeps something that is not in the log. Payload: a key. Answer: one byte, 0 for no.
+/// Asks whether the member has data for a key outside the Raft log. The request is the key. The response is one byte, 0 for no.
 pub(crate) const KEEPS: &str = "keeps";
-/// A question for the program of the asked member. Payload and answer: as the program defines them.
+/// An application-defined request. The cluster does not interpret the request or the response.
 pub(crate) const QUESTION: &str = "question";
 
 pub(crate) fn encode_index(index: u64) -> Bytes {

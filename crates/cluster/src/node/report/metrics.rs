@@ -61,7 +61,7 @@ pub struct Metrics {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct PeerMetrics {
-    /// The member's number.
+    /// The member's ID.
     pub id: u64,
     /// Whether the member answers.
     pub healthy: bool,

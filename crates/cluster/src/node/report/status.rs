@@ -15,11 +15,11 @@ use crate::node::threads::progress::ProgressDetail;
 pub struct Status {
     /// The cluster's id, in hexadecimal.
     pub cluster: String,
-    /// This node's number.
+    /// This node's ID.
     pub node: RaftId,
     /// This node's name.
     pub name: String,
-    /// The leader's number; `None`: no leader is known.
+    /// The leader's ID, or `None` if no leader is known.
     pub leader: Option<RaftId>,
     /// The term.
     pub term: u64,
@@ -49,7 +49,7 @@ pub struct LeaseStatus {
 /// One member as this node sees it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct MemberStatus {
-    /// The member's number.
+    /// The member's ID.
     pub id: RaftId,
     /// The member's name.
     pub name: String,

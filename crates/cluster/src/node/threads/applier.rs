@@ -19,13 +19,13 @@ use crate::node::threads::lease::ServeLease;
 use crate::node::threads::pending::PendingCommands;
 use crate::node::threads::wake::ThreadWaker;
 
-/// The catalogue is made durable after this time, or after this many bytes of commands. The log in memory is cut only up to there.
+/// The interval at which the catalogue is synced to disk. The in-memory log can be compacted only up to the last sync.
 const SYNC_EVERY: Duration = Duration::from_secs(5);
 const SYNC_BYTES: u64 = 8 << 20;
-/// The shorter sync interval that applies after a purge. A start applies the entries since the last sync again, and a purge then removes
-/// what was stored after it.
+/// The shorter sync interval after a purge. A restart replays the entries since the last sync, and a replayed purge would also remove data
+/// that was stored after the original purge.
 const SYNC_PURGES_EVERY: Duration = Duration::from_millis(100);
-/// Rows that are written in one transaction. Until then, the log has them.
+/// Number of changed rows that triggers a database write. Unwritten changes can be recovered from the Raft log.
 const WRITE_ROWS: usize = 1024;
 
 /// A task of the applying thread. Tasks are done in order.
@@ -34,7 +34,7 @@ pub(crate) enum ApplierTask {
     Apply(Vec<Committed>),
     /// Replace the catalogue by this snapshot, then answer.
     Install(Box<Verified>, Sender<Result<(), ClusterError>>),
-    /// Send the mark for the description of a snapshot.
+    /// Send the catalogue's current log position to the Raft thread, which needs it to offer a snapshot.
     Mark,
     /// Make a snapshot of the present state for a peer.
     Freeze(Sender<Result<SnapshotWriter, ClusterError>>),
@@ -72,7 +72,7 @@ pub(crate) struct Applier {
 }
 
 impl Applier {
-    /// Runs until it is stopped. `Err`: it cannot go on, and the node must stop.
+    /// Runs the thread's loop until it is told to stop. Any error is fatal to the node.
     pub(crate) fn run(mut self, tasks: &Receiver<ApplierTask>) -> Result<(), ClusterError> {
         let mut synced = Instant::now();
         let mut interval = SYNC_EVERY;
@@ -172,7 +172,8 @@ impl Applier {
         self.catalogue.write(WRITE_ROWS)
     }
 
-    /// Tells the observer of a purge or an attachment. Returns whether the sender waits for the reports of all members.
+    /// Notifies the observer if the entry has a purge or attached application data. Returns `true` for such entries, because their proposer
+    /// waits for all members to apply them.
     fn announce(&self, committed: &Committed) -> bool {
         let Committed::Command { index, data, .. } = committed else { return false };
         if let Some((request, attachment)) = attachment_of(committed) {

@@ -31,9 +31,10 @@ use crate::node::threads::progress::{ProgressDetail, RaftProgress};
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// Maximum number of inputs that are taken before their output is handled.
 const MAX_INPUTS: usize = 1024;
-/// When the log is cut, this fraction of `cut_entries` is kept, for followers that are a little late.
+/// Log compaction keeps up to `cut_entries / KEEP_ONE_IN` entries, so that slightly lagging followers need no snapshot.
 const KEEP_ONE_IN: u64 = 10;
-/// The log is also cut when its entries take 1 KiB for each of `cut_entries`, within these limits.
+/// The lower bound for the log size that triggers compaction. That size is `cut_entries * 1024` bytes, clamped between this value and
+/// [`MAX_CUT_BYTES`].
 const MIN_CUT_BYTES: u64 = 16 << 20;
 const MAX_CUT_BYTES: u64 = 64 << 20;
 
@@ -53,12 +54,12 @@ pub(crate) struct Driver {
     pub(crate) marks: Arc<ApplierProgress>,
     pub(crate) fetch: FetchSnapshot,
     pub(crate) progress: Arc<RaftProgress>,
-    /// The log is cut when this many durably applied entries are in it.
+    /// The log is compacted when it holds this many durably applied entries.
     pub(crate) cut_entries: u64,
     pub(crate) state: DriverState,
 }
 
-/// The state of Raft's thread between two rounds.
+/// The state of the Raft thread between two rounds.
 pub(crate) struct DriverState {
     lease: LeaseTable,
     /// Reads and lease rounds that wait until a majority has confirmed this leader.
@@ -68,7 +69,7 @@ pub(crate) struct DriverState {
     asks: HashMap<RaftId, ReplySender<Grant>>,
     /// Requests that wait until no member can serve the objects that the command at this index removed.
     releases: Vec<(u64, ReplySender<()>)>,
-    /// Committed entries that the applying thread has not taken yet, and messages that wait while there are too many.
+    /// Committed entries that the applying thread has not taken yet.
     committed: Backlog,
     late: VecDeque<(Lane, Box<Message>, Held)>,
     /// Whether a snapshot is being fetched.
@@ -82,7 +83,7 @@ pub(crate) struct DriverState {
 enum Reader {
     /// A linearizable read.
     Barrier(ReplySender<u64>),
-    /// A round of serve leases, by its number.
+    /// A leadership confirmation for a batch of lease requests, identified by its round number.
     Leases(u64),
 }
 
@@ -105,7 +106,7 @@ impl DriverState {
 }
 
 impl Driver {
-    /// Runs until it is stopped. `Err`: the node cannot go on.
+    /// Runs the thread's loop until it is told to stop. Any error is fatal to the node.
     pub(crate) fn run(mut self) -> Result<(), ClusterError> {
         let mut next_tick = Instant::now() + TICK;
         loop {
@@ -377,7 +378,7 @@ impl Driver {
         self.jobs.give(LogJob::Compact(mark))
     }
 
-    /// Publishes the state of Raft's thread.
+    /// Publishes the state of the Raft thread.
     fn publish(&self) {
         self.progress.set_detail(ProgressDetail {
             commit_index: self.core.commit_index(),
@@ -389,14 +390,15 @@ impl Driver {
 }
 
 impl catalogue::CatalogueMark {
-    /// The mark for Raft's log. Raft's snapshot consists of this alone; the rows are transferred separately.
+    /// Converts the snapshot position into a [`LogMark`]. A Raft snapshot message holds only this metadata, and the catalogue rows are
+    /// transferred separately.
     pub(crate) fn decode(&self) -> Result<LogMark, ClusterError> {
         let conf_state = decode_conf_state(&self.conf_state)?;
         Ok(LogMark { index: self.index, term: self.term, conf_state })
     }
 }
 
-/// Whether a change would make a voter a learner. Only the admission of a node adds a learner, so such a change is a repeated one.
+/// Whether `change` would turn a voter into a learner. Learners are added only when a node joins, so such a change is a stale duplicate.
 fn demotes(change: &ConfChangeV2, state: &ConfState) -> bool {
     change.get_changes().iter().any(|single| {
         single.get_change_type() == ConfChangeType::AddLearnerNode

@@ -25,12 +25,12 @@ impl Health {
         Self { ended: watch::Sender::new(None), stopping, progress, lease }
     }
 
-    /// `Err`: the member has stopped, and requests to it will not be answered.
+    /// Returns an error if the member has stopped and no longer handles requests.
     pub(crate) fn check(&self) -> Result<(), ClusterError> {
         if self.has_ended() { Err(self.stopped()) } else { Ok(()) }
     }
 
-    /// The error of a request that the end of the member has interrupted.
+    /// Returns the error for a request that was interrupted because the member stopped.
     pub(crate) fn stopped(&self) -> ClusterError {
         let reason = self.ended.borrow().clone();
         ClusterError::Stopped { reason: reason.unwrap_or_else(|| "is being stopped".to_owned()) }
@@ -49,7 +49,7 @@ impl Health {
         }
     }
 
-    /// Notes that the member begins to stop: background work is not continued.
+    /// Records that the member begins to stop: background work is not continued.
     pub(crate) fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
@@ -59,14 +59,14 @@ impl Health {
         self.stopping.load(Ordering::Relaxed) || self.has_ended()
     }
 
-    /// Ends the member because of an error: it serves nothing more without a majority.
+    /// Stops the member after a fatal error. The member no longer serves reads from its local state alone.
     pub(crate) fn fail(&self, reason: String) {
         tracing::error!(reason, "this node can no longer take part in the cluster");
         self.lease.holder.lock().revoke();
         self.end(reason);
     }
 
-    /// Notifies all requests that wait. The first reason counts.
+    /// Marks the member as stopped and wakes all waiting requests. Only the first `reason` is kept.
     pub(crate) fn end(&self, reason: String) {
         self.ended.send_if_modified(|ended| {
             let first = ended.is_none();

@@ -32,11 +32,11 @@ pub(crate) enum DriverInput {
     Members(Box<ConfChangeV2>, ReplySender<()>),
     /// Hand over leadership.
     Transfer(RaftId, ReplySender<()>),
-    /// A snapshot that a leader announced has arrived and is whole; `None`: it could not be fetched.
+    /// A leader's snapshot message, with the fetched snapshot. The snapshot is `None` if the fetch failed.
     Snapshot(Box<(Message, Option<Verified>)>),
     /// A follower could not get the snapshot that it was offered.
     SnapshotFailed(RaftId),
-    /// Make a snapshot's description for a follower.
+    /// The catalogue's current log position, which Raft needs to offer a snapshot to a follower.
     SnapshotMade(CatalogueMark),
     /// End the thread.
     Stop,
@@ -44,7 +44,7 @@ pub(crate) enum DriverInput {
 
 /// Maximum number of requests that may wait.
 const MAX_INPUTS: usize = 4096;
-/// Maximum number of messages from peers that may wait, and their bytes.
+/// Maximum number of queued messages from peers.
 const MAX_MESSAGES: usize = 4096;
 const MAX_BYTES: usize = 64 << 20;
 
@@ -56,27 +56,27 @@ pub(crate) enum PeerInput {
         lane: Lane,
         /// The message.
         message: Box<Message>,
-        /// The message's share of the memory for this sender's messages.
+        /// A permit that charges a received message to its sender's memory budget until it is dropped.
         held: Held,
     },
     /// The peer cannot be sent to.
     Unreachable(RaftId),
 }
 
-/// The receiving side of the queues of Raft's thread.
+/// The receiving side of the queues of the Raft thread.
 pub(crate) struct Inbox {
     pub(crate) inputs: Receiver<DriverInput>,
     pub(crate) peers: std::sync::Arc<Ring<PeerInput>>,
 }
 
-/// The sending side of the queues of Raft's thread. Cheap to clone.
+/// The sending side of the queues of the Raft thread. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct InboxSender {
     inputs: Sender<DriverInput>,
     peers: std::sync::Arc<Ring<PeerInput>>,
 }
 
-/// Creates the queues of Raft's thread.
+/// Creates the queues of the Raft thread.
 pub(crate) fn inbox(wake: ThreadWaker) -> (InboxSender, Inbox) {
     let (sender, inputs) = bounded(MAX_INPUTS);
     let peers = std::sync::Arc::new(Ring::new(MAX_MESSAGES, MAX_BYTES, move || wake.wake()));

@@ -9,7 +9,7 @@ use crate::log::{Batch, LogMark, LogStore, Recovered};
 
 const NOTE: &str = "installing";
 
-/// Notes durably that the catalogue is about to be replaced by a snapshot that ends at `index`.
+/// Records durably that the catalogue is about to be replaced by a snapshot that ends at `index`.
 pub(crate) fn begin(data_dir: &Path, index: u64) -> Result<(), ClusterError> {
     let path = data_dir.join(NOTE);
     let written = File::create(&path).and_then(|mut file| {
@@ -20,8 +20,8 @@ pub(crate) fn begin(data_dir: &Path, index: u64) -> Result<(), ClusterError> {
     written.map_err(|error| ClusterError::file("write", path)(error))
 }
 
-/// At the start, finishes an installation that a crash interrupted. The catalogue has durably applied everything through `applied`. If it
-/// came as a snapshot, the log takes its mark, unless it has this mark or this very entry already.
+/// Completes, at startup, a snapshot installation that a crash interrupted. `applied` is the catalogue's durable log position. If that
+/// position came from a snapshot and the log does not contain it, the log is reset to start there.
 pub(crate) fn finish(
     data_dir: &Path,
     applied: &LogMark,

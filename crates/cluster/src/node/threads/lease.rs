@@ -10,9 +10,9 @@ use crate::lease::{LeaseGate, LeaseHolder};
 #[derive(Debug)]
 pub(crate) struct ServeLease {
     pub(crate) holder: Mutex<LeaseHolder>,
-    /// Read before each hit.
+    /// Tells whether the lease is valid. Checked before each cache hit is served.
     pub(crate) gate: Arc<LeaseGate>,
-    /// Objects were removed here, and the leader waits for the report.
+    /// Signals that objects were removed locally, so the applied index must be reported to the waiting leader.
     removed: Notify,
 }
 
@@ -23,8 +23,8 @@ impl ServeLease {
         Self { holder: Mutex::new(holder), gate, removed: Notify::new() }
     }
 
-    /// Notes that the state machine has applied everything through `index`. `removed`: that may have removed objects, so the leader gets a
-    /// report.
+    /// Records that the state machine has applied everything through `index`. `removed`: that may have removed objects, so the leader gets
+    /// a report.
     pub(crate) fn applied(&self, index: u64, removed: bool) {
         self.holder.lock().applied(index);
         if removed {

@@ -13,7 +13,7 @@ use crate::net::Lane;
 use crate::node::threads::progress::RaftProgress;
 use crate::node::threads::wake::ThreadWaker;
 
-/// Entries, and their bytes, after which no more are added to a batch.
+/// Number of entries at which a write batch stops accepting more.
 const MAX_BATCH: usize = 4096;
 const MAX_BATCH_BYTES: usize = 8 << 20;
 
@@ -23,7 +23,7 @@ pub(crate) enum LogJob {
     Persist(Persist),
     /// Install a snapshot: wait until the catalogue has it, then replace the log.
     Install(Persist, Receiver<Result<(), ClusterError>>),
-    /// Drop the entries before this mark.
+    /// Compact the log up to this position.
     Compact(LogMark),
     /// End the thread.
     Stop,
@@ -49,7 +49,7 @@ pub(crate) struct LogWriter {
 }
 
 impl LogWriter {
-    /// Runs until it is stopped. `Err`: the disk has failed, and the node must stop.
+    /// Runs the thread's loop until it is told to stop. An error means that the disk has failed and the node must stop.
     pub(crate) fn run(mut self, jobs: &Receiver<LogJob>) -> Result<(), ClusterError> {
         let mut next = None;
         loop {
@@ -141,7 +141,7 @@ fn stopped() -> ClusterError {
 pub(crate) struct LogJobSender(pub(crate) Sender<LogJob>);
 
 impl LogJobSender {
-    /// Waits while the queue is full, because a node with a blocked disk must not go on.
+    /// Queues a job for the log thread. Blocks while the queue is full, so that a stalled disk also stalls Raft.
     pub(crate) fn give(&self, job: LogJob) -> Result<(), ClusterError> {
         self.0.send(job).map_err(|_| stopped())
     }

@@ -11,7 +11,8 @@ use crate::catalogue::{Outcome, RequestId, SOFT_BOOT, limits};
 use crate::error::ClusterError;
 use crate::ids::RaftId;
 
-/// Span from the oldest command under way to the newest. It must stay below the number of answers that the state machine remembers.
+/// Maximum distance between the serial numbers of the oldest and newest pending commands. Must be less than the number of outcomes that the
+/// state machine remembers to detect duplicates.
 const MAX_SPAN: u64 = 1024;
 const _: () = assert!(MAX_SPAN <= limits::IN_FLIGHT);
 
@@ -24,7 +25,7 @@ pub(crate) struct SettledCommand {
     pub(crate) outcome: Outcome,
 }
 
-/// Commands under way, by serial.
+/// Commands in progress, by serial.
 #[derive(Debug)]
 pub(crate) struct PendingCommands {
     node: RaftId,
@@ -43,7 +44,8 @@ impl PendingCommands {
         Self { node, boot, waiting: Mutex::default() }
     }
 
-    /// Registers a new command. Returns its number and the receiver of its outcome. [`PendingCommands::give_up`] removes it.
+    /// Registers a new command. Returns its request ID and a receiver for its outcome. [`PendingCommands::give_up`] unregisters the
+    /// command.
     pub(crate) fn begin(
         &self,
     ) -> Result<(RequestId, oneshot::Receiver<SettledCommand>), ClusterError> {
@@ -63,7 +65,7 @@ impl PendingCommands {
         self.waiting.lock().by_serial.remove(&request.serial);
     }
 
-    /// Takes the outcome of an applied command. Most commands come from other nodes.
+    /// Delivers an applied command's outcome to its local proposer, if there is one. Most commands come from other nodes.
     pub(crate) fn settle(&self, mut request: RequestId, index: u64, outcome: Outcome) {
         if request.boot == SOFT_BOOT {
             request.boot = self.boot;
@@ -79,8 +81,8 @@ impl PendingCommands {
     }
 }
 
-/// The id under which a request is proposed as a soft purge. Its start moves into the highest bits of the serial, so that a purge from an
-/// earlier start settles no request of this one.
+/// Converts a request ID to the form that marks a soft purge, with `boot` set to [`SOFT_BOOT`]. The real boot counter is mixed into the
+/// high bits of `serial`, so a purge from before a restart cannot complete a current request.
 pub(crate) fn as_soft(request: RequestId) -> RequestId {
     RequestId { boot: SOFT_BOOT, serial: request.serial ^ request.boot.reverse_bits(), ..request }
 }

@@ -7,7 +7,7 @@ use crate::consensus::Leadership;
 use crate::ids::RaftId;
 use crate::log::LogStats;
 
-/// The state of Raft's thread.
+/// The state of the Raft thread.
 #[derive(Debug)]
 pub(crate) struct RaftProgress {
     leadership: watch::Sender<Leadership>,
@@ -21,7 +21,7 @@ pub(crate) struct ProgressDetail {
     pub(crate) commit_index: u64,
     /// The first entry that the log has.
     pub(crate) log_first: u64,
-    /// The members' logs, as the leader knows them: number, last index that agrees, whether heard from lately.
+    /// Each member's replication progress as the leader sees it: `(member ID, matched index, recently active)`.
     pub(crate) members: Vec<(RaftId, u64, bool)>,
     /// The present configuration.
     pub(crate) conf_state: ConfState,

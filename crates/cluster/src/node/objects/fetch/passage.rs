@@ -18,21 +18,21 @@ use crate::ids::RaftId;
 use crate::net::TransferSort;
 use crate::node::objects::replicas::Replicas;
 
-/// Chunks between the network and the client: 64 KiB each.
+/// Number of 64 KiB chunks that are buffered between the network and the client.
 const CHUNKS: usize = 16;
 /// A client that takes nothing for this long is disconnected. It may come again.
 const STALLED: Duration = Duration::from_secs(5);
-/// A client that takes nothing for this long gives its turn at a member back.
+/// If a client reads nothing for this long, its transfer permit is released for other readers.
 const BEHIND: Duration = Duration::from_millis(50);
-/// Chunks that the reader must have room for before it takes another turn.
+/// Number of free chunk slots that the client's buffer needs before the transfer resumes.
 const ROOM: usize = CHUNKS / 2;
-/// Bytes that pass in one turn, so that a turn is short even for a long range.
+/// Maximum number of bytes fetched per transfer permit, so that a long range does not block other readers.
 const PART: u64 = 4 << 20;
 
 pub(super) type PassageChunks = mpsc::Receiver<Result<Bytes, ClusterError>>;
 
-/// Passes a part of an object on to a client. `stored` is the end of the fetch that brings the object here, if there is one: after that,
-/// the rest is read here.
+/// Spawns a task that streams `range` of an object from other members to a client. `stored` reports the outcome of a concurrent fetch of
+/// the same object, if any. Once that fetch has stored the object, the rest is read locally.
 pub(crate) fn pass(
     replicas: &Arc<Replicas>,
     entry: &Arc<ObjectEntry>,
@@ -47,13 +47,13 @@ pub(crate) fn pass(
     chunks
 }
 
-/// The task of a passage.
+/// A task that streams a byte range from other members to one client without storing it.
 struct Passage {
     replicas: Arc<Replicas>,
     entry: Arc<ObjectEntry>,
     range: Range<u64>,
     sender: mpsc::Sender<Result<Bytes, ClusterError>>,
-    /// The end of the fetch of the same object. Once the object is here, the reader continues in this node's store.
+    /// Reports the outcome of a concurrent fetch of the same object. Once the object is stored, the reader continues from the local store.
     stored: Option<watch::Receiver<Option<FetchOutcome>>>,
 }
 
@@ -95,7 +95,7 @@ impl Passage {
         }
     }
 
-    /// Passes on the next part of the range, as far as the client takes it at once.
+    /// Streams the next part of the range from `peer`, for as long as the client keeps up.
     async fn pass_from(&mut self, peer: RaftId) -> Result<(), ClusterError> {
         let part = self.range.start..self.range.end.min(self.range.start.saturating_add(PART));
         let part_len = (part.start, Some(part.end - part.start));

@@ -3,10 +3,10 @@ use std::collections::VecDeque;
 
 use crate::consensus::Committed;
 
-/// Maximum number of entries, and their bytes, in one batch for the applying thread.
+/// Maximum number of entries in one batch for the applying thread.
 const MAX_TASK: usize = 4096;
 const MAX_TASK_BYTES: usize = 4 << 20;
-/// Maximum number of entries that may wait here, and their bytes, before messages that add to them are kept back.
+/// Number of backlog entries at which further append messages are deferred.
 const MAX_WAITING: usize = 64 << 10;
 const MAX_WAITING_BYTES: usize = 64 << 20;
 

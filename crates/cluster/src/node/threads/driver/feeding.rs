@@ -7,11 +7,10 @@ use crate::error::ClusterError;
 use crate::net::{Held, Lane};
 use crate::node::threads::applier::ApplierTask;
 
-/// Maximum number of batches that may wait for the applying thread. Its queue has more places (`TASKS` in `start.rs`). They are for other
-/// tasks, such as a mark or a snapshot for a peer, which must not wait until this thread leaves a place free, and for
-/// [`Driver::hand_over`], which passes on the whole backlog.
+/// Maximum number of entry batches that are queued for the applying thread. The queue is larger (`TASKS` in `start.rs`), which leaves slots
+/// for snapshot tasks and for [`Driver::hand_over`], which queues the whole backlog.
 const MAX_AHEAD: usize = 8;
-/// Maximum number of messages that may wait while the backlog is full. A leader sends fewer without an answer.
+/// Maximum number of append messages that are deferred while the backlog is full. A leader never has this many unacknowledged.
 const MAX_LATE: usize = 1024;
 
 impl Driver {
@@ -39,8 +38,8 @@ impl Driver {
         self.tasks.send(task).map_err(|_| stopped())
     }
 
-    /// Keeps a leader's entries back while the backlog is full. Their share of the peer's memory stays taken, so that the leader waits as
-    /// well, while votes and heartbeats continue. Returns the message if it need not wait.
+    /// Defers a leader's append message while the backlog is full, or returns the message if it can be handled now. A deferred message
+    /// stays charged to the leader's memory budget, which applies backpressure without blocking votes and heartbeats.
     pub(super) fn put_off(
         &mut self,
         lane: Lane,

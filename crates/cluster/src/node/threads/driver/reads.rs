@@ -37,8 +37,8 @@ impl Driver {
         }
     }
 
-    /// Notes changes of members in the lease table. Former members may still hold a lease, and every node keeps the table, because any
-    /// of them may lead next.
+    /// Records changes of members in the lease table. Former members may still hold a lease, and every node keeps the table, because any of
+    /// them may lead next.
     pub(super) fn note_members(&mut self, committed: &[Committed]) {
         let now = boot_clock();
         for entry in committed {
