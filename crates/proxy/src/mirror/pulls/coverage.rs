@@ -117,11 +117,12 @@ mod tests {
     #[test]
     fn only_counted_running_time_makes_a_version_old() {
         type Event = fn(&mut PullCoverage);
-        let table: [(&str, Event, u64, Option<u64>); 9] = [
+        let table: [(&str, Event, u64, Option<u64>); 10] = [
             ("a steady clock", |_| {}, 30, Some(170)),
             ("too short a run", |_| {}, 101, None),
             ("a jump ahead", |coverage| coverage.advance(900 * DAY, DAY), 30, Some(171)),
-            ("a jump back", |coverage| coverage.advance(5 * DAY, DAY), 30, Some(5)),
+            ("a jump back", |coverage| coverage.advance(150 * DAY, DAY), 30, Some(150)),
+            ("a jump to before a member left", |coverage| coverage.advance(5 * DAY, DAY), 30, None),
             ("a late start", |coverage| coverage.resume(900 * DAY), 30, Some(170)),
             ("an early overflow", |coverage| coverage.forget_until(Some(169 * DAY)), 30, Some(170)),
             ("a late overflow", |coverage| coverage.forget_until(Some(171 * DAY)), 30, None),
