@@ -1,8 +1,8 @@
 //! What takes the space of a cache: bytes and objects by route and by the next segment of their paths.
 //!
 //! ```text
-//! keys with sizes --> Counting --> Survey --+--> Usage
-//!                  surveys of other members-+
+//! keys with sizes --> UsageCounter --> UsageSurvey --+--> UsageReport
+//!                         surveys of other members --+
 //! ```
 //! A mirror's blob has a digest as its key, and counts for the first of the names that lead to it. In a cluster, name and blob lie
 //! on different members, so they only meet in [`UsageReport::of`].
