@@ -88,10 +88,10 @@ where
     outcome.map(drop).map_err(|_| CodecError::Invalid { name: name(), len: sink.len() - start })
 }
 
-/// Finds the archived value in its bytes.
+/// Validates `bytes` and returns the archived value without copying.
 ///
 /// # Errors
-/// [`CodecError::Invalid`]: not every pointer, length, tag and text in it is sound, or it nests too deeply.
+/// [`CodecError::Invalid`] if a pointer, length, enum tag or string is invalid, or if the archive nests too deeply.
 pub(crate) fn view<T: WireType>(bytes: &[u8]) -> Result<&Archived<T>, CodecError> {
     let mut context = Validator::new(validator(bytes, max_depth::<Archived<T>>()), ());
     access_with_context::<Archived<T>, _, Failure>(bytes, &mut context)

@@ -29,15 +29,15 @@ pub trait Codec<T> {
     where
         T: 'a;
 
-    /// Encodes into a buffer from the pool, which may have no room left after the message.
+    /// Encodes `value` into a buffer from `pool`. The buffer may have no spare capacity afterwards.
     ///
-    /// The codecs of this crate serialise the value once. Bytes that outgrow the first buffer pass through memory of the
-    /// thread, which keeps about 4 MiB at most and is never wiped. For secrets, use [`Self::encode_into`].
+    /// This crate's codecs serialise the value only once. Output that overflows the first buffer passes through thread-local scratch memory
+    /// (up to about 4 MiB is retained), which is never wiped. For secrets, use [`Self::encode_into`].
     ///
-    /// The provided method can only call [`Self::encode_into`], and so repeats it with a buffer of four times the size.
+    /// The default implementation retries [`Self::encode_into`], quadrupling the buffer size until the value fits.
     ///
     /// # Errors
-    /// [`CodecError::TooLarge`] beyond 16 MiB, [`CodecError::Buffer`].
+    /// [`CodecError::TooLarge`] if the message exceeds 16 MiB, or [`CodecError::Buffer`] if no buffer is available.
     fn encode(&self, value: &T, pool: &BufferPool) -> Result<PooledBuffer, CodecError> {
         let mut len = FIRST_BUFFER_BYTES;
         loop {

@@ -49,7 +49,8 @@ impl Dictionary {
         self.number
     }
 
-    /// Appends the compressed form. Returns `None` and appends nothing if it would not be smaller.
+    /// Compresses `plain`, appends the result to `into`, and returns its length. Returns `None` and appends nothing if the result is not
+    /// smaller than `plain` or does not fit.
     pub fn compress(
         &self,
         plain: &[u8],
@@ -71,7 +72,8 @@ impl Dictionary {
         }
     }
 
-    /// Appends the uncompressed form, which has to fit into the free part of the buffer.
+    /// Decompresses `packed`, appends the result to `into`, and returns its length. Fails if the input is invalid or the result does not
+    /// fit.
     pub fn decompress(&self, packed: &[u8], into: &mut PooledBuffer) -> Result<usize, CodecError> {
         let failed = || CodecError::Compression { what: "message", act: "decompressed" };
         let start = into.len();

@@ -5,14 +5,13 @@ use rkyv::validation::archive::ArchiveValidator;
 
 /// Maximum nesting depth of an archive. Deeper input fails validation, so that it cannot overflow the stack.
 ///
-/// The root is one level. Each pointer below it adds one: a `Box`, a `Vec`, a map, a text of more than eight bytes.
+/// The root counts as one level. Each pointer adds a level: a `Box`, a `Vec`, a map, or a string longer than eight bytes.
 ///
-/// Large values need more stack for each level. So a type whose archived form has more than 256 bytes, without the data
-/// that it points to, gets 64 KiB divided by that size, but at least 16 levels.
+/// Large values need more stack per level. If the archived root type is larger than 256 bytes, the limit is therefore `max(16, 64 KiB /
+/// size)`, where `size` excludes data behind pointers.
 ///
-/// The limit suits a stack of 2 MiB, also in a debug build. It cannot see the size of a type behind a pointer, so keep
-/// arrays of several KiB out of recursive types, or box them. Encoding has no limit, and can write an archive that is too
-/// deep to be read.
+/// The limit suits a 2 MiB stack, even in a debug build. It ignores the sizes of types behind pointers, so keep arrays of several KiB out
+/// of recursive types, or box them. Encoding has no depth limit, and can produce an archive that is too deep to read.
 pub const MAX_DEPTH: usize = 256;
 
 const MIN_DEPTH: usize = 16;

@@ -18,12 +18,12 @@ use crate::optimizer::{SerializationOptimizer, TypeProfile};
 use crate::output::to_buffer;
 use crate::sink::Sink;
 
-/// Free bytes in front of a message. They fit the longest WebSocket frame header, rounded up to keep the archive aligned.
+/// Bytes reserved in front of a message for a WebSocket frame header. This is the maximum header length, rounded up to keep the archive
+/// aligned.
 pub const HEADROOM: usize = 16;
 /// Maximum number of encoded messages in the encoder's cache.
 const MAX_CACHED: usize = 64;
-/// Longest time that an encoded form is cached. The limit exists because adding a very long time to
-/// an `Instant` panics.
+/// Maximum time for which an encoded message is cached. Without a limit, adding the duration to an `Instant` could overflow and panic.
 const MAX_KEPT: Duration = Duration::from_hours(24);
 
 /// The fields of a message's header, apart from its type.
@@ -116,8 +116,8 @@ impl Encoder {
         self.encode_as::<T, T>(stamp, 0, value)
     }
 
-    /// Like [`Self::encode`], but takes a borrowed type with the same archived form as `T`. `hint` is the expected archive length, or 0 to
-    /// let the optimizer choose the buffer size.
+    /// Encodes a borrowed `value` as a message of type `T`, whose archived form it must share. `hint` is the expected archive length, or 0
+    /// to let the optimizer choose the buffer size.
     pub fn encode_as<T: WireType, V>(
         &self,
         stamp: Stamp,

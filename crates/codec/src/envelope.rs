@@ -27,7 +27,7 @@ pub struct MessageMetadata {
     pub content_type: Encoding,
     /// The compression to apply to the payload. It is skipped if the payload would not shrink.
     pub compression: Option<Compression>,
-    /// Urgency: higher goes first.
+    /// The message's priority. Higher values are more urgent.
     pub priority: Priority,
     /// Lifetime in seconds.
     pub ttl: Option<u64>,
@@ -52,7 +52,7 @@ pub struct MessageMetadata {
 #[doc(alias = "ZeroCopyMessage")]
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Envelope<T> {
-    /// An id that answers can refer to.
+    /// The message's ID, which replies can refer to.
     pub id: String,
     /// When the envelope was created, in milliseconds since the Unix epoch.
     pub timestamp: u64,
@@ -65,11 +65,11 @@ pub struct Envelope<T> {
     pub version: u32,
 }
 
-/// An envelope, read in place.
+/// A zero-copy view of a received [`Envelope`].
 pub struct Received<'a, T: WireType> {
     /// The message's header.
     pub header: Header,
-    /// The envelope's id; empty without one.
+    /// The envelope's ID, or an empty string if the message has no envelope.
     pub id: &'a str,
     /// The sender.
     pub source: Option<&'a str>,
@@ -183,7 +183,8 @@ impl<T: WireType> Envelope<T> {
         Ok(message)
     }
 
-    /// Reads a message in place, with or without an extension. The registry checks its type and version.
+    /// Validates `message` and returns a zero-copy view of it. Also accepts a message sent without an envelope. `registry` checks the type
+    /// and version.
     ///
     /// # Errors
     /// Those of [`Header::parse`] and [`TypeRegistry::check`], [`CodecError::WrongType`], and [`CodecError::NotInPlace`] for
@@ -214,8 +215,8 @@ impl<T: WireType> Envelope<T> {
         })
     }
 
-    /// Reads a message in any form. Compressed payloads are unpacked into a buffer of the pool, and may have at most `limit`
-    /// bytes.
+    /// Decodes `message` into an owned envelope, whether it is rkyv or JSON, compressed or not. A compressed payload is decompressed into a
+    /// buffer from `pool`, and may expand to at most `limit` bytes.
     ///
     /// # Errors
     /// As [`Self::read`]; [`CodecError::Compression`], [`CodecError::Json`], [`CodecError::TooLarge`].

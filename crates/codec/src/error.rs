@@ -11,7 +11,7 @@ pub enum CodecError {
     Truncated {
         /// Bytes that were needed.
         needed: usize,
-        /// Bytes that were there.
+        /// The number of bytes available.
         found: usize,
     },
     /// The bytes do not begin with a message header.
@@ -67,7 +67,7 @@ pub enum CodecError {
     /// The payload cannot be read in place, but may be valid.
     #[error("the payload is {what}, which cannot be read in place; open the envelope instead")]
     NotInPlace {
-        /// A name for the data concerned, used in the error message.
+        /// What prevents reading in place: `"compressed"` or `"JSON"`.
         what: &'static str,
     },
     /// The text is not valid JSON of the type.
@@ -75,7 +75,7 @@ pub enum CodecError {
     Json {
         /// The name of the type.
         name: &'static str,
-        /// The fault, and its position.
+        /// The error message from the JSON library.
         reason: String,
     },
     /// The buffer is too small.
@@ -95,7 +95,7 @@ pub enum CodecError {
     Registration {
         /// The type or alias.
         name: String,
-        /// The reason.
+        /// Why the registration was rejected.
         reason: &'static str,
     },
     /// Compression or decompression failed.

@@ -23,7 +23,7 @@ const TERMS_BYTES: usize = 12;
 pub(crate) const FIXED_BYTES: usize =
     HEADER_BYTES + 4 + TERMS_BYTES + size_of::<ArchivedExtension>();
 
-/// The fields that do not fit into a header.
+/// The envelope fields that do not fit into the fixed-size message header.
 #[derive(Debug, Default, Archive, Serialize, Deserialize, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Extension {
     pub(crate) id: String,
@@ -32,7 +32,7 @@ pub(crate) struct Extension {
     pub(crate) encoding: Encoding,
 }
 
-/// An [`Extension`] that borrows its texts. Both have the same archive.
+/// A borrowed form of [`Extension`]. Both serialise to identical archives.
 #[derive(Archive, Serialize)]
 pub(crate) struct ExtensionRef<'a> {
     #[rkyv(with = AsString)]
@@ -104,8 +104,8 @@ impl Terms {
     }
 }
 
-/// Writes an extension, and returns its length for [`set_extension_len`]. `terms` are lifetime and version, if they do not
-/// fit into the header.
+/// Writes the header extension with a placeholder length, and returns the actual length to pass to [`set_extension_len`]. `terms` is `(TTL
+/// in seconds, version)`, and is needed only if the fixed header cannot represent those values.
 pub(crate) fn write_extension(
     extension: &ExtensionRef<'_>,
     terms: Option<(u64, u32)>,

@@ -37,7 +37,7 @@ pub struct FallbackStats {
     pub recovered: u64,
 }
 
-/// Agrees on an encoding with each peer, and counts the uses of JSON. Shared by all connections.
+/// Negotiates an encoding with each peer, and counts fallbacks to JSON. Shared by all connections.
 ///
 /// [`FallbackManager::default`] knows the subprotocols of Straightway's feed. A program with subprotocols of its own passes
 /// them to [`FallbackManager::with_subprotocols`].
@@ -103,7 +103,8 @@ impl FallbackManager {
         self.negotiate_among(&self.known, offers)
     }
 
-    /// Like [`Self::negotiate`], with a list for this call only, also in order of preference.
+    /// Picks the first subprotocol in `known` that the peer offers, ignoring the manager's configured list. A peer without offers gets
+    /// JSON. Returns `None` if no offer is in `known`.
     pub fn negotiate_among<'a>(
         &self,
         known: &[Agreed],
@@ -137,7 +138,7 @@ impl FallbackManager {
         if named { Encoding::Rkyv } else { Encoding::Json }
     }
 
-    /// Counts a use of JSON that the peer did not ask for.
+    /// Counts one fallback to JSON for the given reason.
     pub fn count(&self, reason: FallbackReason) {
         self.reasons[reason as usize].fetch_add(1, Ordering::Relaxed);
     }
@@ -169,7 +170,7 @@ impl Peer {
         if self.fallen { Encoding::Json } else { self.agreed }
     }
 
-    /// Records that the peer sent an unreadable archive. The peer gets JSON from now on.
+    /// Records that the peer sent an unreadable archive. The peer gets JSON until it sends a valid archive.
     pub fn failed(&mut self, manager: &FallbackManager, reason: FallbackReason) {
         if self.agreed == Encoding::Rkyv {
             manager.count(reason);

@@ -28,9 +28,9 @@ pub struct Flags(u8);
 impl Flags {
     /// The payload is a zstd frame around the archive.
     pub const ZSTD: Self = Self(1);
-    /// An extension of [`crate::Envelope`] stands between header and archive.
+    /// The header is followed by an extension with the ID, source, destination and encoding of an [`Envelope`](crate::Envelope).
     pub const EXTENDED: Self = Self(4);
-    /// The extension begins with lifetime and version, which the header has no room for: see [`crate::Terms`].
+    /// The header extension starts with the exact TTL and version, because the fixed header cannot represent them. See [`crate::Terms`].
     pub const TERMS: Self = Self(8);
     /// The message was sent ahead of earlier ones, so the reader cannot assume that it has seen all events before this offset.
     pub const URGENT: Self = Self(16);
@@ -50,7 +50,7 @@ impl Flags {
 /// The parsed header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// How the payload is packed.
+    /// Flags that describe the message, such as whether the payload is compressed.
     pub flags: Flags,
     /// Id of the type ([`crate::type_id`] of its name).
     pub type_id: u32,
@@ -123,8 +123,8 @@ impl Header {
         }
     }
 
-    /// When the message expires, in milliseconds since the Unix epoch. With [`Flags::TERMS`], the exact time may be later;
-    /// see [`crate::Terms::expires_ms`].
+    /// Returns the expiry time in milliseconds since the Unix epoch, or `None` if the message has no TTL. The header caps the TTL at 49
+    /// days, so use [`crate::Terms::expires_ms`] for longer TTLs.
     pub fn expires_ms(&self) -> Option<u64> {
         (self.ttl_ms != 0).then(|| (self.time_us / 1000).saturating_add(u64::from(self.ttl_ms)))
     }

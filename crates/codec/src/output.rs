@@ -9,9 +9,10 @@ use crate::sink::{BUFFER_BYTES, OutputLocation, Sink, SinkFull, SpillOutlet};
 
 /// Size of the first buffer when the length is unknown.
 pub(crate) const FIRST_BUFFER_BYTES: usize = 512;
-/// Largest message in a pooled buffer.
+/// Maximum size in bytes of a message encoded into a pooled buffer.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 << 20;
-/// Largest message in a vector. rkyv panics if a pointer spans 2 GiB, and a sink checks its limit only when its buffer is full.
+/// Maximum size in bytes of a message encoded into a `Vec`. rkyv panics if a relative pointer spans 2 GiB. The limit is slightly lower,
+/// because it is checked only when the write buffer is flushed.
 pub(crate) const MAX_VEC_BYTES: usize = (2 << 30) - 4 * BUFFER_BYTES;
 
 /// Why a message could not be written to a vector.
@@ -23,7 +24,7 @@ pub(crate) enum VecError<E> {
     Write(E),
 }
 
-/// Lets `write` fill a buffer of the pool, with `headroom` in front. `hint` is the expected length.
+/// Calls `write` to serialise a message into a buffer from `pool`, leaving `headroom` free bytes in front. `hint` is the expected length.
 ///
 /// # Errors
 /// [`CodecError::TooLarge`], [`CodecError::Buffer`], and that of `write`.
@@ -99,7 +100,8 @@ fn acquire(pool: &BufferPool, headroom: usize, len: usize) -> Result<PooledBuffe
     Ok(buffer)
 }
 
-/// Like [`acquire`], but it neither waits nor fills new memory with zeros.
+/// Takes a buffer for `headroom + len` bytes from `pool`, without waiting or zeroing new memory. `slack` is the spare capacity wanted.
+/// Returns `None` if no buffer is available.
 fn reserve(pool: &BufferPool, headroom: usize, len: usize, slack: usize) -> Option<PooledBuffer> {
     let mut buffer = pool.try_reserve(headroom + len, slack).ok()?;
     for _ in 0..headroom {

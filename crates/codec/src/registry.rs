@@ -63,7 +63,7 @@ struct Conversion {
     convert: Convert,
 }
 
-/// One type in all versions that are known here.
+/// A registered message type, with all its versions and the conversions between them.
 #[derive(Debug)]
 struct Known {
     /// The version that this side writes and reads.
@@ -228,15 +228,15 @@ impl TypeRegistry {
         Ok(Checked { info, payload })
     }
 
-    /// Whether the bytes are a valid value of the current version of a type, named by its name or an alias.
+    /// Checks that `bytes` is a valid value of the current version of the type with the name or alias `name`.
     ///
-    /// A whole message, with its [`Header`], is refused if the header names another registered type or another version. A
-    /// bare archive does not say what it is. Only its layout is checked then, so an archive of another type with the same
-    /// layout is valid too. Keep the header, and use [`Self::check`], where that matters.
+    /// If `bytes` starts with a [`Header`] for a different registered type or version, it is rejected. Without a header, only the layout
+    /// can be checked, so an archive of a different type with the same layout passes. To prevent that, keep the header and use
+    /// [`Self::check`].
     ///
     /// # Errors
-    /// [`CodecError::UnknownType`], [`CodecError::Invalid`]; [`CodecError::WrongType`] and [`CodecError::UnknownVersion`]
-    /// for whole messages.
+    /// [`CodecError::UnknownType`] or [`CodecError::Invalid`]. With a header, also [`CodecError::WrongType`] or
+    /// [`CodecError::UnknownVersion`].
     pub fn validate_type(&self, name: &str, bytes: &[u8]) -> Result<(), CodecError> {
         let wanted = self.get_type_info(name);
         let wanted = wanted.ok_or(CodecError::UnknownType { id: type_id(name) })?;
@@ -259,7 +259,7 @@ impl TypeRegistry {
         }
     }
 
-    /// Combines [`Self::check`] and [`Checked::view`], validating the payload only once.
+    /// Checks that `header` has the type and version of `T`, validates `payload` once, and returns the archived value without copying.
     pub(crate) fn view<'a, T: WireType>(
         &self,
         header: &Header,
@@ -346,8 +346,8 @@ impl TypeRegistry {
         Ok(info)
     }
 
-    /// The version to send to a peer that announced this version and fingerprint. `None` if the layouts differ; the peer
-    /// then gets JSON.
+    /// Returns `version` if that version of the type `id` is registered with the layout `fingerprint` that a peer announced. Otherwise
+    /// returns `None`, and the peer should be sent JSON.
     pub fn version_for(&self, id: u32, version: u16, fingerprint: u32) -> Option<u16> {
         let info = self.version_of(id, version).ok()?;
         (info.fingerprint == fingerprint).then_some(version)
@@ -365,7 +365,7 @@ impl TypeRegistry {
 }
 
 impl<'a> Checked<'a> {
-    /// Returns the value, in place. This validates the payload again; [`TypeRegistry::read`] does both steps with one validation.
+    /// Returns the archived value without copying. This validates the payload a second time, which [`TypeRegistry::read`] avoids.
     ///
     /// # Errors
     /// [`CodecError::WrongType`], or [`CodecError::UnknownVersion`] for another version of the right type.

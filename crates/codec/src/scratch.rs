@@ -24,7 +24,7 @@ thread_local! {
     static SCRATCH: RefCell<EncodeScratch> = RefCell::new(EncodeScratch::new());
 }
 
-/// Lends the thread's scratch memory.
+/// Calls `act` with the thread's scratch memory, or with newly allocated scratch memory if the thread's is unavailable.
 #[inline]
 pub(crate) fn with_scratch<R>(act: impl FnOnce(&mut EncodeScratch) -> R) -> R {
     // The thread's memory is gone while the thread ends, and in use if serialising a value encodes another one.

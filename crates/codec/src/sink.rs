@@ -19,7 +19,7 @@ pub struct Sink<'a> {
     /// Number of filled bytes in `buffer`. It has 32 bits, so that adding the length of a write
     /// needs no check for overflow.
     filled: u32,
-    /// The position of the first byte of `buffer`. It wraps below zero if the archive begins inside `buffer`.
+    /// The offset of `buffer[0]` relative to the start of the archive. It is negative (wrapped) if the archive starts inside `buffer`.
     buffer_position: usize,
     /// Number of bytes already flushed to the [`SpillOutlet`].
     spilled: usize,
@@ -36,7 +36,7 @@ enum Stage {
     Full,
 }
 
-/// Takes the bytes for which a sink has no room.
+/// The destination to which a [`Sink`] flushes its bytes when its buffer is full.
 pub(crate) struct SpillOutlet<'a> {
     /// The callback that receives the buffered bytes, and then the write that did not fit.
     pub(crate) push: &'a mut dyn FnMut(&[u8], &[u8]),
@@ -106,15 +106,15 @@ impl<'a> Sink<'a> {
         if self.stage == Stage::Full { Err(SinkFull) } else { Ok(OutputLocation::ToOutlet) }
     }
 
-    /// Makes the next byte position 0, because rkyv aligns by the position in the archive.
+    /// Starts a new archive by resetting the write position to 0. rkyv computes alignment from this position.
     #[inline]
     pub(crate) fn begin_archive(&mut self) {
         self.buffer_position = self.filled().wrapping_neg();
     }
 
-    /// Appends bytes. If they do not fit, [`Self::finish`] reports it.
+    /// Appends `bytes`. If they do not fit, the error is deferred until [`Self::finish`].
     ///
-    /// With an error to pass on, rkyv's functions become too large to be inlined, and take half as long again.
+    /// Returning an error here would make rkyv's functions too large to inline, and encoding would take 50% longer.
     #[inline]
     pub(crate) fn append(&mut self, bytes: &[u8]) {
         let start = self.filled();
@@ -133,8 +133,8 @@ impl<'a> Sink<'a> {
         room.copy_from_slice(bytes);
     }
 
-    /// Flushes the buffer, and returns its start for a write of `len` bytes, which already count as filled. Returns `None` if the sink is
-    /// full.
+    /// Flushes the buffer, and reserves its first `len` bytes for the caller to fill. Returns the start of the buffer, or `None` if the
+    /// sink is full.
     #[cold]
     fn room_after_spill(&mut self, len: usize) -> Option<&mut [u8; SHORT_WRITE_BYTES]> {
         self.spill(&[]);

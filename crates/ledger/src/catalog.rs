@@ -1,4 +1,5 @@
-//! [`Catalog`]: the state of a ledger with its indexes. Items, tags and leases change only through its methods, which keep both in step.
+//! [`Catalog`]: a ledger's state and its indexes. Items, tags and leases change only through its methods, which keep the indexes up to
+//! date.
 use std::collections::BTreeSet;
 
 use straightway_mirrors::Preset;
@@ -29,7 +30,7 @@ pub(crate) struct Indexes {
     pub(crate) items_by_purge_tag: PairIndex<Text, ItemId>,
     pub(crate) items_by_hold_end: PairIndex<u64, ItemId>,
     pub(crate) own_versions: PairIndex<RepositoryId, ItemId>,
-    /// The versions with each alias, in the order in which they were recorded.
+    /// Maps each repository alias to the versions recorded with that alias, in recording order.
     pub(crate) versions_by_alias: PairIndex<RepositoryId, (u64, ItemId)>,
     pub(crate) tags_by_key: PairIndex<Text, TagId>,
     pub(crate) tags_by_version: PairIndex<ItemId, TagId>,
@@ -39,7 +40,8 @@ pub(crate) struct Indexes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EditScope {
     All,
-    /// Only the item's holds. Its files then need no reindexing as long as the item stays held.
+    /// The edit changes only the item's holds (its protection from eviction). Files are reindexed only if the item gains its first hold,
+    /// loses its last hold, or is removed.
     Holds,
 }
 
@@ -57,8 +59,7 @@ impl Catalog {
         self.state.content.items.get(id)
     }
 
-    /// Returns the item's name in its original case, taken from its holds or records. The ID is in lower case if the upstream service
-    /// ignores case.
+    /// Returns the item's name in its original letter case. Item IDs are lowercased if the upstream service ignores case.
     pub(crate) fn spelled_name(&self, id: &ItemId) -> Text {
         let name = Text::from(id.to_string());
         let preset = id.repository().and_then(|repository| repository.mirror.preset());
@@ -86,8 +87,8 @@ impl Catalog {
         self.indexes.own_versions.get(repository).next().is_some()
     }
 
-    /// Returns the versions that `tag` has pointed to, newest first. For a model imported from a folder, returns only the newest such
-    /// import: upstream versions are hidden, and no upstream could correct a fallback to an older version.
+    /// Returns the versions that `tag` has pointed to, newest first. If the model was imported from a local folder, returns only the tag's
+    /// newest imported version, so that clients never fall back to an upstream or outdated version.
     pub(crate) fn tag_entries<'a>(
         &'a self,
         tag: &TagId,
@@ -103,7 +104,7 @@ impl Catalog {
         visible.take(if is_own_name { 1 } else { usize::MAX })
     }
 
-    /// The tags that lead to a version now.
+    /// Returns the tags that currently point to the version `id`.
     pub(crate) fn tags_at<'a>(&'a self, id: &'a ItemId) -> impl Iterator<Item = &'a TagId> {
         self.indexes.tags_by_version.get(id).filter(move |tag| {
             self.tag_entries(tag)
@@ -145,7 +146,7 @@ impl Catalog {
         }
     }
 
-    /// Like [`Self::edit_item`], and reports the item if it has fewer holds or files afterwards.
+    /// Applies `edit` to an item. If the item loses files, records or holds, notes that in the current change's [`Effects`].
     pub(crate) fn reduce_item(
         &mut self,
         id: &ItemId,
@@ -191,7 +192,8 @@ impl Catalog {
         }
     }
 
-    /// Sets [`File::generation`] to the existing generation of the file's key, or to a new value if there is none.
+    /// Assigns [`File::generation`], the number that reveals whether a cache key was removed and added again. Uses the key's current
+    /// generation if there is one, then the value already in `file`, and otherwise derives a new value from `change`.
     pub(crate) fn set_generation(&self, file: &mut File, change: ChangeId) {
         file.generation = self
             .indexes

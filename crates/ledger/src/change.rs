@@ -27,14 +27,14 @@ pub struct Stamp {
     /// The name of the operator's token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<Text>,
-    /// The address of the operator's client. `None`: the node acts by itself.
+    /// The address of the client that requested the change, or `None` if the node initiated the change itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<Text>,
     /// The member of a cluster that has proposed the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<u64>,
-    /// Extra details for the history. If `None`, the change gets no history entry. Changes that predate the history therefore add no
-    /// entries, however many a member replays.
+    /// Extra details for the audit history. If `None`, the change gets no history entry. Changes written before the history feature existed
+    /// have `None`, so replaying them adds no entries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<Box<Note>>,
 }
@@ -56,17 +56,18 @@ pub struct Note {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Leases files for a running command. The number of the change is the ID of the lease.
+    /// Starts a lease, which marks files as in use by a running command. The sequence number of this change becomes the lease ID.
     BeginLease(LeasePhase, Vec<File>),
     /// Renews a lease, and adds files to it or corrects them.
     RenewLease(LeaseId, LeasePhase, Vec<File>),
-    /// Gives up a lease.
+    /// Ends a lease without committing a command.
     EndLease(LeaseId),
     /// Executes a command and ends its lease, if any. With a lease, every file that the command adds must be leased and must not have been
     /// purged since.
     Commit(Option<LeaseId>, Command),
-    /// Switches to a new ledger ID, so that a copy can diverge safely. A cluster's founder does this before its first change. So does a
-    /// standalone node after each start, because its file may be a copy or a restored backup.
+    /// Gives this copy of the ledger a new ID, so that its future changes cannot be confused with those of other copies. The node that
+    /// founds a cluster does this before its first change. A standalone node does it after each start, because its cache file may be a copy
+    /// or a restored backup.
     Branch(LedgerId),
 }
 
@@ -78,13 +79,14 @@ pub enum Command {
     Add {
         /// What the command adds to each item.
         additions: Vec<Addition>,
-        /// The ledger's position before the command read existing records. Only records known at this position are replaced.
+        /// The ledger's version vector from before the command read the existing metadata records. Records added since then are not
+        /// replaced.
         as_of: Position,
         /// The current route addresses of the mirrors that the added items belong to.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         addresses: Vec<(MirrorId, Address)>,
     },
-    /// Releases holds, for `--keep 0`. The files stay cached until they are evicted.
+    /// Releases holds, so that their files can be evicted again. Used for `--keep 0`.
     Release(Vec<HoldSelector>),
     /// Removes artifacts, for the `rm` command.
     Remove(Removal),
@@ -101,15 +103,16 @@ pub enum Command {
     Revoke(Vec<Revocation>),
     /// Ends the holds and leases that an [`ExpiryWatch`](crate::ExpiryWatch) found expired, unless they have been renewed since.
     Expire(Vec<Expiry>),
-    /// Drops versions whose files were evicted. Skips versions that are held, were added again, or preserve the name or a tag of a model
-    /// imported from a folder.
+    /// Removes versions whose files were evicted. Skips versions that are held or were added again since `as_of`. Also skips a version
+    /// imported from a local folder if it is tagged or is the model's only such version.
     Forget {
         /// The versions to drop.
         items: Vec<ItemId>,
-        /// The position of the ledger before the caches were searched.
+        /// The ledger's version vector from before the evicted files were detected. Versions that have gained files since then are not
+        /// removed.
         as_of: Position,
     },
-    /// Records where the routes of a mirror are now.
+    /// Replaces the recorded paths and origins of a mirror's routes.
     SetAddresses(MirrorId, Vec<Address>),
     /// Merges the ledger of a joining node. An entry added by either side survives, unless the other side had seen it and removed it.
     Merge(Box<Content>),
@@ -126,14 +129,14 @@ pub struct Addition {
     /// [include](straightway_mirrors::record::ArtifactRecord::extend) the old record's content.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<Record>,
-    /// The branches and tags that name a version from now on.
+    /// The branches and tags that should point to this version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<NewTag>,
     /// The hold to set, replacing any hold with the same owner. `None` leaves the holds unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<NewHold>,
-    /// An older item whose files and holds move to this item, and which is then removed. It was created before the version's mirror was
-    /// known.
+    /// An existing item that this item replaces. Its files and holds move here, and it is removed. Used for items that were created before
+    /// their mirror was known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_over: Option<ItemId>,
 }
@@ -143,16 +146,16 @@ pub struct Addition {
 pub struct NewHold {
     /// On whose behalf the hold is set.
     pub owner: Owner,
-    /// The name of the item, as in [`Hold::name`].
+    /// The item's name as the operator spelled it.
     pub name: Text,
-    /// The other names by which the hold is set, as in [`Hold::typed_names`].
+    /// Alternative names that the operator used for the item, such as a name with a tag in place of the version.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub typed_names: BTreeSet<Text>,
-    /// How long the hold lasts, in milliseconds. `None`: it has no end.
+    /// The hold's duration in milliseconds, or `None` if it never expires.
     pub length_ms: Option<u64>,
 }
 
-/// A branch or tag, as in [`TagEntry`](crate::TagEntry).
+/// A branch or tag to point at the version being added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTag {
     /// The name of the branch or tag.
@@ -170,11 +173,11 @@ pub struct NewTag {
 pub enum HoldSelector {
     /// All holds of an item.
     Item(ItemId),
-    /// The hold of an owner on one item.
+    /// The holds that the given owner has on the given item.
     One(ItemId, Owner),
 }
 
-/// What `rm` removes. The ledger frees the keys that nothing uses afterwards.
+/// Describes what an `rm` or `prune` command removes. Cached files are deleted once no remaining item or lease uses them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Removal {
@@ -185,9 +188,9 @@ pub struct Removal {
     pub items: Vec<ItemId>,
     /// Tags to remove without removing their version. A tag that has moved since `as_of` is left alone.
     pub tags: Vec<(RepositoryId, Text)>,
-    /// The ledger's position before the command resolved the tags.
+    /// The ledger's version vector from before the command resolved its tags. It is used to detect concurrent changes.
     pub as_of: Position,
-    /// Holds that end although their item stays.
+    /// Holds to release without deleting the cached files that they protect.
     pub holds: Vec<HoldSelector>,
     /// Additional cached responses to delete, such as the files of artifacts that the ledger does not track.
     pub discards: Vec<Discard>,
@@ -198,7 +201,7 @@ pub struct Removal {
     pub is_pruning: bool,
 }
 
-/// A hold or a lease whose time is over.
+/// An expired hold or lease.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Expiry {
@@ -209,7 +212,7 @@ pub enum Expiry {
 }
 
 impl Stamp {
-    /// This stamp with another note.
+    /// Sets the extra details for the audit history, replacing any existing note.
     #[must_use]
     pub fn with_note(self, note: Note) -> Self {
         Self { note: Some(Box::new(note)), ..self }

@@ -9,7 +9,7 @@ use crate::state::{Discard, HistoryEntry, HistoryItem};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Effects {
-    /// The number of the change. It is also the ID of a lease that the change has begun.
+    /// The change's sequence number. If the change started a lease, this is also the lease ID.
     pub number: u64,
     /// The cache keys that became protected from eviction or whose reserved size changed, each with its reserved bytes.
     pub protected: BTreeMap<Text, u64>,
@@ -19,13 +19,13 @@ pub struct Effects {
     pub discards: BTreeSet<Discard>,
     /// True if some deletions were deferred until the leases that use those responses end.
     pub has_withheld: bool,
-    /// The items that the change has changed, made or ended.
+    /// The items that the change created, edited or removed.
     pub edited: BTreeSet<ItemId>,
-    /// The items that have lost a hold, apart from those whose hold was replaced.
+    /// The items on which a hold was released. Replacing a hold does not count.
     pub released: BTreeSet<ItemId>,
     /// The items that the ledger no longer has.
     pub ended: BTreeSet<ItemId>,
-    /// The items that have lost a file or a hold, each with the name and the tags that it had then.
+    /// The items that lost a file, record or hold, each with its name and tags at the time of the change.
     pub reduced: BTreeMap<ItemId, HistoryItem>,
     /// The entries that the change has added to the history.
     pub history: Vec<HistoryEntry>,

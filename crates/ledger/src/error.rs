@@ -26,7 +26,7 @@ pub enum LedgerError {
         "{0} is an own model on one side, and has kept versions of its service on the other; remove it on one side, and join again"
     )]
     OwnNameConflict(RepositoryId),
-    /// A copy cannot be merged, because the two sides have stored the files of one route under different keys.
+    /// The ledgers cannot be merged, because the cluster and the joining node store one route's files under different cache key prefixes.
     #[error(
         "the {} mirror has stored its files for {} in the cluster, and for {joiner} on this node, and it can serve only one of the two; start this node alone, export its artifacts, import them into the cluster, and then join with a new cache file",
         .cluster.kind, .cluster.root
@@ -46,7 +46,7 @@ pub enum LedgerError {
     /// The ledger is at one of its limits.
     #[error("the ledger may have {limit} {what}; {advice}")]
     Limit {
-        /// What is counted.
+        /// The name of the limited resource, such as `"keys"` or `"leases"`.
         what: &'static str,
         /// The highest number that is allowed.
         limit: usize,

@@ -10,6 +10,7 @@ use crate::state::{Hold, HoldEnd};
 pub const LEASE_TIME: Duration = Duration::from_mins(5);
 /// Sets the grace period before an expired hold is released: `min(hold duration / GRACE_SHARE, MAX_GRACE)`.
 const GRACE_SHARE: u64 = 100;
+/// Maximum grace period before an expired hold is released.
 const MAX_GRACE: Duration = Duration::from_hours(24);
 
 /// Detects expired holds and leases. It uses a monotonic clock to track how long each hold has been overdue and each lease has gone without
@@ -21,8 +22,8 @@ pub struct ExpiryWatch {
 }
 
 impl ExpiryWatch {
-    /// The holds and leases that are due for [`Command::Expire`](crate::Command::Expire). `time_ms` is the time of day since the Unix
-    /// epoch, and `running_time` comes from a monotonic clock.
+    /// Returns the holds and leases that should now be ended with [`Command::Expire`](crate::Command::Expire). `time_ms` is the wall-clock
+    /// time since the Unix epoch, and `running_time` comes from a monotonic clock.
     pub fn due(&mut self, ledger: &Ledger, time_ms: u64, running_time: Duration) -> Vec<Expiry> {
         let mut earlier = std::mem::take(&mut self.first_seen);
         let mut due = Vec::new();

@@ -1,4 +1,4 @@
-//! [`PairIndex`] and [`KeyUses`]: from a value to the things that have it.
+//! [`PairIndex`] and [`KeyUses`]: the ledger's reverse indexes.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl<K: Ord + Clone, V: Ord> PairIndex<K, V> {
         self.from(key).map_while(move |(other, value)| (*other == wanted).then_some(value))
     }
 
-    /// The pairs from a key on, in order.
+    /// Iterates in order over the pairs whose key is greater than or equal to `key`.
     pub(crate) fn from<'a>(
         &'a self,
         key: &K,
@@ -84,10 +84,10 @@ impl<V: Ord> PairIndex<Text, V> {
     }
 }
 
-/// An item or a lease that needs a key.
+/// A ledger item or lease that uses a cache key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum KeyUser {
-    /// An item. Its ID is shared, because the index has it once for each key.
+    /// A ledger item. The ID is in an `Arc`, because the index repeats it for each of the item's cache keys.
     Item(Arc<ItemId>),
     Lease(LeaseId),
 }
@@ -111,7 +111,7 @@ pub(crate) struct KeyUse {
     /// The bytes reserved for the key. `None` if this item or lease does not protect the key from eviction.
     claim: Reverse<Option<u64>>,
     pub(crate) user: KeyUser,
-    /// The key's [`File::generation`]. `None` for a blob, because blob keys are content-addressed.
+    /// A number that changes if the key is removed and added again (see [`File::generation`]). `None` for a content-addressed blob.
     generation: Option<u32>,
 }
 
@@ -161,7 +161,7 @@ impl KeyUses {
         stems_of(key).flat_map(|stem| self.index.get(&stem.into())).map(|key_use| &key_use.user)
     }
 
-    /// The bytes that are protected under a key. `None`: the key may be evicted.
+    /// Returns the number of bytes reserved for `key`, or `None` if the key is not protected from eviction.
     pub(crate) fn claim(&self, key: &Text) -> Option<u64> {
         self.index.get(key).next()?.claim.0
     }
@@ -171,7 +171,7 @@ impl KeyUses {
         protecting.any(|usage| !matches!(usage.user, KeyUser::Lease(_)))
     }
 
-    /// Each protected key with its bytes.
+    /// Iterates over the cache keys that are protected from eviction, each with its reserved bytes.
     pub(crate) fn claims(&self) -> impl Iterator<Item = (&Text, u64)> {
         let mut previous_key = None;
         let uses = self.index.from(&Text::default());

@@ -1,4 +1,4 @@
-//! [`Ledger`]: applies changes, and answers questions.
+//! [`Ledger`]: applies changes and answers queries.
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -16,7 +16,8 @@ use crate::state::{
 
 /// Maximum number of leases, and therefore of concurrently running commands.
 const MAX_LEASES: usize = 1024;
-/// The versions, tags, holds and leases of a site. Copies that apply the same changes in the same order are equal.
+/// A deterministic state machine that tracks artifact versions, their tags, and the holds and leases that protect their files. Replicas
+/// that apply the same changes in the same order are equal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ledger {
     catalog: Catalog,
@@ -198,12 +199,12 @@ impl Ledger {
         self.content().items.len() + self.catalog.indexes().keys.index.len()
     }
 
-    /// [`Self::size`] plus the size of the history. The length of a snapshot grows with this value.
+    /// Estimates the size of a snapshot, in entries rather than bytes. Counts the items, the cache key index and the audit history.
     pub fn stored_size(&self) -> usize {
         self.size() + self.history().size()
     }
 
-    /// Who has changed what, and when.
+    /// Returns the audit history of recent changes.
     pub fn history(&self) -> &History {
         &self.content().history
     }
@@ -295,27 +296,27 @@ impl Ledger {
         commands::is_touched(&self.catalog, purge)
     }
 
-    /// The items from which these purges would take a file, in order.
+    /// Returns the sorted IDs of the items that would lose at least one file to `purges`.
     pub fn items_purged_by(&self, purges: impl IntoIterator<Item = Purge>) -> Vec<ItemId> {
         commands::purged_items(&self.catalog, purges).collect()
     }
 
-    /// The revocations that another copy has missed.
+    /// Returns the credential revocations that a ledger copy at the position `copy` has not yet applied.
     pub fn revocations_unknown_to(&self, copy: &Position) -> impl Iterator<Item = &Revocation> {
         self.content().revocations.unknown_to(copy)
     }
 
-    /// The bytes that holds and leases protect under a key. `None`: it may be evicted.
+    /// Returns the number of bytes reserved for `key`, or `None` if no hold or lease protects the key from eviction.
     pub fn claim(&self, key: &Text) -> Option<u64> {
         self.catalog.indexes().keys.claim(key)
     }
 
-    /// Whether a hold protects a key, and not only a lease.
+    /// Whether `key` belongs to a kept item. Temporary protection by a running command's lease does not count.
     pub fn is_held(&self, key: &Text) -> bool {
         self.catalog.indexes().keys.is_held(key)
     }
 
-    /// Each key that a hold or a lease protects from eviction, with its bytes.
+    /// Iterates over the cache keys that a hold or lease protects from eviction, each with its reserved bytes.
     pub fn protected_keys(&self) -> impl Iterator<Item = (&Text, u64)> {
         self.catalog.indexes().keys.claims()
     }
@@ -350,7 +351,7 @@ impl Ledger {
         !self.leases().is_empty() || self.catalog.indexes().items_by_hold_end.len() > 0
     }
 
-    /// All leases, and the holds whose end is before a time.
+    /// Returns the candidates for expiry: all leases, and the holds that expire at or before `time_ms`.
     pub(crate) fn may_expire(&self, time_ms: u64) -> impl Iterator<Item = Expiry> {
         let ends = self.catalog.indexes().items_by_hold_end.from(&0);
         let holds = ends.take_while(move |(end_ms, _)| **end_ms <= time_ms).flat_map(|(end_ms, id)| {

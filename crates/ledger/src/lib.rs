@@ -1,4 +1,4 @@
-//! The ledger of a site: which versions it holds, where their tags lead, and who keeps them for how long.
+//! The ledger tracks which artifact versions a site has, where their tags point, and who keeps them for how long.
 //!
 //! It is a state machine without I/O or a clock, so a single node and the members of a cluster run the same one. A [`Change`] has all of
 //! its effect or none, and returns the [`Effects`] that the caches must follow. The ledger does not know which bytes are present.

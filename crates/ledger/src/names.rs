@@ -1,4 +1,4 @@
-//! The names of the things in a ledger.
+//! The identifiers used in a ledger.
 use std::borrow::Borrow;
 use std::fmt;
 use std::ops::Deref;
@@ -19,11 +19,11 @@ pub struct Text(Arc<str>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LedgerId(pub u64);
 
-/// The number of the change that began a lease.
+/// Identifies a lease by the sequence number of the ledger change that started it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LeaseId(pub u64);
 
-/// A mirror. It stays the same when the path or the origin of its route changes.
+/// A mirror's stable identifier. It does not change when the path or origin of the mirror's route changes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MirrorId {
     /// The name of the mirror's preset.
@@ -41,7 +41,7 @@ pub struct RepositoryId {
     pub name: Text,
 }
 
-/// The ID of something that can be held: a version, or some paths.
+/// Identifies a ledger item, which is an artifact version or a group of kept paths.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ItemId {
@@ -55,15 +55,15 @@ pub enum ItemId {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Owner {
-    /// The operator has named exactly this item. Such a hold replaces all others.
+    /// The operator named exactly this item. Setting such a hold replaces all existing holds on the item.
     Exact,
-    /// A name as it was typed, such as that of a tag.
+    /// The hold belongs to the name that the operator typed, such as a name with a tag.
     Name(Text),
-    /// The digest of a lock file.
+    /// The hold belongs to the lock file with this digest.
     Lock(Text),
-    /// The digest of a bundle.
+    /// The hold belongs to the imported bundle with this digest.
     Bundle(Text),
-    /// An earlier release has set the hold, and has not noted for whom.
+    /// The hold was set by an older release, which did not record owners.
     Unknown,
 }
 
@@ -71,12 +71,12 @@ pub enum Owner {
 pub(crate) type TagId = (RepositoryId, Text);
 
 impl MirrorId {
-    /// The mirror of a kind whose keys begin with `root`.
+    /// Creates a mirror ID from the preset name `kind` and the cache key prefix `root`.
     pub fn new(kind: &str, root: &str) -> Self {
         Self { kind: kind.into(), root: root.into() }
     }
 
-    /// The mirror's preset. `None`: a later release has added its kind.
+    /// Returns the mirror's preset, or `None` if this release does not know the mirror's kind.
     pub fn preset(&self) -> Option<&'static dyn Preset> {
         straightway_mirrors::named(&self.kind)
     }
@@ -99,7 +99,7 @@ impl RepositoryId {
 }
 
 impl ItemId {
-    /// The repository of a version, or `None` for paths.
+    /// Returns the repository of an artifact version, or `None` if the item is a group of kept paths.
     pub fn repository(&self) -> Option<&RepositoryId> {
         match self {
             Self::Version(repository, _) => Some(repository),
@@ -167,7 +167,7 @@ impl Serialize for Text {
     }
 }
 
-/// Deserializes without a `String` in between, because a start reads millions of texts.
+/// Deserializes without an intermediate `String`, because startup may read millions of strings.
 impl<'de> Deserialize<'de> for Text {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_str(TextVisitor)

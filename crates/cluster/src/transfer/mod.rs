@@ -1,4 +1,4 @@
-//! Transfers objects and snapshots between members, beside the log. Each has a stream of its own on the bulk lane.
+//! Transfers objects and snapshots between members, outside the Raft log. Each transfer uses a separate QUIC stream for bulk data.
 //!
 //! A chunk is sent from a pooled buffer that the store has filled, by reference into QUIC's packets, which are encrypted. The receiver
 //! gathers it once, into a pooled buffer that is passed to the store unchanged. Every chunk is checked when it arrives, and the whole body
@@ -15,7 +15,7 @@ pub(crate) use server::UnloggedSource;
 pub use server::{AttributeSource, OpenSnapshot, SnapshotStore, TransferServer, TransferStats};
 pub use sources::{ChunkSource, ReaderSource, StoredSource};
 
-/// The description of a snapshot.
+/// A snapshot's position in the Raft log, and its length.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]

@@ -20,7 +20,7 @@ use straightway_wire::{
 use super::talk::{MAX_TALK, invalid};
 use crate::error::ClusterError;
 
-/// Writes one chunk, by reference.
+/// Appends a chunk frame with the sequence number `seq` to `out`.
 pub(crate) fn encode_chunk(out: &mut Segments, seq: u32, chunk: Bytes) -> Result<(), WireError> {
     let stream = Some(StreamPart { id: 0, seq, role: StreamRole::Chunk });
     let header = MessageHeader { stream, ..MessageHeader::new(MessageType::StreamChunk) };
@@ -42,13 +42,13 @@ pub(crate) fn encode_alive(out: &mut Segments) -> Result<(), WireError> {
 /// A frame of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TransferFrame {
-    /// The request, or the trailer.
+    /// The request that opens a transfer, or the trailer (length and digest) that follows a body.
     Request(Bytes),
     /// An answer.
     Response(Bytes),
     /// A piece of the body.
     Chunk(Bytes),
-    /// The end of the chunks, or the sender has aborted.
+    /// Marks the end of the body. `aborted` is true if the sender failed before the body was complete.
     End { aborted: bool },
     /// A heartbeat: the sender needs more time.
     Alive,
@@ -60,8 +60,8 @@ enum State {
     Payload { header: MessageHeader, gather: Gather },
 }
 
-/// A payload that arrives in pieces and is copied into one buffer. Copied bytes of bodies and of other frames are counted separately: every
-/// chunk is longer than a packet and arrives in pieces; other frames are short, and are split only where a packet happens to end.
+/// A buffer for reassembling a frame payload that arrives in several pieces. Body chunks and other frames have separate variants, because
+/// their copied bytes are counted separately.
 #[derive(Debug)]
 enum Gather {
     /// A chunk, in a buffer of the pool.
@@ -71,7 +71,7 @@ enum Gather {
 }
 
 impl Gather {
-    /// Copies as much of `piece` as is missing, and returns the number of copied bytes.
+    /// Copies bytes from `piece` until the payload is complete or `piece` ends. Returns the number of bytes copied.
     fn write(&mut self, piece: &[u8]) -> usize {
         match self {
             Self::Body(buffer) => buffer.write(piece),
@@ -103,14 +103,15 @@ impl State {
     const START: Self = Self::Header { bytes: [0; MAX_HEADER_SIZE], have: 0 };
 }
 
-/// Reads frames from pieces of any length. A payload within one piece is a slice of it. Others are gathered once, chunks in pooled buffers.
+/// An incremental parser for transfer frames. A payload that lies within one input buffer is returned without copying. A payload that spans
+/// several input buffers is copied once.
 #[derive(Debug)]
 pub(crate) struct TransferParser {
     pool: MemoryPool,
     current: Bytes,
     queue: VecDeque<Bytes>,
     state: State,
-    /// Number of the last chunk.
+    /// The sequence number of the last chunk or end frame received.
     seq: u32,
 }
 

@@ -25,7 +25,7 @@ pub type OpenSnapshot = (SnapshotMark, Box<dyn ChunkSource>);
 
 /// Provides snapshots of the state machine.
 pub trait SnapshotStore: fmt::Debug + Send + Sync + 'static {
-    /// The snapshot at `index`, 0 for the newest. Returns `None` if there is none.
+    /// Opens the snapshot at the log index `index`, or the newest snapshot if `index` is 0. Returns `None` if there is no such snapshot.
     fn open(&self, index: u64) -> BoxFuture<'_, Result<Option<OpenSnapshot>, StoreError>>;
 }
 
@@ -47,7 +47,7 @@ pub struct TransferStats {
     pub stored: u64,
     /// Objects that were sent completely, or from an offset to their end.
     pub sent: u64,
-    /// Parts of objects that were sent, for readers.
+    /// Number of byte ranges of objects that were sent. Also counts transfers of application data stored outside the Raft log.
     pub parts: u64,
     /// Snapshots that were sent.
     pub snapshots: u64,
@@ -70,7 +70,7 @@ struct Counters {
     failed: AtomicU64,
 }
 
-/// Serves the transfers of others from this node's stores.
+/// Handles other members' requests to store an object on this node, or to fetch an object or snapshot from it.
 #[derive(Debug)]
 pub struct TransferServer {
     store: Arc<dyn ObjectStore>,
@@ -165,7 +165,7 @@ impl TransferServer {
         }
     }
 
-    /// Sends an answer and a body.
+    /// Sends `answer`, followed by the body from `source`. Increments `count` on success.
     async fn give(
         &self,
         sender: &mut TransferSender,
@@ -198,7 +198,7 @@ impl TransferServer {
         Ok(sink.finish(digest).await?)
     }
 
-    /// Stores a body and returns the announced digest.
+    /// Writes a received body to `sink`. Returns the digest that the sender declared, if any, without verifying it.
     async fn take_body(
         &self,
         info: &ObjectInfo,
@@ -231,7 +231,7 @@ impl TransferServer {
         }
     }
 
-    /// Answers the sender of a body.
+    /// Tells the peer whether its object was stored. Increments `count` on success.
     async fn conclude(
         &self,
         sender: &mut TransferSender,

@@ -13,7 +13,7 @@ pub trait ChunkSource: Send {
     /// Returns the next non-empty chunk, or `None` at the end.
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>>;
 
-    /// Whether [`ChunkSource::digest`] returns the digest. Otherwise it is computed while sending.
+    /// Whether the sender should use [`ChunkSource::digest`]. If false, the sender hashes the bytes while sending them.
     fn knows_digest(&self) -> bool {
         false
     }
@@ -24,7 +24,7 @@ pub trait ChunkSource: Send {
     }
 }
 
-/// An object that is stored.
+/// A [`ChunkSource`] that reads an open stored object, or a byte range of it.
 #[derive(Clone)]
 pub struct ReaderSource {
     reader: Arc<dyn ObjectReader>,
@@ -74,7 +74,7 @@ impl ChunkSource for ReaderSource {
     }
 }
 
-/// A stored object that is opened when it is sent.
+/// A [`ChunkSource`] that opens a stored object lazily, when the first chunk is requested.
 #[derive(Debug)]
 pub struct StoredSource {
     store: Arc<dyn ObjectStore>,
@@ -84,7 +84,7 @@ pub struct StoredSource {
 }
 
 impl StoredSource {
-    /// A source that reads the whole object. `digest`: its digest, if it is known.
+    /// Creates a source that reads all of `object` from `store`. `digest` is the object's SHA-256, if known.
     pub fn new(store: Arc<dyn ObjectStore>, object: ObjectId, digest: Option<[u8; 32]>) -> Self {
         Self { store, object, digest, open: None }
     }

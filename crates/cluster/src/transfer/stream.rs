@@ -27,7 +27,7 @@ const PIECES: usize = 64;
 /// The code with which a stream is aborted.
 const ABANDONED: VarInt = VarInt::from_u32(1);
 
-/// The receiving direction. Dropped before its end, it tells the sender to stop.
+/// The receiving half of a transfer's stream. Dropping it early tells the sender to stop.
 #[derive(Debug)]
 pub(crate) struct TransferReceiver {
     stream: RecvStream,
@@ -101,7 +101,7 @@ impl BodyReader {
         self.len
     }
 
-    /// The next chunk, or the trailer, once.
+    /// Returns the next chunk of the body or, after the last chunk, the trailer. Further calls return an error.
     pub(crate) async fn next(&mut self) -> Result<BodyPiece, ClusterError> {
         if self.done {
             return Err(invalid(&"it has ended"));
@@ -143,7 +143,7 @@ pub(crate) enum BodyPiece {
     End(Trailer),
 }
 
-/// The sending direction. Dropped before its end, it tells the receiver that no more will come.
+/// The sending half of a transfer's stream. Dropping it without calling `finish` resets the stream.
 #[derive(Debug)]
 pub(crate) struct TransferSender {
     stream: SendStream,
@@ -166,7 +166,7 @@ impl TransferSender {
         Self { stream, out: Segments::new(QUIC_CUT), seq: 0, finished: false }
     }
 
-    /// Writes what is in `out`.
+    /// Writes the buffered frames to the stream. Times out after [`PROGRESS`].
     pub(crate) async fn flush(&mut self) -> Result<(), ClusterError> {
         let written = self.stream.write_all_chunks(self.out.finish());
         let Ok(written) = tokio::time::timeout(PROGRESS, written).await else {

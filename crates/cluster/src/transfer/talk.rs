@@ -20,7 +20,7 @@ pub(crate) enum TransferRequest {
     Push { id: [u8; 16], info: ObjectInfo },
     /// Fetches an object from `offset` on, `len` bytes at most.
     Pull { id: [u8; 16], offset: u64, len: Option<u64> },
-    /// Fetches a snapshot; 0: the newest.
+    /// Fetches the snapshot at the log index `index`, or the newest snapshot if `index` is 0.
     PullSnapshot { index: u64 },
     /// Fetches application data that is stored outside the Raft log. Older releases do not know this request and close the stream.
     PullUnlogged { question: Vec<u8> },
@@ -29,17 +29,17 @@ pub(crate) enum TransferRequest {
 /// The answer to a request.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) enum TransferAnswer {
-    /// The body was stored. For an object, with its digest.
+    /// The object was stored. `digest` is its SHA-256.
     Stored { digest: [u8; 32] },
     /// The object follows.
     Found { info: ObjectInfo },
     /// The snapshot follows.
     FoundSnapshot { mark: SnapshotMark },
-    /// The object is not here.
+    /// The responding member does not have the requested data.
     Missing,
-    /// There is no room.
+    /// The responding member has no space to store the object.
     Full { len: Option<u64> },
-    /// The bytes are not those that were announced.
+    /// The received body does not match its declared length or digest.
     Digest,
     /// The request failed.
     Failed { words: String },
@@ -71,7 +71,7 @@ impl TransferAnswer {
         Self::Failed { words }
     }
 
-    /// Converts a refusal to an error.
+    /// Converts a failure response, or an unexpected response, to an error.
     pub(crate) fn into_error(self) -> ClusterError {
         match self {
             Self::Full { len } => StoreError::Full { len }.into(),

@@ -20,11 +20,12 @@ use crate::depth::{max_depth, validator};
 use crate::output::to_vec;
 use crate::sink::Sink;
 
-/// Every type that derives rkyv's `Archive`, `Serialize` and `Deserialize`. It is the bound for generic code. A `Serialize` that is
-/// written by hand must take any error type, as with `S::Error: Source`.
+/// A trait bound for types that rkyv can serialise, validate and deserialise. It is implemented for every type that derives rkyv's
+/// `Archive`, `Serialize` and `Deserialize`. A manual `Serialize` must be generic over the error type (`S::Error: Source`).
 ///
-/// Validation refuses archives that nest deeper than [`MAX_DEPTH`](crate::MAX_DEPTH) allows. An `Rc` or `Arc` that repeats an
-/// earlier one continues that one's nesting. So if N repeats lead to each other, the limit is divided by N + 1.
+/// Validation rejects archives that nest deeper than [`MAX_DEPTH`](crate::MAX_DEPTH) allows. A shared value (`Rc` or `Arc`) is validated
+/// only once, so further pointers to it can hide extra depth. If a path from the root follows N such pointers, the depth limit is therefore
+/// divided by N + 1.
 pub trait Archivable:
     Archive<
         Archived: for<'a> CheckBytes<
@@ -142,7 +143,7 @@ pub struct Chains<'a> {
     /// The longest chain of shared pointers found so far under the value being validated. After validation, this is the result for the
     /// root.
     repeats: &'a mut usize,
-    /// The saved `repeats` of the enclosing values.
+    /// A stack of the longest pointer chains found so far, one for each enclosing value that is still being validated.
     outer_repeats: Vec<usize>,
 }
 

@@ -37,10 +37,10 @@ impl ZeroCopyBuffer {
         Ok(read)
     }
 
-    /// Moves to a position, counted from the start.
+    /// Sets the read and write position, in bytes from the start of the buffer.
     ///
     /// # Errors
-    /// [`ZeroCopyError::InvalidPosition`] behind the end. The position is then unchanged.
+    /// [`ZeroCopyError::InvalidPosition`] if `position` is past the end. The position is left unchanged.
     pub fn seek(&mut self, position: usize) -> Result<(), ZeroCopyError> {
         if position > self.len() {
             return Err(ZeroCopyError::InvalidPosition { position, max: self.len() });

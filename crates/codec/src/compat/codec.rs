@@ -28,7 +28,7 @@ pub trait Codec<T> {
     fn content_type(&self) -> &'static str;
 }
 
-/// Defines a codec without state. Its traits are implemented by hand, because `derive` would add bounds on `T`.
+/// Implements `Default`, `Clone`, `Copy` and `Debug` for a stateless codec. `derive` would add unwanted bounds on `T`.
 macro_rules! stateless {
     ($name:ident) => {
         impl<T> Default for $name<T> {
@@ -53,7 +53,7 @@ macro_rules! stateless {
     };
 }
 
-/// rkyv archives of any [`Archivable`] type, of up to 2 GiB.
+/// A codec that encodes any [`Archivable`] type as an rkyv archive of up to 2 GiB.
 ///
 /// Decoding validates the bytes, with a [limit on depth](Archivable). They may start at any address.
 pub struct RkyvCodec<T>(PhantomData<fn() -> T>);

@@ -28,7 +28,7 @@ use crate::encoding::Encoding;
     serde::Deserialize,
 )]
 pub struct ZeroCopyMessage<T> {
-    /// An id that answers can refer to.
+    /// The message's ID, which replies can refer to.
     pub id: String,
     /// When the message was created, in seconds since the Unix epoch.
     pub timestamp: u64,
@@ -57,7 +57,7 @@ pub struct MessageMetadata {
     pub content_type: String,
     /// The name of a compression that the sender has applied to the payload.
     pub compression: Option<String>,
-    /// Urgency: higher goes first.
+    /// The message's priority. Higher values are more urgent.
     pub priority: u8,
     /// Lifetime in seconds.
     pub ttl: Option<u64>,

@@ -30,7 +30,7 @@ pub struct TypeStats {
     pub average_time: Duration,
 }
 
-/// Collects statistics of types, and suggests strategies. It ignores new names once it knows 65,536.
+/// Collects serialisation statistics per message type, and suggests optimization strategies. Tracks at most 65,536 types.
 #[derive(Debug, Clone, Default)]
 pub struct SerializationOptimizer {
     types: HashMap<String, Record>,
@@ -90,10 +90,10 @@ impl SerializationOptimizer {
         strategies
     }
 
-    /// Puts strategies in force for a type. Each replaces an earlier one of its kind.
+    /// Activates `strategies` for a message type. Each strategy replaces any active strategy of the same variant.
     ///
-    /// A [`ZeroCopySystem`](super::ZeroCopySystem) follows `PreAllocate` and `UsePool`. `Compress` and `Cache` need the
-    /// peer's consent and a key, so they are left to the caller, which finds them in [`Self::optimization_strategies`].
+    /// A [`ZeroCopySystem`](super::ZeroCopySystem) implements only `PreAllocate` and `UsePool`. `Compress` needs the peer's agreement and
+    /// `Cache` needs a cache key, so the caller must implement both. It can read them from [`Self::optimization_strategies`].
     pub fn apply_optimizations(&mut self, type_name: &str, strategies: Vec<OptimizationStrategy>) {
         let Some(Record { applied, .. }) = self.record_of(type_name) else { return };
         for strategy in strategies {

@@ -6,10 +6,10 @@ const MAX_PER_SIZE: usize = 100;
 const MAX_SIZES: usize = 1024;
 const MAX_IDLE_BYTES: usize = 128 << 20;
 
-/// Keeps vectors for later requests of the same size.
+/// A pool of reusable byte vectors, grouped by exact capacity.
 ///
-/// It holds at most 100 vectors of each of 1,024 sizes, and 128 MiB in all. Beyond the last two limits, it frees the vectors
-/// of its largest other size.
+/// It keeps at most 100 vectors per capacity. If it exceeds 1,024 distinct capacities or 128 MiB in total, it frees the largest vectors
+/// first, except those with the capacity that was just returned.
 #[derive(Debug)]
 pub struct MemoryPool {
     idle: BTreeMap<usize, Vec<Vec<u8>>>,
@@ -25,7 +25,7 @@ pub struct MemoryPoolStats {
     pub total_allocated: usize,
     /// Bytes that were returned and are now idle in the pool.
     pub total_freed: usize,
-    /// Number of sizes for which the pool has a list, even an empty one.
+    /// Number of free lists in the pool, one per vector capacity. Includes empty lists.
     pub pool_count: usize,
     /// Number of idle vectors.
     pub total_pooled: usize,
@@ -81,7 +81,7 @@ impl MemoryPool {
     }
 }
 
-/// Locks a shared pool. A panic of another holder of the lock leaves the pool consistent.
+/// Locks a shared pool, ignoring poisoning. A panic under the lock leaves the pool consistent.
 pub(super) fn lock(pool: &Mutex<MemoryPool>) -> MutexGuard<'_, MemoryPool> {
     pool.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -51,13 +51,13 @@ pub struct TypeInfo {
     pub name: String,
     /// The type's version.
     pub version: u32,
-    /// The expected length of an archive. A registry leaves it `None`, because it has no value to measure.
+    /// The expected archive length in bytes. [`TypeRegistry`] always sets `None`, because it has no sample value to measure.
     pub size_hint: Option<usize>,
     /// Validates an archive of the type.
     pub validation_fn: Option<Box<dyn ValidationFn>>,
 }
 
-/// Types by name. It holds at most 65,536 types and as many aliases.
+/// A registry that looks up message types by name. It holds at most 65,536 types and 65,536 aliases.
 #[derive(Debug, Clone, Default)]
 pub struct TypeRegistry {
     types: HashMap<String, TypeInfo>,
@@ -97,10 +97,10 @@ impl TypeRegistry {
         Ok(())
     }
 
-    /// Whether the bytes are a valid archive of a type, named by its name or an alias.
+    /// Checks that `data` is a valid archive of the type with the name or alias `type_name`.
     ///
-    /// A message of [`ZeroCopySystem::encode`](super::ZeroCopySystem::encode) names its type and version, and is refused as
-    /// any other. A bare archive does not say what it is, so it is valid as every type whose layout fits.
+    /// Messages from [`ZeroCopySystem::encode`](super::ZeroCopySystem::encode) carry a label with their type and version, which must match.
+    /// An unlabelled archive is accepted for any type with a compatible layout.
     ///
     /// # Errors
     /// [`ValidationError::UnknownType`], [`ValidationError::InvalidData`].

@@ -39,9 +39,9 @@ pub struct ZeroCopySystem {
     pub registry: TypeRegistry,
     /// Supplies the output vectors for types with the strategy `UsePool`. Return a sent message with [`MemoryPool::deallocate`].
     pub pool: Arc<Mutex<MemoryPool>>,
-    /// Records each encoded message.
+    /// Collects the size and encoding time of each encoded message.
     pub optimizer: PerformanceOptimizer,
-    /// Agrees on encodings, and counts the uses of JSON.
+    /// Negotiates encodings with peers, and counts fallbacks to JSON.
     pub fallback: FallbackManager,
 }
 

@@ -20,13 +20,14 @@ pub struct Hello {
     pub node: String,
     /// Identifies the current run of the event stream. It changes whenever event offsets restart from 0.
     pub epoch: u64,
-    /// The offset of the next event, unless a [`Gap`](super::Gap) comes first.
+    /// The stream offset of the next event that the subscriber will receive, unless a [`Gap`](super::Gap) message reports missed events
+    /// first.
     pub head: u64,
-    /// The oldest offset in the history.
+    /// The stream offset of the oldest event that the node still retains.
     pub oldest: u64,
-    /// After this much silence, in milliseconds, the node sends a ping.
+    /// The idle time in milliseconds after which the node sends a ping.
     pub heartbeat_ms: u32,
-    /// Longest message that the node takes, in bytes.
+    /// Maximum size in bytes of a message that the node accepts.
     pub max_message: u32,
     /// Number of the dictionary that compressed messages need; 0 if none are compressed.
     pub dictionary: u32,
@@ -106,7 +107,7 @@ pub struct Subscribe {
 #[serde(rename_all = "snake_case")]
 #[repr(u8)]
 pub enum OnLag {
-    /// The oldest events are left out. A [`Gap`](super::Gap) says which.
+    /// Drops the oldest events, and reports the dropped range to the subscriber in a [`Gap`](super::Gap) message.
     #[default]
     Drop,
     /// The subscriber is disconnected, and may resume.

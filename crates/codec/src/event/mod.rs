@@ -46,7 +46,7 @@ pub enum Kind {
     Removed,
     /// An object was found to have expired.
     Expired,
-    /// An object was dropped: for room, or because its bytes were damaged.
+    /// An object was evicted to free space, or because its data was corrupt.
     Evicted,
     /// A key, a prefix, a tag or everything was purged.
     Purged,
@@ -54,9 +54,9 @@ pub enum Kind {
     Stats,
     /// A cluster member joined, left or changed.
     Member,
-    /// The cluster has another leader.
+    /// The cluster's leader changed.
     Leader,
-    /// Events were left out.
+    /// The subscriber missed some events.
     Gap,
 }
 
@@ -89,7 +89,7 @@ impl Kind {
         }
     }
 
-    /// The kind of this name.
+    /// Parses an event kind from its JSON name. Returns `None` for an unknown name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
@@ -135,7 +135,7 @@ pub enum PurgeScope {
     All,
 }
 
-/// The same as [`PurgeScope`] and its archived form, for programs that use these names.
+/// Aliases for [`PurgeScope`] and its rkyv companion types.
 pub use self::{
     ArchivedPurgeScope as ArchivedScope, PurgeScope as Scope, PurgeScopeResolver as ScopeResolver,
 };
@@ -191,7 +191,7 @@ fn is_key(scope: &PurgeScope) -> bool {
     *scope == PurgeScope::Key
 }
 
-/// A borrowed [`Event`], which costs no copy to make. Its archive has the same bytes.
+/// A borrowed form of [`Event`], which avoids copying strings. Both serialise to identical archives.
 #[derive(Debug, Clone, Copy, Default, Archive, Serialize)]
 #[rkyv(as = ArchivedEvent)]
 #[rkyv(serialize_bounds(__S: Writer + Allocator, __S::Error: Source))]
@@ -239,7 +239,7 @@ impl Event {
 }
 
 impl EventRef<'_> {
-    /// An upper bound for the length of the archive, a few bytes too high at most.
+    /// Returns an upper bound for the length of the event's archive, in bytes.
     pub fn size_hint(&self) -> usize {
         let texts = [Some(self.key), Some(self.node), self.content_type, self.etag];
         let tags: usize = self.tags.iter().map(|tag| size_of::<ArchivedString>() + tag.len()).sum();
@@ -247,7 +247,7 @@ impl EventRef<'_> {
     }
 }
 
-/// Text that is archived as a `String` would be.
+/// An rkyv wrapper that archives a `&str` in the format of a `String`.
 struct Text;
 
 impl ArchiveWith<&str> for Text {
@@ -269,7 +269,7 @@ where
     }
 }
 
-/// Texts that are archived as a `Vec<String>` would be.
+/// An rkyv wrapper that archives a `&[String]` in the format of a `Vec<String>`.
 struct Texts;
 
 impl ArchiveWith<&[String]> for Texts {
@@ -344,13 +344,13 @@ numbers! {
         requests,
         /// Bytes handed to sockets.
         sent_bytes,
-        /// Body bytes taken in.
+        /// Body bytes received.
         received_bytes,
         /// Body bytes handed to readers.
         bytes_served,
         /// Body bytes copied in user space on their way to a reader.
         bytes_copied,
-        /// Bytes served as slices of the mapping by `writev`.
+        /// Bytes served with `writev` from the memory-mapped cache file.
         writev_bytes,
         /// Bytes served by `sendfile`.
         sendfile_bytes,
@@ -368,7 +368,7 @@ numbers! {
         latency_p50_us,
         /// 99th percentile of request latency in microseconds.
         latency_p99_us,
-        /// Buffers that a pool had ready.
+        /// Buffer requests served from a pool without allocating.
         pool_hits,
         /// Buffers that had to be allocated.
         pool_misses,
@@ -421,7 +421,7 @@ pub enum GapReason {
     /// The subscriber fell too far behind.
     #[default]
     Lagging,
-    /// The history does not reach back that far.
+    /// The requested events are older than the oldest event that the node retains.
     Expired,
     /// The node was restarted: offsets count from the start again.
     Restarted,

@@ -23,8 +23,8 @@ pub(super) enum HashCollection {
 pub(super) struct ValueOutline {
     pub(super) bytes: Vec<u8>,
     pub(super) collections: Vec<HashCollection>,
-    /// Reproduces rkyv's hash of a key. It gets the input of a derived `Hash`, except for sequences
-    /// and arrays. A wrong hash matches no table.
+    /// Reproduces the hash that rkyv computes for a map key with a derived `Hash`. The result is wrong for keys that contain sequences or
+    /// arrays. Their map then matches no archived table, and is treated as dependent on iteration order.
     hasher: FxHasher64,
 }
 
@@ -93,7 +93,8 @@ impl UnsortedEntries<'_> {
     }
 }
 
-/// The kind of a collection, by the name of its type. `None` if rkyv writes no hash table for it.
+/// Determines from a collection's type name whether its iteration order is deterministic. Returns `None` unless the name is that of a known
+/// hash map or set.
 fn classify(type_name: &str, key_hashes: Vec<u64>) -> Option<HashCollection> {
     match last_segment(type_name) {
         "IndexMap" | "IndexSet" => Some(HashCollection::FixedOrder),

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 const EMPTY: u8 = 0xff;
-/// Control bytes are read in groups of this size.
+/// The number of hash table control bytes (one per slot) that rkyv probes at a time.
 const GROUP: usize = 16;
 
 /// A hash table with at least two entries.

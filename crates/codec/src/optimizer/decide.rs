@@ -16,7 +16,7 @@ pub struct Plan {
     pub cache_ms: u16,
 }
 
-/// A type counts as frequent after this number of messages.
+/// Buffer pooling is enabled for a type once more than this many messages have been encoded.
 const FREQUENT: u64 = 100;
 /// Smallest payload that is compressed, in bytes, for types whose average message is larger than
 /// this.

@@ -44,7 +44,7 @@ pub struct TypeStats {
     pub average_size: f64,
     /// Mean time to encode a message.
     pub average_time: Duration,
-    /// Largest recent size. It decays by a sixteenth with each smaller message.
+    /// A decaying maximum of the message size in bytes. Each measurement sets it to `max(size, recent_max * 15 / 16)`.
     pub recent_max: u64,
     /// Total size of the compressed payloads before compression, in bytes.
     pub compressed_from: u64,
@@ -72,8 +72,8 @@ pub(crate) struct TypeProfile {
     /// The packed [`Plan`]. It is written only while `known` is locked, so that a new measurement cannot overwrite a concurrent override by
     /// the application.
     plan: AtomicU64,
-    /// The smallest payload that the program wants compressed, or [`UNDECIDED`]. It is read for every payload, so it is not
-    /// under the lock.
+    /// The application's override for the minimum payload size to compress, or [`UNDECIDED`] if there is none. It is atomic because it is
+    /// read for every payload.
     compress_from: AtomicUsize,
     known: Mutex<Known>,
 }
@@ -175,12 +175,12 @@ impl TypeProfile {
         (self.in_force(), turn < LEARN_FROM || turn.is_multiple_of(SAMPLE_EVERY))
     }
 
-    /// The plan in force: the default unless the mode is [`OptimizerMode::On`].
+    /// Returns the encoding [`Plan`] to use. This is the default plan unless the mode is [`OptimizerMode::On`].
     pub(crate) fn in_force(&self) -> Plan {
         if self.mode == OptimizerMode::On { self.plan() } else { Plan::default() }
     }
 
-    /// The plan that follows from the statistics.
+    /// Returns the latest encoding [`Plan`], including the application's overrides, regardless of the optimizer's mode.
     fn plan(&self) -> Plan {
         Plan::unpack(self.plan.load(Ordering::Relaxed))
     }

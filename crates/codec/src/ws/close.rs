@@ -7,7 +7,7 @@ use std::fmt;
 pub enum CloseCode {
     /// The connection has served its purpose.
     Normal = 1000,
-    /// The node or the page is closing.
+    /// The node is shutting down, or the browser is leaving the page.
     GoingAway = 1001,
     /// The peer broke the protocol.
     Protocol = 1002,
@@ -21,11 +21,11 @@ pub enum CloseCode {
     TooBig = 1009,
     /// The node restarts. Connect again.
     Restart = 1012,
-    /// The node has no room. Connect again later.
+    /// The node is at capacity. The client should reconnect later.
     TryAgain = 1013,
     /// The subscriber fell too far behind, and had asked to be disconnected in that case. It can resume.
     Lagging = 4008,
-    /// Nothing was heard from the peer.
+    /// The connection timed out because the peer sent nothing.
     Silent = 4012,
     /// Too many commands.
     TooMany = 4029,

@@ -21,12 +21,12 @@ pub enum Opcode {
     Pong = 10,
 }
 
-/// Longest header of an unmasked frame.
+/// Maximum header length of an unmasked frame, in bytes.
 pub const MAX_HEAD_BYTES: usize = 10;
 const FIN: u8 = 0x80;
 const RSV1: u8 = 0x40;
 
-/// Builds the header of an unmasked frame, right-aligned in the array, and its length.
+/// Builds an unmasked frame header whose first byte is `first`. Returns `(array, n)`, where the header is the last `n` bytes of `array`.
 fn head(first: u8, len: usize) -> ([u8; MAX_HEAD_BYTES], usize) {
     let mut head = [0; MAX_HEAD_BYTES];
     let used = match len {
@@ -49,7 +49,8 @@ fn head(first: u8, len: usize) -> ([u8; MAX_HEAD_BYTES], usize) {
     (head, used)
 }
 
-/// Builds the header of a final, unmasked frame of `len` bytes. It is right-aligned in the array; the number is its length.
+/// Builds the header of a final, unmasked frame with `len` payload bytes. Returns `(array, n)`, where the header is the last `n` bytes of
+/// `array`.
 pub fn frame_head(opcode: Opcode, len: usize) -> ([u8; MAX_HEAD_BYTES], usize) {
     head(FIN | opcode as u8, len)
 }
@@ -62,7 +63,8 @@ pub fn put_head(buffer: &mut PooledBuffer, opcode: Opcode) -> Result<(), CodecEr
     put(buffer, FIN | opcode as u8)
 }
 
-/// Like [`put_head`], for contents that [`super::deflate()`] compressed.
+/// Prepends the header of a final, unmasked frame to `buffer`, with the compression bit (RSV1) set. Use it instead of [`put_head`] for
+/// payloads compressed by [`super::deflate()`].
 pub fn put_head_deflated(buffer: &mut PooledBuffer, opcode: Opcode) -> Result<(), CodecError> {
     put(buffer, FIN | RSV1 | opcode as u8)
 }
@@ -73,7 +75,7 @@ fn put(buffer: &mut PooledBuffer, first: u8) -> Result<(), CodecError> {
     Ok(())
 }
 
-/// Masks or unmasks (RFC 6455 §5.3); `at` is the position of the first byte in its frame.
+/// Masks or unmasks `bytes` in place (RFC 6455 §5.3). `at` is the offset of `bytes` within the frame's payload.
 ///
 /// ```
 /// let mut text = *b"Hello";

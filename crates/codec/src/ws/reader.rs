@@ -53,7 +53,7 @@ pub struct FrameReader {
     control: Vec<u8>,
     message: Vec<u8>,
     under_way: Option<Message>,
-    /// The gathered message was returned, so the next call frees it.
+    /// True if the buffered message has been returned to the caller, so that the next `read` can free the buffer.
     message_done: bool,
     control_done: bool,
 }
@@ -195,7 +195,7 @@ impl FrameReader {
         data(message.text, &self.message)
     }
 
-    /// Gathers a frame's header. `None` while it is incomplete.
+    /// Reads frame header bytes from `input`. Returns the number of bytes consumed and, once it is complete, the parsed header.
     fn read_head(&mut self, input: &[u8]) -> Result<(usize, Option<Frame>), Violation> {
         let mut taken = 0;
         loop {
@@ -297,7 +297,7 @@ impl FrameReader {
     }
 }
 
-/// Length of a frame header, as far as its first bytes tell.
+/// Returns the total length of the frame header that starts with `head`. Returns the minimum, 2, until two bytes are available.
 fn head_len(head: &[u8]) -> usize {
     let Some(second) = head.get(1) else { return 2 };
     let length = match second & 0x7f {

@@ -9,7 +9,7 @@ use crate::error::LedgerError;
 use crate::names::{MirrorId, RepositoryId};
 use crate::state::{Address, Content, Discard, Facts, Item, MergeSides, Position, TagHistory};
 
-/// The highest change number that a merge accepts. It is far beyond any real one, and far from an overflow.
+/// Maximum change number accepted from a ledger being merged. Real ledgers never reach it, and it leaves room to count on without overflow.
 const MAX_NUMBER: u64 = 1 << 62;
 
 pub(super) fn check(catalog: &Catalog, theirs: &Content) -> Result<(), LedgerError> {
@@ -111,7 +111,7 @@ fn mirror_conflict<'a>(ours: &'a Content, theirs: &'a Content) -> Option<[&'a Mi
     })
 }
 
-/// Whether `taking` has no items for `mirror` yet, and would gain files for it by merging `bringing`.
+/// Whether the ledger `taking` has no items for `mirror` yet, and would gain files for that mirror by merging the ledger `bringing`.
 fn brings_mirror(bringing: &Content, mirror: &MirrorId, taking: &Content) -> bool {
     taking.items_at(mirror).next().is_none()
         && bringing.items_at(mirror).any(|item| item.has_file_unknown_to(&taking.position))

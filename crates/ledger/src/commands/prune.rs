@@ -1,4 +1,4 @@
-//! What `prune` must leave. Its plan asks that, and the ledger asks again when it applies the removal.
+//! Decides which versions `prune` must not remove. This is checked during planning, and again when the ledger applies the removal.
 use crate::catalog::Catalog;
 use crate::change::Removal;
 use crate::error::LedgerError;
@@ -8,9 +8,9 @@ use crate::state::{File, FileRole, Position};
 /// The reason why `prune` must not remove a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PruneObstacle {
-    /// A branch or tag leads to the version.
+    /// A branch or tag points to the version.
     Tag,
-    /// A lock file holds the version.
+    /// The version is kept on behalf of a lock file.
     Lock,
     /// Another command has leased the version, or has kept or imported it since `prune` began.
     Command,

@@ -6,16 +6,16 @@ use crate::index::KeyUser;
 use crate::names::{ItemId, Text};
 use crate::state::{ChangeId, Discard, File, Purge, Revocation, stems_of};
 
-/// Maximum number of revocations that are remembered for the caches that have missed them.
+/// Maximum number of credential revocations that the ledger retains, so that a cache that missed them can apply them later.
 const MAX_REVOCATIONS: usize = 4096;
 
-/// Whether a purge may change anything.
+/// Whether `purge` may affect any item, lease or tag in the ledger.
 pub(crate) fn is_touched(catalog: &Catalog, purge: &Purge) -> bool {
     users(catalog, purge).next().is_some()
         || catalog.indexes().tags_by_key.near(purge).next().is_some()
 }
 
-/// The items from which [`purge`] would take a file.
+/// Returns the items that would lose at least one file to `purges`.
 pub(crate) fn purged_items(
     catalog: &Catalog,
     purges: impl IntoIterator<Item = Purge>,
@@ -105,7 +105,7 @@ fn users<'a>(catalog: &'a Catalog, purge: &'a Purge) -> impl Iterator<Item = Key
     indexes.keys.index.near(purge).map(|key_use| key_use.user.clone()).chain(tagged)
 }
 
-/// A set of purges to match files against. It may contain as many single-key purges as an item has files.
+/// A set of purges to match files against. Single-key purges are indexed, because there may be one for each of an item's files.
 #[derive(Default)]
 struct PurgeSet {
     stems: BTreeSet<Text>,

@@ -79,8 +79,8 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
     catalog.effects.discards.extend(unspared.chain(removal.discards));
 }
 
-/// Whether removing a version also removes its tags. False for packages, whose tags follow the highest version. Also false for a partially
-/// warmed version without holds, which never displaces a complete version's tag.
+/// Whether removing the version `id` also removes the tags that point to it. False for packages, whose tags follow the highest version.
+/// Also false for a version that was only partially fetched and is not kept.
 fn takes_its_tags_along(catalog: &Catalog, id: &ItemId) -> bool {
     id.repository().and_then(|repository| repository.mirror.preset()).is_some_and(Preset::has_blobs)
         && !catalog.item(id).is_some_and(Item::is_sample)
@@ -95,8 +95,8 @@ pub(super) fn forget(catalog: &mut Catalog, items: &[ItemId], as_of: &Position) 
     }
 }
 
-/// Whether this version was imported from a folder, and is either tagged or the repository's only such version. Dropping it would roll a
-/// tag back, or send requests for the name upstream again.
+/// Whether the version `id` was imported from a local folder, and is either tagged or the model's only such version. Such a version must
+/// stay in the ledger. Otherwise its tag would revert to an older version, or the model would be requested upstream again.
 fn carries_own_name(catalog: &Catalog, id: &ItemId) -> bool {
     let Some(repository) = id.repository() else { return false };
     let is_only_one = catalog.indexes().own_versions.get(repository).all(|other| other == id);

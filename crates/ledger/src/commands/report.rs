@@ -33,7 +33,7 @@ impl PendingReport {
         Some(Self::new(action))
     }
 
-    /// Adds the entries after the command has run.
+    /// Writes the command's entries to the audit history. Call this after the command has run.
     pub(crate) fn finish(mut self, catalog: &mut Catalog, stamp: Stamp, change: ChangeId) {
         let Stamp { time_ms, token, client, note, .. } = stamp;
         let Note { target, items } = note.map(|note| *note).unwrap_or_default();

@@ -23,7 +23,7 @@ pub struct Content {
     pub(crate) items: BTreeMap<ItemId, Item>,
     #[serde(with = "as_pairs")]
     pub(crate) tags: BTreeMap<TagId, TagHistory>,
-    /// The latest revocations, for the caches that have missed them.
+    /// Recent credential revocations, retained so that a cache that missed them can apply them later.
     pub(crate) revocations: Facts<Revocation>,
     #[serde(default)]
     pub(crate) history: History,

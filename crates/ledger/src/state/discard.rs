@@ -18,21 +18,21 @@ pub enum Discard {
     /// All responses whose key is this string, optionally followed by `#` and a suffix. They are not deleted while an item or lease uses
     /// the key.
     Stem(Text),
-    /// The responses whose keys begin with this, unless the ledger [uses](crate::Ledger::uses) them.
+    /// All responses whose keys start with this prefix, except those that the ledger still [uses](crate::Ledger::uses).
     Folder(Text),
     /// All responses that a purge covers.
     Purge(Purge),
     /// The responses cached for credentials that have lost access.
     Login(Revocation),
-    /// The responses of the artifacts with a name, unless the ledger uses them.
+    /// The responses of artifacts selected by name, except those that a ledger item or lease still uses.
     Named(Box<NamedDiscard>),
 }
 
-/// Describes by name the artifacts that `rm` deletes on members it could not query for cache keys. It is self-contained, because a member
-/// may apply it before loading its routes.
+/// Tells cluster members by name which artifacts to delete. `rm` uses it for members that it could not query for cache keys. It includes
+/// the routes' key prefixes, because a member may apply it before loading its routes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NamedDiscard {
-    /// The IDs of the members that could not be asked.
+    /// The IDs of the cluster members that `rm` could not query for cache keys.
     pub members: Vec<u64>,
     /// The name of the mirrors' preset.
     pub kind: String,
@@ -54,7 +54,7 @@ pub enum Purge {
     Key(Text),
     /// The responses whose keys begin with this prefix. An empty prefix covers all.
     Prefix(Text),
-    /// The responses with this tag, as far as [`File::purge_tags`] knows.
+    /// The responses with this purge tag. The ledger matches it against the tags recorded in [`File::purge_tags`].
     Tag(Text),
 }
 

@@ -1,7 +1,7 @@
-//! [`Facts`]: values that know which change has made them, so that two copies merge without records of removals.
+//! A mergeable observed-remove set, [`Facts`]. Each value is labelled with the change that added it, so no tombstones are needed.
 //!
-//! If only one copy has a fact, the other one either lacks its change or has removed it since. Its [`Position`] tells which. This is an
-//! observed-remove set.
+//! If only one ledger copy has a value, the other copy has either not seen that change or has removed the value since. Its [`Position`]
+//! tells the two cases apart.
 use serde::{Deserialize, Serialize};
 
 use super::position::{ChangeId, Position};
@@ -12,7 +12,7 @@ pub(crate) struct Fact<T> {
     pub(crate) made_by: ChangeId,
 }
 
-/// The positions of a ledger and of the copy that is merged into it.
+/// The version vectors of the two ledgers in a merge: the local ledger (`ours`) and the incoming ledger (`theirs`).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MergeSides<'a> {
     pub(crate) ours: &'a Position,
@@ -52,7 +52,8 @@ impl<T> Facts<T> {
         self.0.retain(|fact| !is_removed(&fact.value));
     }
 
-    /// Like [`Self::remove`], but considers only the values that already existed at the position `copy`.
+    /// Removes the values for which `is_removed` returns true, except values added by changes that the version vector `copy` does not
+    /// include.
     pub(crate) fn remove_known_to(
         &mut self,
         copy: &Position,

@@ -14,11 +14,11 @@ pub struct File {
     /// The cache key of the file's body, if the body is stored by digest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blob: Option<Text>,
-    /// The length of the body in bytes. 0: it is not known.
+    /// The length of the body in bytes, or 0 if unknown.
     pub bytes: u64,
-    /// The file's host and path at the node, by which it is fetched again. The host may be empty.
+    /// The host and path under which this node serves the file, used to refetch it. The host may be empty.
     pub url: Text,
-    /// How much the file matters to its item.
+    /// How essential the file is to its artifact. This determines whether purging the file releases the artifact's holds.
     pub role: FileRole,
     /// The parts of the file that a command has confirmed as cached. Only these parts can later count as lost.
     #[serde(default, skip_serializing_if = "FileParts::is_empty")]
@@ -29,16 +29,17 @@ pub struct File {
     /// The tags by which its responses can be purged.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub purge_tags: BTreeSet<Text>,
-    /// A number that is constant while any item or lease uses the key. If two ledger copies have the same value, the file was neither
-    /// removed nor purged in between. The ledger assigns it, so commands pass `None`.
+    /// A number that reveals whether the cache key was removed and added again. It stays constant while any item or lease uses the key. The
+    /// ledger assigns it, so commands pass `None`.
     pub generation: Option<u32>,
 }
 
-/// How essential a file is to its item, in ascending order. The item's holds are released when the last file of its highest role is purged.
+/// How essential a file is to its item, from least to most essential. Once all files of an item's most essential role have been purged, the
+/// item is no longer protected from eviction.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FileRole {
-    /// A list, a description or an index page.
+    /// A metadata document, such as a listing or an index page.
     Document,
     /// Other versions may have the file at the same path, as with the layers of images.
     #[default]
@@ -63,19 +64,20 @@ pub struct FileParts {
 }
 
 impl File {
-    /// The file's keys, each with the bytes that are stored under it.
+    /// Returns the file's cache keys, each with the number of body bytes stored under it. If the body is stored by digest, there are two
+    /// keys, and [`Self::key`] counts as 0 bytes.
     pub fn keys(&self) -> impl Iterator<Item = (&Text, u64)> {
         let body_key = self.blob.as_ref().unwrap_or(&self.key);
         let name_key = self.blob.as_ref().map(|_| (&self.key, 0));
         name_key.into_iter().chain([(body_key, self.bytes)])
     }
 
-    /// The two parts of [`Self::url`].
+    /// Splits [`Self::url`] into `(host, path)`. The host may be empty.
     pub fn host_and_path(&self) -> (&str, &str) {
         self.url.split_at(self.url.find('/').unwrap_or_default())
     }
 
-    /// Fills in details that a request may have omitted from `earlier`, a previous entry for this file. If the blobs differ, only purge
+    /// Fills in missing details from `earlier`, a previous entry for the same file. If `self` specifies a different blob, only the purge
     /// tags are copied.
     pub(crate) fn complete_from(&mut self, earlier: &Self) {
         self.purge_tags.extend(earlier.purge_tags.iter().cloned());

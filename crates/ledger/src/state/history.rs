@@ -1,7 +1,7 @@
-//! [`History`]: who has changed what, and when.
+//! [`History`]: an audit log of who changed what, and when.
 //!
-//! Entries of one action, token and breadth share a lane. A full history drops the oldest entry of its largest lane, so a job that
-//! repeats itself displaces its earlier runs, and not a rare removal.
+//! Entries are grouped into queues by action, token and size class. A full history drops the oldest entry of its largest queue, so a
+//! recurring job displaces its own earlier entries rather than a rare removal.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -14,10 +14,13 @@ use crate::names::Text;
 
 /// Maximum total size of the history in bytes.
 const MAX_BYTES: usize = 4 << 20;
+/// Maximum total size in bytes of the items in one history entry. Further items are only counted.
 const MAX_ITEMS_BYTES: usize = 1 << 20;
 /// The fixed overhead in bytes charged for each history entry, in addition to its strings. This also bounds the number of entries.
 const ENTRY_BYTES: usize = 256;
+/// The fixed overhead in bytes charged for each item in a history entry.
 const ITEM_BYTES: usize = 32;
+/// The fixed overhead in bytes charged for each string in a history entry.
 const TEXT_BYTES: usize = 12;
 /// Entries with more items than this are queued separately from smaller entries, so that they do not push those out of the history.
 const FEW_ITEMS: usize = 32;
@@ -31,7 +34,7 @@ pub struct History {
     dropped_until_ms: Option<u64>,
 }
 
-/// One effect of a change. A command that also moves tags has a second entry for that.
+/// An entry in the audit history. A command that also moves tags gets a second entry for the moves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryEntry {
     pub(crate) change: ChangeId,
@@ -66,7 +69,7 @@ pub enum HistoryAction {
     Moved,
     /// A command has ended a hold.
     Released,
-    /// The time of a hold was over.
+    /// A hold expired.
     Expired,
     /// The items were removed by `rm`.
     Removed,
@@ -92,10 +95,10 @@ pub enum HistoryTarget {
 pub struct HistoryItem {
     /// The item's name, formatted like an [`ItemId`](crate::ItemId) but in its original case.
     pub name: Text,
-    /// The branches and tags that have led to the item.
+    /// The branches and tags that pointed to the item at the time of the change.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub tags: BTreeSet<Text>,
-    /// The version from which the tags have moved.
+    /// The version that the tags previously pointed to, if this entry records a tag move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<Text>,
     /// The duration of the hold that was set on the item, if any.
@@ -109,7 +112,7 @@ pub struct HistoryItem {
 pub enum HoldLength {
     /// The hold has no end.
     Forever,
-    /// For this many milliseconds.
+    /// The hold lasts this many milliseconds.
     #[serde(untagged)]
     Millis(u64),
 }
@@ -122,7 +125,7 @@ impl History {
         entries
     }
 
-    /// The time of the latest entry that the history has dropped. `None`: it has dropped none.
+    /// Returns the Unix time in milliseconds of the newest entry dropped because of the size limit, or `None` if no entry was dropped.
     pub fn dropped_until_ms(&self) -> Option<u64> {
         self.dropped_until_ms
     }
@@ -258,7 +261,7 @@ impl fmt::Display for HistoryTarget {
 /// Identifies a queue of history entries by `(action, token name, size class)`.
 type LaneId = (HistoryAction, Option<Text>, Breadth);
 
-/// How many items an entry has.
+/// The size class of a history entry, based on its number of items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Breadth {
     Nothing,
@@ -268,7 +271,7 @@ enum Breadth {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Lane {
-    /// The entries, the oldest first, each with its bytes.
+    /// The entries, oldest first, each with its estimated size in bytes.
     entries: VecDeque<(HistoryEntry, usize)>,
     bytes: usize,
 }

@@ -53,12 +53,12 @@ pub struct Record {
 pub struct Hold {
     /// On whose behalf the hold was set.
     pub owner: Owner,
-    /// The name of its item, as the operator has spelled it.
+    /// The held item's name, as the operator spelled it.
     pub name: Text,
     /// Other names that the operator used to keep this item, such as a name with a tag in place of the version.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub typed_names: BTreeSet<Text>,
-    /// When the hold may end.
+    /// When the hold expires.
     pub end: HoldEnd,
 }
 
@@ -78,23 +78,23 @@ pub enum HoldEnd {
 }
 
 impl Item {
-    /// The item's files, by key.
+    /// Iterates over the item's files in cache key order. If a merge left several entries for a key, returns only the newest.
     pub fn files(&self) -> impl Iterator<Item = &File> {
         let by_key = self.files.facts().chunk_by(|fact, next| fact.value.key == next.value.key);
         by_key.filter_map(|same| Some(&same.iter().max_by_key(|fact| fact.made_by)?.value))
     }
 
-    /// The item's holds. After a merge, an owner may have several.
+    /// Returns the holds that protect this item from eviction. After a ledger merge, one owner may have several holds.
     pub fn holds(&self) -> impl Iterator<Item = &Hold> {
         self.holds.values()
     }
 
-    /// The end of the item's longest hold. `None`: it is not held.
+    /// Returns when the item's last hold expires, or `None` if the item has no holds.
     pub fn held_until(&self) -> Option<HoldEnd> {
         self.holds().map(|hold| hold.end).max()
     }
 
-    /// The item's record for each index that lists it. Parses their JSON.
+    /// Parses and returns the item's metadata records, one for each package index that lists the item.
     pub fn records(&self) -> impl Iterator<Item = ArtifactRecord> {
         let by_index =
             self.records.facts().chunk_by(|fact, next| fact.value.index == next.value.index);
@@ -120,7 +120,7 @@ impl Item {
         }
     }
 
-    /// Whether the item has a record.
+    /// Whether the item has a metadata [`Record`].
     pub fn is_recorded(&self) -> bool {
         !self.records.is_empty()
     }
@@ -135,7 +135,7 @@ impl Item {
         self.records.values().any(|record| record.is_own)
     }
 
-    /// The other names of its repository, each with the number of the change that has recorded it.
+    /// Returns the aliases of the item's repository, each with the sequence number of the change that recorded it.
     pub(crate) fn aliases(&self) -> impl Iterator<Item = (&Text, u64)> {
         self.records
             .values()
@@ -149,12 +149,12 @@ impl Item {
         self.is_own() || is_wanted && !self.files.is_empty()
     }
 
-    /// Whether the item has a hold.
+    /// Whether a hold protects the item from eviction.
     pub fn is_held(&self) -> bool {
         !self.holds.is_empty()
     }
 
-    /// Whether `warm` has fetched only some of the item's files, and nothing holds them.
+    /// Whether `warm` fetched only a selection of the item's files, and no hold protects them from eviction.
     pub(crate) fn is_sample(&self) -> bool {
         !self.is_held() && self.reason() == RecordReason::Chosen
     }
@@ -168,7 +168,8 @@ impl Item {
         self.files.unknown_to(copy).next().is_some()
     }
 
-    /// Like [`Self::files`], but includes every variant of a file if a merge has left several under one key.
+    /// Iterates over all of the item's file entries. Unlike [`Self::files`], this includes duplicates that a ledger merge left under one
+    /// cache key.
     pub fn all_files(&self) -> impl Iterator<Item = &File> {
         self.files.values()
     }
@@ -185,7 +186,7 @@ impl Item {
         self.holds.unknown_to(copy).next().is_some()
     }
 
-    /// Adds files, in place of those with the same keys.
+    /// Adds `files`. Each replaces any existing entry with the same cache key, and inherits missing details from that entry.
     pub(crate) fn add_files(&mut self, files: Vec<File>, change: ChangeId) {
         let mut added = BTreeMap::new();
         for mut file in files {
@@ -253,7 +254,8 @@ impl Item {
         self.files.add(files, change);
     }
 
-    /// Takes out purged files, so that they are neither protected nor fetched again.
+    /// Removes purged files, so that they are neither protected nor refetched. Releases all holds if no file of the item's most essential
+    /// role remains.
     pub(crate) fn drop_files(&mut self, is_purged: impl FnMut(&File) -> bool) {
         let highest_role = |files: &Facts<File>| files.values().map(|file| file.role).max();
         let earlier_role = highest_role(&self.files);

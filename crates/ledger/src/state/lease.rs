@@ -20,11 +20,11 @@ pub struct Lease {
     pub(crate) member: Option<u64>,
     /// The leased files, by key.
     pub(crate) files: BTreeMap<Text, File>,
-    /// The keys of the files that a purge has taken out.
+    /// The cache keys of files that were purged during the lease. The command can no longer commit these files.
     pub(crate) purged_keys: BTreeSet<Text>,
-    /// The responses that `rm` would have discarded without the lease.
+    /// Deletions of cached responses that are deferred until this lease ends.
     pub(crate) withheld: BTreeSet<Discard>,
-    /// The tags that were purged during the lease. The tags of a file are known only once it is stored, so all purged ones are remembered.
+    /// All tags purged during the lease. They are checked at commit, because a file's tags are unknown until it is stored.
     purged_tags: BTreeSet<Text>,
     has_too_many_tags: bool,
 }
@@ -33,12 +33,12 @@ pub struct Lease {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LeasePhase {
-    /// The files may be evicted, because the command will set no hold.
+    /// The files may be evicted, because the command is not going to keep them.
     #[default]
     Unprotected,
-    /// The files have room, and are protected from eviction.
+    /// The files are being stored. Space is reserved for them, and they are protected from eviction.
     Storing,
-    /// The files are stored, and also get their replicas.
+    /// The files are stored and are being replicated. They remain protected from eviction.
     Copying,
 }
 
@@ -53,7 +53,7 @@ impl Lease {
         self.renewal
     }
 
-    /// The member at which the lease was last renewed. `None`: a single node.
+    /// Returns the cluster member that last renewed the lease, or `None` on a standalone node.
     pub fn member(&self) -> Option<u64> {
         self.member
     }

@@ -1,4 +1,4 @@
-//! Which mirror of the ledger a route stands for, so that it keeps its keys when its path or its origin changes.
+//! Matches configured routes to the ledger's mirrors, so that a route keeps its cache keys when its path or origin changes.
 use serde::{Deserialize, Serialize};
 
 use crate::names::Text;
@@ -23,8 +23,8 @@ pub struct RouteKeys {
     pub root: Text,
     /// The path that identifies the route in cache keys that are not shared with other routes.
     pub path: Text,
-    /// The route's other previous paths, most recent first. They are needed because documents with links include the route's path in their
-    /// cache keys.
+    /// Paths that the route used to have, most recent first, excluding [`Self::path`]. Documents with links include the route's path in
+    /// their cache keys, so these paths are needed to find older documents.
     pub former_paths: Vec<Text>,
 }
 
@@ -33,7 +33,7 @@ pub struct RouteKeys {
 pub struct Address {
     /// The path and the origin that the route had.
     pub ends: RouteEnds,
-    /// The path in the route's keys, as in [`RouteKeys::path`]. `None`: an earlier release has not noted that.
+    /// The path used in the route's cache keys (see [`RouteKeys::path`]). `None` if written by an older release, which did not record it.
     pub key_path: Option<Text>,
     /// The route's earlier paths, as in [`RouteKeys::former_paths`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -19,7 +19,7 @@ pub(crate) struct ChangeId {
 pub struct Position(BTreeMap<LedgerId, u64>);
 
 impl Position {
-    /// Whether this copy has all changes of another one.
+    /// Whether this version vector includes every change in `other`.
     pub fn covers(&self, other: &Self) -> bool {
         other.last_changes().all(|change| self.has(change))
     }
@@ -47,8 +47,8 @@ impl Position {
 }
 
 impl ChangeId {
-    /// Derives the `File::generation` for keys that this change adds. The value only has to differ from earlier generations of the same
-    /// key.
+    /// Derives a generation number for the cache keys that this change adds. It distinguishes a re-added key from its removed predecessor,
+    /// so it only has to differ from that key's earlier generations.
     pub(crate) fn generation(self) -> u32 {
         (self.ledger.0.wrapping_add(self.number) & u64::from(u32::MAX))
             .try_into()

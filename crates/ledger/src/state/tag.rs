@@ -8,7 +8,7 @@ use super::item::Moment;
 use super::position::{ChangeId, Position};
 use crate::names::Text;
 
-/// Where a branch or tag has pointed.
+/// One entry in the history of a branch or tag: a version that it has pointed to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TagEntry {
     /// The version that the tag was recorded with.
@@ -18,11 +18,12 @@ pub struct TagEntry {
     pub signature: Option<Text>,
     /// The cache key prefixes of the requests that resolve this tag. Purging any of them removes the tag.
     pub keys: BTreeSet<Text>,
-    /// The time of the change, for comparison with the service's last answer. It does not order the entries.
+    /// When the tag was set, in milliseconds since the Unix epoch. It is compared with the time of the last upstream response, and is not
+    /// used to order the entries.
     pub time_ms: u64,
 }
 
-/// The versions that a branch or tag has named, the oldest first.
+/// The versions that a branch or tag has pointed to, oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TagHistory(Vec<Fact<TagEntry>>);
 

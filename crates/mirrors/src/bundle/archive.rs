@@ -67,7 +67,7 @@ enum Expected {
 }
 
 impl EntryReader {
-    /// The number of bytes that [`Self::feed`] takes next.
+    /// Returns the number of bytes to pass to the next call of [`Self::feed`].
     pub fn wanted(&self) -> usize {
         match self.expected {
             Expected::Extension(_, len) => len,
@@ -195,7 +195,7 @@ impl EntryName {
         blocks
     }
 
-    /// The bytes that this file takes in an archive.
+    /// Returns the size that a file of `len` bytes occupies in the archive, including tar headers and padding.
     pub(super) fn archived_len(&self, len: u64) -> u64 {
         self.header(len).len() as u64 + len.next_multiple_of(BLOCK as u64)
     }
@@ -229,7 +229,7 @@ impl fmt::Display for EntryName {
     }
 }
 
-/// The padding behind a file of this length.
+/// Returns the zero bytes that pad a file of `len` bytes to a whole number of tar blocks.
 pub fn padding(len: u64) -> &'static [u8] {
     let rest = len.wrapping_neg() % BLOCK as u64;
     &END_OF_ARCHIVE[..usize::try_from(rest).unwrap_or_default()]

@@ -25,7 +25,7 @@ impl BundleBlob {
         Self { hex: HEXLOWER.encode(&Sha256::digest(bytes)), len: bytes.len() as u64 }
     }
 
-    /// The blob's digest. `None`: its digits are not valid.
+    /// Parses the blob's digest. Returns `None` if `hex` is invalid.
     pub fn digest(&self) -> Option<Digest> {
         self.digest_text().parse().ok()
     }
@@ -44,7 +44,7 @@ pub(super) fn digest_text(hex: &str) -> String {
     format!("{}:{hex}", algorithm_name(hex))
 }
 
-/// Whether a blob may have this digest.
+/// Whether `algorithm` is `sha256` or `sha512`, and `hex` is a lowercase digest of the matching length.
 pub(super) fn is_blob_digest(algorithm: &str, hex: &str) -> bool {
     algorithm == algorithm_name(hex)
         && (is_lower_hex(hex, SHA256_DIGITS) || is_lower_hex(hex, SHA512_DIGITS))

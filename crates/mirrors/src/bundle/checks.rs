@@ -1,4 +1,4 @@
-//! Refuses a record whose names could stand for anything else than its artifact.
+//! Validates the names in an artifact record, so that they cannot resolve to unrelated content.
 use std::collections::BTreeSet;
 
 use super::archive::MAX_ENTRY_BYTES;

@@ -1,4 +1,4 @@
-//! [`EarlierFile`]: an update leaves out the files of earlier bundles, and says where their import has stored them.
+//! [`EarlierFile`]: an incremental bundle omits the files of earlier bundles, and lists where the importing node can find them.
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -10,14 +10,14 @@ use crate::record::{ArtifactRecord, RecordKind, is_path, is_target};
 /// The media type of an [`EarlierList`].
 pub(super) const EARLIER_TYPE: &str = "application/vnd.straightway.earlier.v1+json";
 
-/// A file of an earlier bundle.
+/// A file that an incremental bundle can omit, because an earlier bundle provides it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EarlierFile {
     /// The hex digest of the file's blob, as in [`BundleBlob::hex`].
     pub blob: String,
-    /// The name and version of its artifact, for messages.
+    /// The name and version of the file's artifact, for use in messages.
     pub artifact: String,
-    /// The kind of its mirror.
+    /// The kind of mirror that serves the file.
     pub kind: RecordKind,
     /// The path of the file's mirror, as in [`ArtifactRecord::mirror`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -39,7 +39,7 @@ pub struct EarlierFile {
 pub struct ReusedBlob {
     /// The blob's digest and length.
     pub blob: BundleBlob,
-    /// The files with these bytes. The importing node needs one of them.
+    /// The files of earlier bundles that have this blob's content. The importing node must have at least one of them.
     pub files: Vec<EarlierFile>,
 }
 

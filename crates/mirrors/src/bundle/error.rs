@@ -43,13 +43,13 @@ pub enum BundleError {
         "the archive is in Docker's older format, not in the OCI image layout; write it with `podman save --format oci-archive` or Docker 25 or later, or convert it with `skopeo copy docker-archive:FILE oci-archive:NEW_FILE:IMAGE:TAG`"
     )]
     DockerArchive,
-    /// A later version has written the bundle.
+    /// The bundle uses a media type or layout version that this release does not know.
     #[error("the bundle has {0:?}, which this version does not know; upgrade the program")]
     Unknown(String),
-    /// The bundle is beyond a limit.
+    /// The bundle as a whole exceeds a size or count limit.
     #[error("the bundle has {0}; export fewer artifacts at a time")]
     Limit(&'static str),
-    /// One artifact is beyond a limit.
+    /// A single artifact exceeds a limit, such as the maximum number of tags.
     #[error("{0} has {1}, which no bundle may have; leave it out of the export")]
     Oversized(String, &'static str),
 }

@@ -20,7 +20,7 @@ use crate::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, Ref
 
 /// Maximum length of an index, manifest or configuration.
 pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
-/// Maximum size in bytes of all documents together. That is enough for 50,000 versions of npm with 10 KiB each.
+/// Maximum total size in bytes of a bundle's index, manifests and configurations. It allows 50,000 npm package versions at 10 KiB each.
 const MAX_TOTAL_BYTES: u64 = 512 << 20;
 /// Maximum number of files, folders and tags of all artifacts. A manifest counts each time that it is referred to.
 const MAX_FILES: usize = 200_000;
@@ -32,14 +32,14 @@ const MANIFEST_TYPES: [&str; 4] =
 /// The prefix of Straightway's media types.
 const OWN_TYPES: &str = "application/vnd.straightway.";
 pub(super) const CONFIG_TYPE: &str = "application/vnd.straightway.config.v1+json";
-/// The config media type of a model imported from a folder. A separate type makes older releases reject the bundle, since they would
-/// request the model's name upstream.
+/// The config media type of a model imported from a local folder. Older releases reject this unknown type. That is intended, because they
+/// would otherwise request the model from the upstream service.
 pub(super) const OWN_MODEL_TYPE: &str = "application/vnd.straightway.own-model.v1+json";
 /// The annotation on an image's index entry that lists the digests of blobs missing from the bundle, separated by commas.
 pub(super) const ABSENT: &str = "vnd.straightway.absent";
 /// The annotation that lists which [`ABSENT`] blobs were left out because they belong to unselected platforms.
 pub(super) const OMITTED: &str = "vnd.straightway.omitted";
-/// Where `docker save` and containerd put the full name of an image.
+/// The annotation in which `docker save` and containerd store an image's full name.
 pub(super) const FULL_NAME: &str = "io.containerd.image.name";
 /// The annotation that holds the digest of a signed manifest. `docker save` and containerd put it on signatures in place of a name.
 const SUBJECT: &str = "io.containerd.manifest.subject";
@@ -58,7 +58,7 @@ pub enum ImportMode {
 pub struct BundleContents {
     /// The bundle's artifacts, whose names have been checked.
     pub artifacts: Vec<ArtifactRecord>,
-    /// The blobs that follow the documents.
+    /// The content blobs, which follow the manifests and configurations in the archive.
     pub blobs: Vec<BundleBlob>,
     /// The blobs that an incremental bundle omits because earlier bundles contain them.
     pub reused: Vec<ReusedBlob>,
@@ -67,16 +67,16 @@ pub struct BundleContents {
     index: Vec<u8>,
 }
 
-/// What a manifest or an index refers to.
+/// The manifests and blobs that an OCI manifest or index refers to.
 #[derive(Debug)]
 pub struct ImageParts {
-    /// The media type that the manifest has or implies.
+    /// The manifest's declared media type or, if it declares none, the type inferred from its fields.
     pub media_type: &'static str,
     /// The manifests of an index.
     pub manifests: Vec<BundleBlob>,
-    /// The configuration and the layers of a manifest, without those that lie on other servers.
+    /// The manifest's configuration and layers, excluding foreign layers (those with external URLs).
     pub blobs: Vec<BundleBlob>,
-    /// For a model or a package: the names of the layers.
+    /// The file name of each layer if the manifest describes a model or package, or `None` for an image.
     titles: Option<Vec<String>>,
     referrer: Option<Referrer>,
 }
@@ -86,9 +86,9 @@ pub struct ImageParts {
 pub(super) struct LayoutReader {
     index: Vec<u8>,
     roots: Vec<Descriptor>,
-    /// The blobs that each hold an [`EarlierList`].
+    /// The blobs that list the files reused from earlier bundles. Each contains an [`EarlierList`].
     lists: Vec<BundleBlob>,
-    /// The lengths of the documents that are yet to come, and whether each is a manifest.
+    /// Maps the hex digest of each document that is still needed to `(length, is_manifest)`.
     wanted: BTreeMap<String, (u64, bool)>,
     documents: Vec<(String, Vec<u8>)>,
     /// For each document read so far, its position in the document list and, for a manifest, the parts that it refers to.
@@ -108,7 +108,8 @@ pub fn check_marker(bytes: &[u8]) -> Result<(), BundleError> {
 }
 
 impl BundleContents {
-    /// Reads a layout whose files can be read in any order. `load` returns the bytes of a document, or `None` if it is not there.
+    /// Reads a bundle's metadata from an OCI layout with random access. `index` is the content of `index.json`. `load` returns the bytes of
+    /// a manifest or other metadata blob, or `None` if it is missing.
     pub fn read<E: From<BundleError>>(
         index: Vec<u8>,
         mode: ImportMode,
@@ -125,8 +126,8 @@ impl BundleContents {
         Ok(layout.finish(mode)?)
     }
 
-    /// Returns the bundle's digest, which is the same for every export of the same versions and files. It identifies the bundle as the
-    /// owner of the holds that an import sets.
+    /// Returns a digest of the bundle's artifact names, versions and reused blobs. An import uses it to record on behalf of which bundle
+    /// the artifacts are kept.
     pub fn digest(&self) -> String {
         let names = self.artifacts.iter().map(ArtifactRecord::name);
         let texts: BTreeSet<_> =
@@ -144,7 +145,8 @@ impl BundleContents {
         files.map(move |file| EarlierFile { bundle: Some(digest.clone()), ..file })
     }
 
-    /// The archive up to its first blob.
+    /// Serializes the start of the tar archive: `oci-layout`, `index.json` and the metadata documents. The content blobs follow these
+    /// bytes.
     pub fn head(&self) -> Vec<u8> {
         let mut head = Vec::new();
         let first = [(EntryName::Marker, MARKER), (EntryName::Index, &self.index[..])];
@@ -264,7 +266,8 @@ impl LayoutReader {
         Ok(())
     }
 
-    /// Takes a document that the reader [wants](Self::wants).
+    /// Verifies and stores the metadata document with the digest `hex`, and marks the documents that it refers to as needed. Ignores a
+    /// document that the reader does not [want](Self::wants).
     pub(super) fn add(&mut self, hex: &str, bytes: Vec<u8>) -> Result<(), BundleError> {
         let Some((len, is_manifest)) = self.wanted.remove(hex) else { return Ok(()) };
         if bytes.len() as u64 != len {
@@ -289,7 +292,7 @@ impl LayoutReader {
         Ok(())
     }
 
-    /// Makes the contents of the bundle, once no further document will come.
+    /// Validates the collected documents and builds the [`BundleContents`]. Call this after the last document has been added.
     pub(super) fn finish(self, mode: ImportMode) -> Result<BundleContents, BundleError> {
         let mut artifacts = Vec::new();
         let mut budget = MAX_FILES;
@@ -403,7 +406,7 @@ impl LayoutReader {
         }
     }
 
-    /// The record of a model or a package.
+    /// Builds the record of a model or package from its configuration blob, and matches the record's files to the manifest's layers.
     fn described(
         &self,
         parts: &ImageParts,
