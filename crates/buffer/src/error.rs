@@ -5,12 +5,12 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BufferError {
-    /// The pool's limit is reached, and either its policy is to fail or the wait has timed out.
+    /// The pool has reached its memory limit, and the request either could not wait for a free buffer or timed out.
     #[error(
         "{existing} bytes of buffers exist and the pool's limit is {limit}; return some, or raise the limit"
     )]
     Exhausted {
-        /// Bytes that exist, in use and idle.
+        /// The total size of the pool's buffers, both in use and idle, in bytes.
         existing: usize,
         /// The pool's limit in bytes.
         limit: usize,
@@ -21,14 +21,14 @@ pub enum BufferError {
         /// Bytes that were asked for.
         len: usize,
     },
-    /// A length beyond the buffer's end.
+    /// The requested length exceeds the space available in the buffer.
     #[error(
         "a length of {len} is beyond the buffer's capacity of {capacity} bytes; take a larger buffer"
     )]
     BeyondCapacity {
         /// The requested length in bytes.
         len: usize,
-        /// The buffer's capacity.
+        /// The space available for the operation, in bytes.
         capacity: usize,
     },
     /// The configuration has no size class larger than 0 bytes.
@@ -40,7 +40,7 @@ pub enum BufferError {
         /// The requested alignment in bytes.
         align: usize,
     },
-    /// A position beyond the written bytes.
+    /// The requested position is past the end of the data written so far.
     #[error("position {position} is beyond the {len} bytes that were written; write them first")]
     BeyondWritten {
         /// The requested position, in bytes from the start.

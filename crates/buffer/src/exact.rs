@@ -15,8 +15,8 @@ pub struct MemoryPool {
 }
 
 impl MemoryPool {
-    /// Creates an empty pool. It keeps idle buffers of up to `max_buffer` bytes each, and 16 MiB in total as in [`PoolConfig::tiered`].
-    /// Larger buffers are freed after use.
+    /// Creates an empty pool that holds up to 16 MiB of idle buffers. Its largest size class is `max_buffer` bytes, rounded up to a power
+    /// of two and to at least 64. Larger buffers are freed after use.
     pub fn new(max_buffer: usize) -> Self {
         let classes: Vec<usize> = std::iter::successors(Some(64usize), |size| {
             size.checked_mul(2).filter(|_| *size < max_buffer)

@@ -11,8 +11,8 @@ use crate::store::{BlockStore, IdleBlock};
 use crate::sync::{Arc, with};
 
 thread_local! {
-    /// This thread's caches, one for each pool. The list is never dropped, so that the hot path
-    /// need not check whether it still exists. `END` empties it.
+    /// This thread's caches, one for each pool. `ManuallyDrop` avoids a thread-local destructor, which would add a check to every access.
+    /// The destructor of `END` empties the list instead.
     static CACHES: RefCell<ManuallyDrop<Vec<Cache>>> =
         const { RefCell::new(ManuallyDrop::new(Vec::new())) };
     static END: End = const { End };
@@ -39,8 +39,8 @@ struct Magazine {
     counts: Arc<ClassCounts>,
 }
 
-/// Takes an idle block from this thread's cache, in the smallest size class that fits `len` bytes. `None` if there is no such block. This
-/// is the hot path, so it is short and calls no other function.
+/// Takes an idle block from this thread's cache, in the smallest size class that fits `len` bytes. Returns `None` if there is no such
+/// block. This is the hot path, so it never refills the cache.
 #[inline]
 pub(crate) fn take(pool: &Arc<BlockStore>, len: usize) -> Option<IdleBlock> {
     let taken = CACHES.try_with(|caches| {
@@ -51,8 +51,8 @@ pub(crate) fn take(pool: &Arc<BlockStore>, len: usize) -> Option<IdleBlock> {
     taken.ok().flatten()
 }
 
-/// Fills this thread's cache from the shared store, and takes a block from it. Creates the cache if there is none.
-/// `Ok(None)`: the store is empty too.
+/// Refills this thread's cache from the shared store and takes a block from it, creating the cache if needed. Returns `Ok(None)` if neither
+/// the cache nor the store has an idle block of `class`.
 #[cold]
 pub(crate) fn refill(pool: &Arc<BlockStore>, class: usize) -> Result<Option<IdleBlock>, NoCache> {
     if !pool.is_cached() {
@@ -75,8 +75,8 @@ pub(crate) fn refill(pool: &Arc<BlockStore>, class: usize) -> Result<Option<Idle
     taken.unwrap_or(Err(NoCache))
 }
 
-/// Returns a block to this thread's cache. Fails if there is no cache or no room, or if the pool is
-/// closed or wipes its blocks. This is the hot path, so it is as short as [`take`].
+/// Puts a block into this thread's cache (the fast path). Returns the block as `Err` if the cache is missing or full, if the pool is
+/// closed, or if the pool requires blocks to be zeroed.
 #[inline]
 pub(crate) fn put(block: IdleBlock) -> Result<(), IdleBlock> {
     // Owned outside the closure, because the closure is dropped without a call if the thread's cell is gone.

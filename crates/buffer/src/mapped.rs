@@ -12,22 +12,22 @@ pub enum HugePages {
     /// Pages of the system's normal size.
     #[default]
     No,
-    /// Huge pages where the system finds some (`madvise(MADV_HUGEPAGE)`).
+    /// Transparent huge pages (`madvise(MADV_HUGEPAGE)`), which the kernel provides when available.
     Transparent,
     /// Reserved huge pages of 2 MiB (`MAP_HUGETLB`), or transparent ones if none are reserved.
     Explicit,
 }
 
-/// The memory behind a [`MappedBuffer`].
+/// The kind of memory that backs a [`MappedBuffer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Backing {
     /// Reserved huge pages.
     ExplicitHugePages,
-    /// A mapping for which huge pages were asked for.
+    /// An anonymous mapping for which transparent huge pages were requested.
     TransparentHugePages,
     /// A plain mapping.
     Mapping,
-    /// The heap: the system has no anonymous mappings, or refused one.
+    /// Heap memory, used if the buffer is empty or an anonymous mapping could not be created.
     Heap,
 }
 
@@ -59,7 +59,7 @@ enum Memory {
     Heap(Vec<u8>),
 }
 
-/// The smallest page size in use. Touching one byte in each such range touches every page.
+/// The smallest page size of any supported system, in bytes. Writing one byte at this stride touches every page.
 const PAGE: usize = 4096;
 
 impl MappedBuffer {

@@ -49,8 +49,8 @@ impl BufferPool {
         Ok(Self(Arc::new(Handle(Arc::new(BlockStore::new(config)?)))))
     }
 
-    /// Creates a pool of buffers of `len` bytes, aligned for `O_DIRECT`. It keeps the first `count` of them, which lie in huge pages if the
-    /// system has some. Further ones are freed after use. [`Self::trim`] returns none of the kept memory to the system.
+    /// Creates a pool of `len`-byte buffers, aligned for `O_DIRECT`. The first `count` buffers are reused, and are backed by huge pages if
+    /// available. Additional buffers are freed after use. [`Self::trim`] does not release the huge pages.
     #[doc(hidden)]
     pub fn in_huge_pages(
         name: &'static str,
@@ -84,8 +84,8 @@ impl BufferPool {
         self.lend(len, AcquireMode::Acquire)
     }
 
-    /// Like [`Self::acquire`], but fails instead of waiting. Use it while holding another buffer of this pool, because waiting could then
-    /// deadlock.
+    /// Acquires an empty buffer with room for `len` bytes, but never waits if the pool is exhausted. Use this instead of [`Self::acquire`]
+    /// while holding another buffer of this pool, because waiting could deadlock.
     ///
     /// # Errors
     /// As [`Self::acquire`].
@@ -95,8 +95,8 @@ impl BufferPool {
         self.lend(len, AcquireMode::TryAcquire)
     }
 
-    /// Like [`Self::try_acquire`], for a buffer to be filled with [`PooledBuffer::append_reserved`]. If `len` exceeds the largest size
-    /// class, allocates `len + slack` uninitialised bytes. The buffer's capacity then starts at 0 and grows with each append.
+    /// Acquires a buffer to be filled with [`PooledBuffer::append_reserved`], without waiting. If `len` exceeds the largest size class,
+    /// allocates `len + slack` uninitialised bytes; such a buffer's capacity starts at 0 and grows with each append.
     #[doc(hidden)]
     #[cfg_attr(debug_assertions, track_caller)]
     pub fn try_reserve(&self, len: usize, slack: usize) -> Result<PooledBuffer, BufferError> {
@@ -127,7 +127,7 @@ impl BufferPool {
         self.0.0.drain()
     }
 
-    /// The store behind the pool.
+    /// Returns the pool's shared state: its idle blocks, limits and counters.
     pub(crate) fn store(&self) -> &BlockStore {
         &self.0.0
     }
@@ -178,8 +178,7 @@ fn find(
     }
 }
 
-/// A returned block goes to the thread's cache, to the shared store, or to the system. The cache is the hot path, so the other two cases
-/// share one slow-path call.
+/// Recycles a block into the current thread's cache if possible. Otherwise the block goes to the shared store or is freed.
 impl HomePool for BlockStore {
     fn give_back(block: IdleBlock) {
         if let Some(pool) = block.pool() {

@@ -109,7 +109,7 @@ impl PooledBuffer {
         &mut self.block.bytes_mut()[start..]
     }
 
-    /// Appends as much of `src` as fits, and counts the copy. Returns the number of bytes appended.
+    /// Appends as much of `src` as fits, and returns the number of bytes appended. Records them in the copy statistics under `reason`.
     pub fn fill_from(&mut self, src: &[u8], reason: Reason) -> usize {
         let start = self.len;
         let taken = copy_counted(&mut self.as_mut_capacity()[start..], src, reason);
@@ -117,8 +117,8 @@ impl PooledBuffer {
         taken
     }
 
-    /// Appends all of `src` or nothing, and returns whether it fitted. It can grow into the uninitialised memory reserved by
-    /// [`BufferPool::try_reserve`](crate::BufferPool::try_reserve). The caller counts the copy.
+    /// Appends all of `src` and returns `true`, or appends nothing and returns `false` if `src` does not fit. Can use the uninitialised
+    /// memory reserved by [`BufferPool::try_reserve`](crate::BufferPool::try_reserve). Does not update the copy statistics.
     #[doc(hidden)]
     pub fn append_reserved(&mut self, src: &[u8]) -> bool {
         let (within, beyond) = src.split_at(src.len().min(self.remaining()));

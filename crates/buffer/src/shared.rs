@@ -86,7 +86,8 @@ impl SharedPacket {
         }
     }
 
-    /// Makes the buffer writable again if this is its only reader. The bytes before the slice become headroom, those after it free space.
+    /// Converts the packet into a writable buffer if no other handle shares its memory. Memory before the packet's range becomes headroom
+    /// (space for prepending), and memory after it becomes spare capacity.
     ///
     /// # Errors
     /// The packet itself if it has other readers or no memory, or was made from an `Arc<[u8]>`.
@@ -112,7 +113,7 @@ impl PooledBuffer {
     }
 }
 
-/// Takes over the vector's memory without copying it. The record that counts the readers costs one small allocation.
+/// Takes ownership of the vector's memory without copying. Makes one small allocation for the reference count.
 impl From<Vec<u8>> for SharedPacket {
     fn from(vec: Vec<u8>) -> Self {
         let len = vec.len();

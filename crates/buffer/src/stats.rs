@@ -8,15 +8,15 @@ use crate::sync::{AtomicU64, Ordering};
 pub struct PoolStats {
     /// Buffers that were acquired without an allocation.
     pub hits: u64,
-    /// Buffers that had to be allocated.
+    /// The number of buffers allocated because their size class had no idle buffer. Excludes oversize buffers.
     pub misses: u64,
-    /// Buffers that returned and were kept.
+    /// The number of buffers returned to the pool and kept for reuse.
     pub returns: u64,
-    /// Buffers that returned and were freed, because enough were idle or they were larger than the largest class.
+    /// The number of buffers freed on return, for example because the pool was full or they fit no size class.
     pub drops: u64,
-    /// Allocations made.
+    /// The total number of buffers allocated: `misses + oversize`.
     pub allocations: u64,
-    /// Buffers larger than the largest class; never kept.
+    /// The number of buffers allocated for requests above the largest size class.
     pub oversize: u64,
     /// Buffers in use.
     pub outstanding: u64,
@@ -40,14 +40,14 @@ impl PoolStats {
         high_water_bytes: 0,
     };
 
-    /// The share of buffers that were acquired without an allocation, from 0 to 1. It is 1 before the first buffer.
+    /// Returns `hits / (hits + misses)`, or 1 if both are zero. Oversize buffers are not counted.
     pub fn hit_rate(&self) -> f64 {
         let total = self.hits + self.misses;
         if total == 0 { 1.0 } else { self.hits as f64 / total as f64 }
     }
 }
 
-/// Counts that all threads write: for buffers that bypass the threads' caches, and for threads that have ended.
+/// Pool counters shared by all threads. They cover operations that bypass the thread-local caches, plus the totals of dropped caches.
 #[derive(Debug, Default)]
 pub(crate) struct SharedCounts {
     pub(crate) hits: AtomicU64,
@@ -64,13 +64,13 @@ pub(crate) struct ClassCounts {
     /// Allocation size of each block of the class, in bytes.
     bytes: u64,
     pub(crate) hits: AtomicU64,
-    /// Blocks that returned, whether they were kept or not.
+    /// The number of blocks returned to this thread's cache, including blocks that were later freed.
     pub(crate) returns: AtomicU64,
-    /// Blocks that came from the shared store.
+    /// The number of blocks moved from the shared store into this thread's cache.
     pub(crate) filled: AtomicU64,
-    /// Blocks that went to the shared store.
+    /// The number of blocks handed from this thread's cache to the shared store.
     pub(crate) spilled: AtomicU64,
-    /// Blocks that went to the shared store and were not kept there.
+    /// The number of blocks that the shared store freed instead of accepting them from this thread's cache.
     pub(crate) unkept: AtomicU64,
 }
 
@@ -87,7 +87,7 @@ impl SharedCounts {
         stats.oversize += read(&self.oversize);
     }
 
-    /// Adds the counts of a thread that has ended.
+    /// Adds the final counters of a thread-local cache that is being dropped.
     pub(crate) fn absorb(&self, ended: &ClassCounts) {
         let unkept = read(&ended.unkept);
         add(&self.hits, read(&ended.hits));

@@ -26,7 +26,7 @@ const CACHED_CLASS_BYTES: usize = 256 << 10;
 /// Which `BufferPool` method requested a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AcquireMode {
-    /// `acquire`, which may wait for a block to return.
+    /// The request came from `acquire`, which may wait if the pool is exhausted.
     Acquire,
     TryAcquire,
     /// The request came from `try_reserve`. A block outside the size classes starts with capacity 0, so its memory need not be zeroed.
@@ -38,11 +38,10 @@ pub(crate) enum AcquireMode {
 pub(crate) struct BlockStore {
     pub(crate) config: PoolConfig,
     pub(crate) classes: SizeClasses,
-    /// The huge-page memory from which the first blocks are cut. A store with a slab keeps no other
-    /// blocks.
+    /// The huge-page memory from which blocks are allocated until it runs out. If set, blocks allocated elsewhere are freed after use.
     pub(crate) slab: Option<std::sync::Arc<Slab>>,
     idle: Box<[Mutex<Vec<IdleBlock>>]>,
-    /// Bytes in `idle`.
+    /// The total size of the idle blocks in this store, in bytes. Excludes the thread-local caches.
     held: AtomicU64,
     /// Bytes of the idle-memory budget that are reserved for thread caches. The limit for `idle` is lowered by this amount.
     leased: AtomicU64,
@@ -52,11 +51,11 @@ pub(crate) struct BlockStore {
     /// Bytes ever allocated.
     allocated: AtomicU64,
     high_water: AtomicU64,
-    /// Counts of threads without a cache, and of those that have ended.
+    /// Counters for operations that bypass the thread-local caches, plus the totals of dropped caches.
     pub(crate) common: SharedCounts,
     /// Number of blocks that exist, in use and idle.
     blocks: AtomicU64,
-    /// Counts of each class in each thread's cache.
+    /// The counters of the thread-local caches, one entry per thread and size class.
     pub(crate) threads: Mutex<Vec<Arc<ClassCounts>>>,
     closed: AtomicBool,
     /// Whether returned blocks must take the slow path, because they must be zeroed or the pool is closed.
@@ -258,7 +257,8 @@ impl BlockStore {
         self.waiting.wake();
     }
 
-    /// Adds an idle block to the store. Frees it and returns `false` if it has no size class or the store is full.
+    /// Adds an idle block to the store for reuse. Frees the block and returns `false` if the store is full or closed, or does not pool this
+    /// kind of block.
     pub(crate) fn keep(&self, block: IdleBlock) -> bool {
         let bytes = block.bytes() as u64;
         // Counted before it is kept, so that the limit holds at every moment.
@@ -276,7 +276,8 @@ impl BlockStore {
         true
     }
 
-    /// Like [`Self::keep`], for a block whose size [`Self::hold`] has already added to the idle total.
+    /// Adds an idle block to the store, or frees it and returns `false` if the store cannot take it. The caller must already have accounted
+    /// for the block's size with [`Self::hold`].
     pub(crate) fn keep_counted(&self, block: IdleBlock) -> bool {
         let over = self.held.load(Ordering::SeqCst) > self.store_limit();
         if over || self.is_closed() || self.idle.get(block.class()).is_none() {

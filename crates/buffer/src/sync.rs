@@ -26,8 +26,8 @@ pub(crate) fn with<T, R>(mutex: &Mutex<T>, act: impl FnOnce(&mut T) -> R) -> R {
     act(&mut mutex.lock())
 }
 
-/// Stands for a block's bytes under loom, which cannot watch raw memory. If a read and a write could happen at the same
-/// time, the model fails. Without loom it does nothing.
+/// Lets loom detect data races on a block's memory. Loom cannot track raw memory, so accesses are mirrored on this cell. Does nothing in
+/// normal builds.
 #[derive(Debug, Default)]
 pub(crate) struct RaceDetector {
     #[cfg(loom)]

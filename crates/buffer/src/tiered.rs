@@ -6,7 +6,7 @@ use crate::error::BufferError;
 use crate::pool::BufferPool;
 use crate::pooled::PooledBuffer;
 
-/// The tiers of a [`LargeBufferPool`], by their usual sizes.
+/// The three size classes of a [`LargeBufferPool`]. Each variant documents its default size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum BufferTier {
     /// 4 KiB.
@@ -65,7 +65,7 @@ impl LargeBufferPool {
         Self::with_tiers(config, BufferTier::ALL.map(BufferTier::size))
     }
 
-    /// Creates an empty pool with tiers of other sizes, each rounded up to 4 KiB.
+    /// Creates an empty pool with the buffer sizes in `tiers`, each rounded up to a multiple of 4 KiB.
     pub fn with_tiers(mut config: PoolConfig, tiers: [usize; 3]) -> Self {
         let tiers = tiers.map(|size| size.clamp(1, usize::MAX / 2).next_multiple_of(4096));
         config.classes = tiers.to_vec();

@@ -4,7 +4,7 @@ use std::panic::Location;
 
 use crate::raw::block::{HomePool, IdleBlock};
 
-/// Buffers that were acquired and have not returned.
+/// A report of the buffers that were acquired from a pool and not yet returned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LeakReport {

@@ -53,7 +53,8 @@ impl RawDiskCache {
         Self::with_config(path, size, block_size, ttl, ZeroCopyConfig::default()).await
     }
 
-    /// As [`Self::new`], with settings for the zero-copy paths.
+    /// Opens the cache at `path` with the zero-copy settings in `config`, creating it with `size` bytes if it does not exist. A zero `ttl`
+    /// means that objects do not expire.
     pub async fn with_config(
         path: impl AsRef<Path>,
         size: u64,
@@ -65,16 +66,17 @@ impl RawDiskCache {
         builder.zero_copy(config.into()).open().await.map(Self::from)
     }
 
-    /// A builder with all settings. Pass the cache that it opens to [`Self::from`].
+    /// Returns a builder for the cache at `path`. The builder opens a [`crate::RawDiskCache`], which [`Self::from`] converts to this type.
     pub fn builder(path: impl AsRef<Path>) -> CacheBuilder {
         cache::RawDiskCache::builder(path)
     }
 
-    /// As [`crate::RawDiskCache::sendfile_to_socket`], and the socket may also be a raw descriptor (a `RawSocket` on Windows).
+    /// Sends the body stored under `key` to `socket`, and returns its length, or `None` on a miss. Unlike
+    /// [`crate::RawDiskCache::sendfile_to_socket`], also accepts a raw descriptor (a `RawSocket` on Windows).
     ///
-    /// A raw descriptor must belong to the caller and stay open until the future is first polled. The transfer then has a duplicate, which
-    /// counts against the process's limit, and never closes the original. If the descriptor was closed earlier and its number given to
-    /// another socket, the bytes go to that one. Passing the socket itself, or a reference to it, rules that out.
+    /// The caller must own a raw descriptor and keep it open until the future is first polled. The transfer duplicates it at that point,
+    /// and never closes the original. The duplicate counts against the open file limit. If the descriptor is closed too early and its
+    /// number is reused, the body goes to the wrong socket. Passing the socket itself, or a reference to it, prevents that.
     ///
     /// # Errors
     /// Also [`CacheError::Io`] for a raw descriptor that is negative, closed or not a socket, whether the object exists or not.
@@ -141,7 +143,7 @@ impl ZeroCopyManager {
         manager.set_config(zero_copy::ZeroCopyConfig { adaptive, ..config.into() });
     }
 
-    /// The counters.
+    /// Returns the zero-copy statistics.
     pub fn stats(&self) -> ZeroCopyStats {
         self.0.zero_copy().stats().into()
     }
@@ -160,7 +162,7 @@ impl Deref for ZeroCopyManager {
 pub struct ZeroCopyConfig {
     /// Objects of at least this many bytes are mapped (default 64 KiB).
     pub mmap_threshold: usize,
-    /// Whether `sendfile` may be used (default true). Without it, the kernel copies to sockets from the mapping.
+    /// Whether `sendfile` may be used (default true). If false, bodies are written to sockets from the memory-mapped cache file.
     pub enable_sendfile: bool,
 }
 
@@ -185,15 +187,15 @@ impl From<ZeroCopyConfig> for zero_copy::ZeroCopyConfig {
 /// Counters of the zero-copy paths since the cache was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ZeroCopyStats {
-    /// Reads answered from the mapping.
+    /// The number of reads served from the memory-mapped cache file.
     pub mmap_reads: u64,
-    /// Bytes of the reads that were answered from the mapping.
+    /// The number of bytes served from the memory-mapped cache file.
     pub mmap_bytes: u64,
     /// Finished transfers by `sendfile`.
     pub sendfile_transfers: u64,
     /// Bytes of the finished transfers by `sendfile`.
     pub sendfile_bytes: u64,
-    /// Reads that did not use the mapping, because the object is below the threshold or there is no mapping.
+    /// The number of reads that fell back to copying, because the object was below `mmap_threshold` or could not be memory-mapped.
     pub mmap_skipped: u64,
 }
 
@@ -209,7 +211,7 @@ impl From<stats::ZeroCopyStats> for ZeroCopyStats {
     }
 }
 
-/// Counters of a cache, with those of its zero-copy paths. It has the fields of [`crate::CacheStats`] through [`Deref`].
+/// The general and zero-copy statistics of a cache. Dereferences to [`crate::CacheStats`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CacheStats {
     /// Counters of the zero-copy paths.

@@ -121,7 +121,7 @@ impl CacheBuilder {
         self
     }
 
-    /// Whether a file that is not a cache, or a newer or damaged one, may be overwritten (default: no).
+    /// Sets whether to reformat an existing file that is not a cache, is damaged, or has a newer format version (default: `false`).
     #[must_use]
     pub fn format(mut self, yes: bool) -> Self {
         self.format = yes;
@@ -143,8 +143,8 @@ impl CacheBuilder {
         self
     }
 
-    /// Memory that the index may take, in bytes. It takes 17 to 24 bytes for each object, and no more than it needs. When
-    /// it is full, the oldest objects are evicted.
+    /// Sets the memory limit of the index, in bytes. The index grows on demand, by 17 to 24 bytes per object. At the limit, the oldest
+    /// objects are evicted.
     ///
     /// The default is 512 MiB for each TiB of the file, up to a quarter of the system's memory. It is at least 64 MiB,
     /// enough for 2.8 million objects, and at least what the objects of an existing cache need.
@@ -183,7 +183,7 @@ impl CacheBuilder {
         self
     }
 
-    /// How long a store may wait until readers release the space that it needs (default 5 s).
+    /// Sets how long a write waits for disk space that readers are still using (default 5 s).
     #[must_use]
     pub fn pin_wait(mut self, wait: Duration) -> Self {
         self.pin_wait = wait;

@@ -1,10 +1,10 @@
-//! The thread's pool for callers that hold the `BytesMut` itself.
+//! Access to the thread-local pool with plain `BytesMut` values, which the caller must return explicitly.
 use bytes::BytesMut;
 
 use super::pool::{ThreadBufferPool, allocate, class_of, give_back, has_room, with_local};
 
-/// Like [`take_buffer`](crate::packet::take_buffer), but returns the [`BytesMut`] itself. It reaches the pool again only through
-/// [`return_buffer`], and moving it costs time.
+/// Takes an empty [`BytesMut`] with room for `size` bytes from this thread's pool. Pass it to [`return_buffer`] for reuse; dropping it
+/// frees the memory. [`take_buffer`](crate::packet::take_buffer) is faster, and recycles its buffer on drop.
 ///
 /// ```
 /// use straightway_buffer::packet::{get_buffer, return_buffer};

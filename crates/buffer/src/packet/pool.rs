@@ -14,7 +14,7 @@ use crate::stats::PoolStats;
 pub const SIZES: [usize; 3] = [256, 512, 1500];
 /// Maximum number of idle buffers that a thread keeps per size class.
 pub const PER_CLASS: usize = 32;
-/// A buffer that has grown beyond this is not kept, because its class does not need that much memory.
+/// Maximum capacity of a pooled buffer, in bytes. A buffer that has grown larger is freed on return, to avoid wasting memory.
 const LARGEST_KEPT: usize = 2 * SIZES[2];
 
 /// A stack of idle buffers. They are boxed so that only a pointer moves. Moving a [`BytesMut`] loads two words at a time, which stalls
@@ -22,8 +22,8 @@ const LARGEST_KEPT: usize = 2 * SIZES[2];
 pub(crate) type IdleStack = Vec<Box<BytesMut>>;
 
 pub(crate) struct ThreadBufferPool {
-    /// The idle buffers of each size class. The stacks have no capacity until [`END`] is
-    /// registered, which frees the buffers when the thread ends.
+    /// The idle buffers of each size class. The stacks start with zero capacity, so that no buffer is pooled before [`END`] is registered
+    /// to free it at thread exit.
     pub(crate) idle: [IdleStack; 3],
     /// Spare boxes, kept for reuse after `by_value.rs` moved their buffers out to a caller.
     pub(crate) empty: IdleStack,
@@ -36,8 +36,8 @@ impl ThreadBufferPool {
 }
 
 thread_local! {
-    /// This thread's pool. It is never dropped, so that the hot path does not check whether it
-    /// still exists. `END` empties it.
+    /// This thread's pool. `ManuallyDrop` avoids a thread-local destructor, which would add a check to every access. The destructor of
+    /// `END` empties the pool instead.
     static LOCAL: RefCell<ManuallyDrop<ThreadBufferPool>> =
         const { RefCell::new(ManuallyDrop::new(ThreadBufferPool::NEW)) };
     static END: End = const { End };
@@ -172,7 +172,7 @@ fn allocate_boxed(size: usize) -> Box<BytesMut> {
     Box::new(allocate(size))
 }
 
-/// Counters of this thread's pool. `high_water_bytes` stays 0, because the buffers of other threads are not counted.
+/// Returns the statistics of this thread's pool. `high_water_bytes` is not tracked and is always 0.
 pub fn stats() -> PoolStats {
     let counted = with_local(|local| {
         let held = local.idle.iter().flatten().map(|buffer| buffer.capacity() as u64).sum();
@@ -195,11 +195,11 @@ impl PacketBuffer {
         self.0.take().map(|boxed| *boxed).unwrap_or_default()
     }
 
-    /// Appends formatted text for `write!`, as a [`BytesMut`] does. It has the same result whether [`fmt::Write`], [`io::Write`] or
-    /// both are in scope.
+    /// Appends formatted text. This inherent method lets `write!` work unambiguously, whether [`fmt::Write`], [`io::Write`] or both are in
+    /// scope.
     ///
     /// # Errors
-    /// Only those of the values that are formatted.
+    /// Fails only if formatting one of the arguments fails.
     pub fn write_fmt(&mut self, text: fmt::Arguments<'_>) -> fmt::Result {
         fmt::Write::write_fmt(&mut **self, text)
     }
@@ -207,7 +207,7 @@ impl PacketBuffer {
 
 forward_buf_mut!(PacketBuffer);
 
-/// Appends everything, and counts the copy under [`Reason::Cursor`]. The buffer grows if it has to.
+/// Appends all bytes, growing the buffer if needed. Records the bytes in the copy statistics under [`Reason::Cursor`].
 impl io::Write for PacketBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.extend_from_slice(bytes);

@@ -44,19 +44,20 @@ struct Record<H> {
     witness: RaceDetector,
 }
 
-/// A block in a pool.
+/// A memory block that no buffer is using. Dropping this handle frees the block.
 #[derive(Debug)]
 pub(crate) struct IdleBlock<H: HomePool>(NonNull<Record<H>>);
 
-/// A block with one owner.
+/// A writable memory block with a single owner. Dropping this handle returns the block to its pool, if any.
 #[derive(Debug)]
 pub(crate) struct UniqueBlock<H: HomePool>(NonNull<Record<H>>);
 
-/// A block with any number of owners.
+/// A read-only, reference-counted memory block.
 #[derive(Debug)]
 pub(crate) struct SharedBlock<H: HomePool>(NonNull<Record<H>>);
 
-/// A block with one writer, which can only reach the bytes from `filled` on.
+/// An append-only memory block. Its single writer can access only the bytes from `filled` onwards, so earlier bytes can be read
+/// concurrently.
 ///
 /// Invariants: `filled` never shrinks and is at most the capacity; all other handles to the record are [`FilledPrefix`]es of at
 /// most `filled` bytes. The shared block only counts the owners, and is never read through.
@@ -111,7 +112,8 @@ impl<H: HomePool> IdleBlock<H> {
         Some(Self::of(memory, layout, capacity, class, Some(pool), None))
     }
 
-    /// Like [`Self::allocate`], but takes the memory from a slab. `None` if the slab is used up.
+    /// Allocates a block of `bytes` zeroed bytes from `slab`, of which the first `capacity` are usable. Returns `None` if the slab is
+    /// exhausted.
     pub(crate) fn cut(
         slab: &std::sync::Arc<Slab>,
         bytes: usize,
@@ -154,7 +156,7 @@ impl<H: HomePool> IdleBlock<H> {
         record(&self.0).class
     }
 
-    /// A number that no other existing block has.
+    /// Returns an ID that is unique among live blocks.
     #[cfg(all(debug_assertions, not(loom)))]
     pub(crate) fn id(&self) -> usize {
         self.0.as_ptr() as usize
@@ -259,7 +261,7 @@ impl<H: HomePool> SharedBlock<H> {
         bytes(record(&self.0))
     }
 
-    /// Whether this is the only handle. Only an owner of a handle can clone it, so the answer stays true.
+    /// Whether this is the only handle to the block. If so, only the handle's owner can create another, by cloning it.
     pub(crate) fn is_unique(&self) -> bool {
         // Acquire: all reads through dropped handles are over.
         record(&self.0).refs.load(Ordering::Acquire) == 1

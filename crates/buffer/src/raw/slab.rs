@@ -1,6 +1,7 @@
-//! One mapping in huge pages, from which a pool cuts its first blocks.
+//! A huge-page memory mapping from which a pool allocates its first blocks.
 //!
-//! For a direct write, the system pins each page and lists each run of adjacent pages for the device. In a huge page, a buffer is one run.
+//! For a direct write, the kernel pins each page and builds a scatter-gather list. A buffer within a huge page is physically contiguous, so
+//! it needs only one list entry.
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -12,12 +12,12 @@ use crate::error::CacheError;
 use crate::stats::ZeroCopyStats;
 
 impl RawDiskCache {
-    /// The object's bytes as a slice of the mapping, pinned until the last clone of it is dropped. An object below
-    /// [`mmap_threshold`](crate::ZeroCopyConfig::mmap_threshold), or any object where there is no mapping, is read into
-    /// a buffer instead. So is a long body whose parts cannot be [mapped side by side](crate::Object::bytes).
+    /// Returns the object's body as a slice of the memory-mapped cache file. Its disk space is not reused until the last clone is dropped.
+    /// The body is copied instead if it is below [`mmap_threshold`](crate::ZeroCopyConfig::mmap_threshold), if the file is not mapped, or
+    /// if the body cannot be [mapped contiguously](crate::Object::bytes).
     ///
-    /// The bytes are verified and in memory when they are returned. If the system drops their pages later, reading the slice gets what
-    /// the disk has then.
+    /// The checksums are verified before this returns. If the kernel later evicts the pages, they are read from the disk again without
+    /// verification.
     pub async fn lookup_zero_copy(&self, key: &str) -> Result<Option<Bytes>, CacheError> {
         let Some(object) = self.open(key).await? else { return Ok(None) };
         let manager = self.zero_copy();
@@ -35,14 +35,14 @@ impl RawDiskCache {
         }))
     }
 
-    /// Sends the object's bytes to a socket, and returns their number. `None`: there is no such object.
+    /// Sends the body stored under `key` to `socket`. Returns the number of bytes sent, or `None` if there is no such object.
     ///
     /// A transfer holds no thread, and on Linux no descriptor. One thread of the cache waits for all full sockets, so the runtime needs
     /// neither its I/O driver nor its timer. The task yields after at most 256 KiB, and other threads read the disk for it.
     ///
-    /// The socket may be blocking or not, and its flags are never changed. A blocking one has the shortest send timeout during each system
-    /// call, and its own again afterwards. If that call has to wait all the same, which takes one timer tick, the kernel copies to
-    /// blocking sockets for the next second. Windows has no such timeout, so prefer non-blocking sockets there.
+    /// The socket may be blocking or non-blocking; its flags are never changed. On a blocking socket, the send timeout is set to the
+    /// minimum for each system call and then restored. If a call still blocks (for one timer tick), `sendfile` is avoided on all blocking
+    /// sockets for the next second. Windows has no such timeout, so prefer non-blocking sockets there.
     ///
     /// The object is pinned until the transfer ends, however slow the peer is. Stores use other space meanwhile, and fail with
     /// [`CacheError::NoSpace`] if all of it is pinned. So put a timeout around transfers to peers that may stall. [`Self::close`] does not
@@ -71,7 +71,7 @@ impl RawDiskCache {
         self.zero_copy_stats_now()
     }
 
-    /// Whether objects can be served from the mapping here.
+    /// Whether the cache file is memory-mapped, so that objects can be read without copying.
     pub fn is_zero_copy_available(&self) -> bool {
         self.info().mapped
     }

@@ -1,4 +1,4 @@
-//! Looks at many objects in a row, without counting them as used.
+//! Bulk inspection of objects, without affecting the eviction order.
 use bytes::Bytes;
 
 use crate::cache::RawDiskCache;
@@ -64,7 +64,7 @@ impl RawDiskCache {
         Some((object, Some(body)))
     }
 
-    /// As [`Self::inspect`], without the body.
+    /// Opens the object under `key`, even if it has expired, without reading its body. Blocks.
     ///
     /// # Errors
     /// The disk fails, so it is not known whether the key has an object.

@@ -17,14 +17,16 @@ impl RawDiskCache {
     /// After an error or a crash, either the previous keep or the new keep is in effect.
     ///
     /// # Errors
-    /// [`CacheError::KeepTooLarge`] if all keeps together would take more than [`Self::keep_limit`]. A stem that several keeps have
-    /// counts once. [`CacheError::KeepOverLimit`] for the other limits. [`CacheError::InvalidKey`] for a name or stem that is no valid key.
+    /// [`CacheError::KeepTooLarge`] if all keeps together would exceed [`Self::keep_limit`]. A key prefix shared by several keeps counts
+    /// once. [`CacheError::KeepOverLimit`] if another limit on keeps is exceeded. [`CacheError::InvalidKey`] if the name or a key prefix is
+    /// not a valid key.
     #[doc(hidden)]
     pub async fn keep(&self, keep: Keep) -> Result<(), CacheError> {
         self.keep_within(keep, self.keep_limit()).await
     }
 
-    /// As [`Self::keep`], with another limit on the bytes of all keeps.
+    /// Creates or replaces a [`Keep`], which protects objects from eviction. `limit` is the maximum number of bytes that all keeps together
+    /// may reserve.
     pub(crate) async fn keep_within(&self, keep: Keep, limit: u64) -> Result<(), CacheError> {
         self.with_records(move |records, writes| records.put(writes, &keep, limit)).await
     }
@@ -51,7 +53,7 @@ impl RawDiskCache {
         reading.await.map_err(|_| CacheError::Closed)?
     }
 
-    /// As [`Self::read_keep`], but waits for the changes that have begun, including those whose futures were dropped.
+    /// Reads the [`Keep`] called `name` after all keep updates in progress have finished, including updates whose callers were cancelled.
     pub(crate) async fn settled_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
         let name = name.to_owned();
         self.with_records(move |_, writes| KeepRecords::read(writes, &name)).await
@@ -81,13 +83,13 @@ impl RawDiskCache {
         self.engine().catalog.keep_table().is_some_and(|table| table.last_end_ms() > 0)
     }
 
-    /// The limit on [`Self::kept_bytes`]: three quarters of the space for bodies.
+    /// Maximum number of bytes that can be protected from eviction: three quarters of the space for bodies.
     #[doc(hidden)]
     pub fn keep_limit(&self) -> u64 {
         self.engine().catalog.keeps.limits.bytes
     }
 
-    /// Makes all stores that have returned survive a power failure. They survive a kill of the process without this.
+    /// Flushes all completed writes, so that they survive a power failure. They survive a process crash even without this call.
     #[doc(hidden)]
     pub async fn sync(&self) -> Result<(), CacheError> {
         let engine = self.engine();

@@ -6,13 +6,14 @@ use crate::list::iter::ObjectIter;
 use crate::meta::ObjectMeta;
 
 impl RawDiskCache {
-    /// As [`Self::stat`], but also finds an expired object that [`Self::iter`] returns.
+    /// Returns the metadata of the object under `key`. Unlike [`Self::stat`], also finds expired objects that still appear in listings.
     #[doc(hidden)]
     pub async fn listed(&self, key: &str) -> Result<Option<ObjectMeta>, CacheError> {
         Ok(self.engine().reads.listed(key).await?.map(|description| description.meta.clone()))
     }
 
-    /// As [`Self::iter_prefix`], for objects with a tag.
+    /// Iterates over the objects tagged `tag`, starting at `cursor`. The iterator may also yield objects without the tag, so the caller
+    /// must filter.
     #[doc(hidden)]
     pub async fn iter_tag(&self, tag: &str, cursor: u64) -> ObjectIter {
         let listing = self.engine().listing.clone();

@@ -22,8 +22,8 @@ impl RawDiskCache {
     /// Calls `visit(key, size_on_disk, attributes)` for each object whose key begins with one of `prefixes`. No prefix may begin with
     /// another prefix. The attributes may be omitted unless `needs_attributes(key)` is true. Blocks.
     ///
-    /// The size of a body without parts is rounded up by at most an eighth, as in [`crate::CacheStats::bytes`]. An expired or purged
-    /// object is visited as long as the index has it. `false`: objects were missed, because the disk failed.
+    /// Sizes of contiguously stored bodies are rounded up by at most an eighth. Includes expired and purged objects that are still in the
+    /// index. Returns `false` if a disk error caused objects to be missed.
     #[doc(hidden)]
     pub fn measure(
         &self,

@@ -1,4 +1,4 @@
-//! The memory that a cache takes for long bodies.
+//! Settings and statistics of the in-memory cache for large bodies.
 use crate::cache::RawDiskCache;
 use crate::frames::buffer::BodyBuffer;
 use crate::memory::default_setting;
@@ -9,17 +9,17 @@ use crate::sys::memory::memory_bytes;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryStats {
-    /// The value of [`RawDiskCache::set_memory`].
+    /// The memory limit configured with [`RawDiskCache::set_memory`], in bytes.
     pub setting: u64,
     /// The effective memory limit. Lower than `setting` while the system is short of memory.
     pub limit: u64,
     /// The memory currently allocated for cached bodies.
     pub resident: u64,
-    /// The part of `resident` that readers and writers hold.
+    /// The bytes of allocated memory that readers and writers are currently using.
     pub lent: u64,
-    /// Bytes of long bodies that readers found in memory, since the cache was opened.
+    /// Bytes of large bodies (64 KiB or more) served from memory since the cache was opened.
     pub bytes_from_memory: u64,
-    /// Bytes of long bodies that had to be read from the disk for readers, since the cache was opened.
+    /// Bytes of large bodies (64 KiB or more) read from the disk for readers since the cache was opened.
     pub bytes_from_disk: u64,
 }
 
@@ -44,8 +44,8 @@ impl RawDiskCache {
         frames.follow_budget();
     }
 
-    /// Suggests a value for [`Self::set_memory`] on a server: the cache's size, capped at the cgroup memory limit minus the reserve
-    /// described there. Without a cgroup limit, the cap is half of the machine's memory.
+    /// Suggests a size in bytes for the in-memory body cache ([`Self::set_memory`]) on a server. The result is the cache file's size,
+    /// capped at the cgroup memory limit minus a reserve, or at half of the machine's memory if there is no cgroup limit.
     ///
     /// Returns 0 if the cache is at most 1 GiB, has no direct I/O or is on tmpfs, or if zero-copy sends work only from the page cache.
     pub fn suggested_memory(&self) -> u64 {
@@ -96,7 +96,7 @@ impl RawDiskCache {
     }
 }
 
-/// As [`RawDiskCache::suggested_memory`], for files of `size` bytes together.
+/// Suggests a size in bytes for the in-memory body cache, given cache files that total `size` bytes.
 pub(crate) fn suggested_memory(size: u64) -> u64 {
     default_setting(size, usable_memory().unwrap_or_else(|| memory_bytes() as u64), group_limit())
 }

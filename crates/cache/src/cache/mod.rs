@@ -93,7 +93,7 @@ impl RawDiskCache {
         Self::builder(path).size(size).block_size(block_size).ttl(ttl).open().await
     }
 
-    /// A builder with all settings.
+    /// Returns a builder for configuring and opening the cache at `path`.
     pub fn builder(path: impl AsRef<Path>) -> CacheBuilder {
         CacheBuilder::new(path.as_ref())
     }
@@ -181,8 +181,8 @@ impl RawDiskCache {
     /// Starts to store a body of known or unknown length.
     ///
     /// # Errors
-    /// [`CacheError::NoSpace`] if other unfinished bodies leave no room for one of this length.
-    /// Those of [`Self::purge`], while a purge that covers the object has failed and still cannot be made durable.
+    /// [`CacheError::NoSpace`] if uploads in progress leave no room for the body. If an earlier purge that covers this object has failed,
+    /// it is retried first, and its error is returned if it fails again.
     pub async fn writer(
         &self,
         key: &str,
@@ -192,13 +192,14 @@ impl RawDiskCache {
         self.writer_up_to(self.0.engine.writes.max_object, key, len, options).await
     }
 
-    /// The length of the largest object that the cache could hold, whatever its `max_object` is.
+    /// The size of the largest object that the cache could hold, in bytes, ignoring the configured `max_object` limit.
     #[doc(hidden)]
     pub fn largest_possible(&self) -> u64 {
         self.0.engine.writes.largest_possible
     }
 
-    /// As [`Self::writer`], with `limit` in place of `max_object`, up to [`Self::largest_possible`].
+    /// Starts storing a body of at most `limit` bytes. `limit` overrides the configured `max_object`, and is capped at
+    /// [`Self::largest_possible`].
     #[doc(hidden)]
     pub async fn writer_up_to(
         &self,
@@ -215,7 +216,7 @@ impl RawDiskCache {
         ObjectWriter::new(self.0.engine.writes.clone(), key, len, limit, options)
     }
 
-    /// The object's bytes, copied to the heap by `pread`.
+    /// Returns a copy of the body stored under `key`, or `None` on a miss.
     pub async fn lookup(&self, key: &str) -> Result<Option<Bytes>, CacheError> {
         match self.open(key).await? {
             Some(object) => object.or_miss(object.read(0..object.len(), Reason::SmallRead).await),
@@ -223,12 +224,12 @@ impl RawDiskCache {
         }
     }
 
-    /// Writes the queued objects now, instead of waiting for others to share their write ([`ObjectWriter::share_writes`]).
+    /// Writes the queued objects now, instead of waiting to batch them with more objects (see [`ObjectWriter::share_writes`]).
     pub fn hurry(&self) {
         self.0.engine.writes.packer.hurry();
     }
 
-    /// Opens an object for reading in parts. Counts a hit or a miss.
+    /// Opens the object under `key` for streaming or range reads. Records a hit or a miss in the statistics.
     pub async fn open(&self, key: &str) -> Result<Option<Object>, CacheError> {
         self.0.engine.reads.open(key).await
     }
@@ -269,16 +270,16 @@ impl RawDiskCache {
 
     /// Durably removes an object: once this returns, no crash brings the object back. Returns `false` if `key` had no object.
     ///
-    /// If the disk fails or the future is dropped, no lookup finds the object either, and the removal is repeated with the next change.
-    /// A crash before that brings the object back.
+    /// If the disk fails or the future is dropped, the object is still hidden from lookups, and the removal is retried with the next change
+    /// to the cache. A crash before that retry brings the object back.
     pub async fn remove(&self, key: &str) -> Result<bool, CacheError> {
         self.remove_if(key, Expect::Any).await
     }
 
-    /// As [`Self::remove`], if `expect` holds at the moment the removal takes effect.
+    /// Durably removes the object under `key` if the precondition `expect` holds. The check and the removal are atomic.
     ///
     /// # Errors
-    /// [`CacheError::PreconditionFailed`] when it does not; nothing is removed then.
+    /// [`CacheError::PreconditionFailed`] if `expect` does not hold. Nothing is removed in that case.
     pub async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
         crate::purge::remove::remove_if(&self.0.engine.purging, key, expect).await
     }
@@ -303,12 +304,12 @@ impl RawDiskCache {
     /// even after a crash. Readers that found an object before may still read it to its end. Uploads that began before
     /// the purge are purged too.
     ///
-    /// It waits at most 5 s until the purged objects are counted. A purge that fails or is dropped hides its objects and is repeated,
-    /// as for [`Self::remove`].
+    /// Waits at most 5 s for the purged objects to be counted. If the purge fails or the future is dropped, the objects are still hidden
+    /// from lookups, and the purge is retried with the next change to the cache.
     ///
     /// # Errors
-    /// [`CacheError::InvalidKey`] for an empty or too long prefix or tag, [`CacheError::TooManyPurges`] if the sweep
-    /// has not ended for 1,024 purges, or for fewer whose text fills the file's space for them.
+    /// [`CacheError::InvalidKey`] if the prefix or tag is empty or too long. [`CacheError::TooManyPurges`] if 1,024 purges still await
+    /// background cleanup, or if the pending prefixes and tags fill the space reserved for them in the file.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -329,7 +330,8 @@ impl RawDiskCache {
         crate::purge::purge(&self.0.engine.purging, what).await
     }
 
-    /// As [`Self::purge`], but returns as soon as no reader can find the objects any longer, without counting them.
+    /// Purges the objects that match `what`, and returns as soon as lookups no longer find them. Unlike [`Self::purge`], does not wait to
+    /// count them.
     ///
     /// # Errors
     /// As for [`Self::purge`].
@@ -350,7 +352,7 @@ impl RawDiskCache {
         catalog.may_hold(catalog.hash(key))
     }
 
-    /// Random bytes that stay the same as long as the cache file exists.
+    /// Returns a random secret that is specific to this cache file and stable across restarts.
     #[doc(hidden)]
     pub fn secret(&self) -> [u8; 16] {
         // No key holds a NUL, so these hashes tell nothing about those of keys.
@@ -368,18 +370,18 @@ impl RawDiskCache {
         Ok(self.0.engine.reads.peek(key).await?.map(|description| description.meta.clone()))
     }
 
-    /// As [`Self::contains`], but also finds an expired object that was stored with [`ObjectWriter::keep_when_expired`]. Does not count as
-    /// a lookup or affect the eviction order.
+    /// Whether `key` has an object, including an expired object stored with [`ObjectWriter::keep_when_expired`]. Does not count as a lookup
+    /// or affect the eviction order.
     pub async fn contains_expired(&self, key: &str) -> Result<bool, CacheError> {
         self.0.engine.reads.contains_expired(key).await
     }
 
-    /// As [`Self::contains`], but also marks the object as recently used, so that it is less likely to be evicted.
+    /// Marks the object under `key` as recently used, so that it is less likely to be evicted. Returns whether the object exists.
     pub async fn touch(&self, key: &str) -> Result<bool, CacheError> {
         self.0.engine.reads.touch(key).await
     }
 
-    /// As [`Self::stat`], with the object's attributes.
+    /// Returns an object's metadata and its caller-defined attribute bytes, without counting a hit or affecting the eviction order.
     pub async fn describe(&self, key: &str) -> Result<Option<(ObjectMeta, Bytes)>, CacheError> {
         let found = self.0.engine.reads.peek(key).await?;
         Ok(found
@@ -400,8 +402,8 @@ impl RawDiskCache {
         ObjectIter::new(self.0.engine.reads.clone(), cursor)
     }
 
-    /// As [`Self::iter_from`], for objects whose keys begin with `prefix`. The iterator may also yield other objects, so the caller must
-    /// filter. If few objects match, only the matching objects are read.
+    /// Iterates over the objects whose keys begin with `prefix`, starting at `cursor`. The iterator may also yield non-matching objects, so
+    /// the caller must filter. If few objects match, only those are read.
     pub async fn iter_prefix(&self, prefix: &str, cursor: u64) -> ObjectIter {
         let listing = self.0.engine.listing.clone();
         let prefix = prefix.to_owned();
@@ -440,7 +442,7 @@ impl RawDiskCache {
         }
     }
 
-    /// As [`Self::zero_copy_stats`], for callers that are not async.
+    /// Returns the zero-copy statistics. This is the synchronous form of [`Self::zero_copy_stats`].
     pub fn zero_copy_stats_now(&self) -> ZeroCopyStats {
         ZeroCopyStats {
             pins_held: self.0.engine.catalog.segments.pins.pins_held(),
@@ -448,7 +450,7 @@ impl RawDiskCache {
         }
     }
 
-    /// Thresholds and choices of the zero-copy paths.
+    /// Returns the manager that holds the zero-copy settings and statistics, and chooses how bodies are sent.
     pub fn zero_copy(&self) -> &ZeroCopyManager {
         &self.0.engine.reads.zero_copy
     }
@@ -471,7 +473,7 @@ impl RawDiskCache {
         self.0.engine.disk.long_buffer(left)
     }
 
-    /// The pools of [`Self::long_buffer`], for their statistics.
+    /// Returns the two pools of large I/O buffers, so that their statistics can be reported.
     #[doc(hidden)]
     pub fn long_pools(&self) -> [&straightway_buffer::BufferPool; 2] {
         let disk = &self.0.engine.disk;
@@ -483,8 +485,8 @@ impl RawDiskCache {
         &self.0.info
     }
 
-    /// Whether the path still leads to the cache's file. The cache can use a deleted or replaced file until it is
-    /// closed, but all objects are lost then.
+    /// Checks whether the cache file has been deleted, replaced or truncated since it was opened. A deleted or replaced file remains
+    /// usable, but its objects are lost when the cache is closed.
     pub async fn presence(&self) -> Result<Presence, CacheError> {
         let place = self.0.place.clone();
         let looking = tokio::task::spawn_blocking(move || place.look());
@@ -512,7 +514,8 @@ impl RawDiskCache {
         }
     }
 
-    /// The segments of the data area. Regions that belong to no segment are free.
+    /// Lists the allocated segments. A segment is a run of consecutive regions (fixed-size units of the cache file) that is evicted as a
+    /// whole. Regions outside any segment are free.
     pub fn segments(&self) -> Vec<SegmentInfo> {
         let space = self.0.engine.catalog.segments.space.lock();
         let info = |segment: &crate::segment::space::Segment| SegmentInfo {

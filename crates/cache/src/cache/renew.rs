@@ -23,11 +23,11 @@ impl RawDiskCache {
     /// unchanged, including the time of storing. The body is copied only if it is smaller than 64 KiB or was stored by version 0.1.
     /// Observers are not notified.
     ///
-    /// The change is not flushed. A crash may bring back the former description, but never another body.
+    /// The change is not flushed. A crash may restore the previous metadata, but never a different body.
     ///
     /// # Errors
-    /// [`CacheError::PreconditionFailed`] when the key does not lead to this object any more; those of storing an object where the
-    /// body is copied.
+    /// [`CacheError::PreconditionFailed`] if `object` is no longer the current version of its key. If the body is copied, any error of
+    /// [`Self::store`] is also possible.
     pub async fn renew(
         &self,
         object: &Object,
@@ -37,8 +37,8 @@ impl RawDiskCache {
         self.renew_with_tags(object, attributes, ttl, object.meta().tags.clone()).await
     }
 
-    /// As [`Self::renew`], but also replaces the object's tags. If the tags change, any concurrent prefix or tag purge makes the call fail
-    /// with [`CacheError::PreconditionFailed`].
+    /// Replaces a stored object's attributes and tags, and restarts its lifetime (see [`Self::renew`]). If the tags change, any concurrent
+    /// prefix or tag purge makes the call fail with [`CacheError::PreconditionFailed`].
     #[doc(hidden)]
     pub async fn renew_with_tags(
         &self,
@@ -82,15 +82,14 @@ impl RawDiskCache {
         committed.version.ok_or_else(changed)
     }
 
-    /// As [`Self::open`], but also finds an object whose lifetime has ended, if its writer
-    /// [keeps it](crate::ObjectWriter::keep_when_expired).
+    /// Opens the object under `key`. Unlike [`Self::open`], also finds an expired object that was stored with
+    /// [`keep_when_expired`](crate::ObjectWriter::keep_when_expired).
     pub async fn open_expired(&self, key: &str) -> Result<Option<Object>, CacheError> {
         self.engine().reads.open_expired(key, true).await
     }
 
-    /// As [`Self::open_expired`], for an object that holds one slice of a larger body and is opened long before it is read. `whole_len`,
-    /// the length of the larger body, decides whether the checksums are verified now. If they are not, the caller should call
-    /// [`Object::verify_ahead`] before reading.
+    /// Opens a possibly expired object that holds one slice of a larger body. `whole_len`, the length of the larger body, decides whether
+    /// the checksums are verified now. If they are not, the caller should call [`Object::verify_ahead`] before reading.
     #[doc(hidden)]
     pub async fn open_slice(
         &self,
@@ -100,7 +99,8 @@ impl RawDiskCache {
         self.engine().reads.open_slice(key, whole_len).await
     }
 
-    /// As [`Self::open_expired`]. If `is_use` is false, the call does not count as a lookup or affect the eviction order.
+    /// Opens the object under `key`, including an object retained past its expiry. The call counts as a lookup and affects the eviction
+    /// order only if `is_use` is true.
     #[doc(hidden)]
     pub async fn find_expired(
         &self,

@@ -14,12 +14,12 @@ use crate::read::ReadSide;
 use crate::sys::socket::send_slices;
 use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
-/// Limit on the bytes of the file that one call sends. Callers check before each call that they are in memory.
+/// The usual maximum number of cache file bytes per send call. Before each call, callers check that those bytes are in the page cache.
 pub(crate) const PART_BYTES: usize = 256 * 1024;
 /// Maximum length of one `sendfile` call, enough for a whole stored part of a large body. Under memory pressure [`PART_BYTES`] applies
 /// instead, because the kernel might drop verified pages before a long call reaches them.
 const WHOLE_PART_BYTES: usize = 2 << 20;
-/// Limit on the slices that one call sends.
+/// Maximum number of slices in a vectored write that includes memory-mapped bytes.
 const MOST_SLICES: usize = 16;
 
 /// The outcome of [`RawDiskCache::send_verified`].
@@ -27,7 +27,8 @@ const MOST_SLICES: usize = 16;
 pub enum SendOutcome {
     /// This many bytes were sent.
     Sent(usize),
-    /// Another thread reads, verifies and sends the next bytes, as for [`RawDiskCache::send_from_disk`].
+    /// Nothing was sent yet, because the next bytes must first be read from the disk or verified. A blocking thread does that and sends
+    /// them; the future returns the number of bytes sent.
     FromDisk(Pin<Box<dyn Future<Output = io::Result<usize>> + Send>>),
 }
 
@@ -93,8 +94,8 @@ impl RawDiskCache {
         Ok(SendOutcome::Sent(sent))
     }
 
-    /// Sends the first consecutive slices that point into the in-memory body cache zero-copy, after sending any slices before them
-    /// normally. Returns `None`, with nothing sent, if the caller should copy instead.
+    /// Finds the first run of `slices` that points into the in-memory body cache, and sends it without copying. Any preceding slices are
+    /// sent first with an ordinary write. Returns `None`, with nothing sent, if the caller should copy instead.
     fn send_framed(
         &self,
         socket: BorrowedFd<'_>,
@@ -137,9 +138,9 @@ impl RawDiskCache {
         self.first_mapped(slices).map(|(_, part)| part)
     }
 
-    /// Sends slices in order to a socket, without waiting for it; may send less. Slices of the mapping
-    /// are sent by reference if `way` is [`ReadPath::Sendfile`] and that is safe on this file; otherwise the kernel copies
-    /// them. They are never read in user space.
+    /// Sends `slices` to `socket` without waiting, and returns the number of bytes sent, which may be short. Slices of the memory-mapped
+    /// cache file go through `sendfile` if `way` is [`ReadPath::Sendfile`] and `sendfile` is safe on this file. Otherwise the kernel copies
+    /// them; they are never read in user space.
     ///
     /// If [`Self::next_part`] is not in memory, this waits for the disk and sends bytes that are not verified. So check
     /// [`Object::is_in_memory`] first. On other systems than Linux, it may also wait for a blocking socket.
@@ -158,7 +159,8 @@ impl RawDiskCache {
         self.send_watched(socket, slices, (index, part), way)
     }
 
-    /// As [`send_part`], and counts the call if it waited for the disk.
+    /// Sends `slices` up to and including the memory-mapped range `next`; may send less. Records in the statistics if the send blocked on
+    /// the disk.
     fn send_watched(
         &self,
         socket: BorrowedFd<'_>,
@@ -220,15 +222,15 @@ impl RawDiskCache {
         sendfile(&self.engine().reads, socket, range)
     }
 
-    /// Whether writers are waiting because all space is pinned. Readers that have held a pin for too long are then
-    /// [revoked](Object::is_revoked).
+    /// Whether writers are waiting because readers have pinned all reusable disk space. In that state, objects that have been pinned for
+    /// too long are [revoked](Object::is_revoked).
     #[doc(hidden)]
     pub fn is_short_of_space(&self) -> bool {
         self.engine().catalog.is_short_of_space()
     }
 
-    /// Copies and verifies a `range` from [`Self::locate`]; may return only a prefix. The copy pins no disk space. `object` is as for
-    /// [`Self::send_verified`].
+    /// Copies and verifies a file `range` returned by [`Self::locate`]; may return only a prefix. The range must belong to `object`, or to
+    /// an object registered by [`Object::lend`]. The copy pins no disk space.
     #[doc(hidden)]
     pub fn copy_mapped(
         &self,
@@ -243,7 +245,7 @@ impl RawDiskCache {
         async move { job.await.ok_or(CacheError::Closed)? }
     }
 
-    /// The index of the first slice that lies in the mapping, and the range of the file to send next from it.
+    /// Finds the first slice that points into the memory-mapped cache file. Returns its index and its file range, capped at [`PART_BYTES`].
     fn first_mapped(&self, slices: &[IoSlice<'_>]) -> Option<(usize, FileRange)> {
         self.first_mapped_within(slices, PART_BYTES)
     }
@@ -300,15 +302,15 @@ fn sendfile(reads: &ReadSide, socket: BorrowedFd<'_>, part: FileRange) -> io::Re
     file.sendfile(socket, part)
 }
 
-/// A part of the file that is read from the disk and sent by the same thread.
+/// A job for a blocking thread: reads a range of the cache file, verifies it and sends it to a socket.
 struct FromDisk {
     reads: Arc<ReadSide>,
-    /// The object that the part is expected to belong to.
+    /// The object expected to contain the file range. Its checksums are needed to verify the range.
     object: Option<Object>,
     part: Option<FileRange>,
     /// Bytes to send before the file range, such as response headers or a multipart boundary.
     before: Vec<u8>,
-    /// A duplicate of the socket. `None`: the system had no descriptor for the duplicate, so the part is only read.
+    /// A duplicate of the socket's descriptor. `None` if duplicating failed, in which case the file range is read but not sent.
     socket: Option<OwnedFd>,
     by_reference: bool,
 }

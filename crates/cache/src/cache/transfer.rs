@@ -22,7 +22,7 @@ use crate::read::Object;
 use crate::sys::socket::{may_wait, with_least_timeout};
 use crate::zero_copy::ReadPath;
 
-/// Bytes that are copied at a time: the largest pooled buffer.
+/// Maximum number of bytes copied at a time when zero-copy is not possible. Equals the largest tier of the buffer pool.
 const COPY_BYTES: u64 = 64 * 1024;
 /// The minimum number of bytes that a writable socket is assumed to accept, however small its send buffer is.
 const LEAST_ROOM_BYTES: usize = 1024;
@@ -34,9 +34,9 @@ pub(crate) const SENDING: &str = "sending an object";
 /// The state that the transfers of a cache share.
 #[derive(Debug, Default)]
 pub(super) struct TransferState {
-    /// The thread that waits for room in sockets. `None` until a socket is full for the first time.
+    /// The thread that waits for sockets to become writable. Started the first time that a send would block.
     reactor: Mutex<Option<Arc<Reactor>>>,
-    /// When `sendfile` last waited for a blocking socket.
+    /// When a send on a blocking socket last had to wait. `sendfile` is avoided on blocking sockets for [`SENDFILE_PAUSE`] afterwards.
     last_wait: Mutex<Option<Instant>>,
 }
 
@@ -49,15 +49,14 @@ impl TransferState {
         reactor.writable(socket).await
     }
 
-    /// Whether `sendfile` is avoided for blocking sockets, because it recently had to wait for one. A wait holds up the
-    /// caller's thread for one timer tick. Its cause, such as the system's limit on memory for TCP, may affect
-    /// thousands of sockets at once, so the pause applies to all of them.
+    /// Whether `sendfile` is currently avoided on blocking sockets, because a recent send blocked its thread. The pause applies to all
+    /// blocking sockets, because the cause (such as the kernel's TCP memory limit) may affect thousands of them.
     fn is_sendfile_paused(&self) -> bool {
         self.last_wait.lock().is_some_and(|wait| wait.elapsed() < SENDFILE_PAUSE)
     }
 }
 
-/// One object on its way to one socket.
+/// The state of sending one object's body to a socket.
 pub(super) struct SocketTransfer<'a> {
     cache: &'a RawDiskCache,
     object: Object,
@@ -137,7 +136,8 @@ impl<'a> SocketTransfer<'a> {
         Ok(self.object.slices().and_then(|slices| slices.slice(next)))
     }
 
-    /// The next body range to send. It has at most `most_bytes` bytes, and does not cross the end of [`Object::window_at`].
+    /// Returns the next body range to send. It has at most `most_bytes` bytes, and stays within the current read window
+    /// ([`Object::window_at`]).
     fn next(&self, most_bytes: u64) -> Range<u64> {
         self.sent..self.object.window_at(self.sent).end.min(self.sent + most_bytes)
     }

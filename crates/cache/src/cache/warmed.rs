@@ -16,7 +16,7 @@ impl RawDiskCache {
         }
     }
 
-    /// Flushes the device, so that the objects which lookups find now also survive a power failure.
+    /// Flushes the device, so that all objects stored so far survive a power failure.
     #[doc(hidden)]
     pub async fn flush(&self) -> Result<(), CacheError> {
         let disk = &self.engine().disk;

@@ -30,11 +30,11 @@ pub struct FsckReport {
     /// One message for each piece of damaged metadata. Metadata is stored twice, so the check uses the other copy. Objects may be missing
     /// if both copies are damaged.
     pub metadata_damage: Vec<String>,
-    /// Bytes of the data area.
+    /// The space available for objects in the cache file, in bytes.
     pub capacity: u64,
-    /// Regions in use.
+    /// The number of regions (the cache file's fixed-size allocation units) in use.
     pub regions_used: u32,
-    /// The total number of regions.
+    /// The total number of regions (fixed-size allocation units) in the cache file.
     pub regions: u32,
 }
 

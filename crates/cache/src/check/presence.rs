@@ -1,5 +1,5 @@
-//! Checks whether the path of an open cache still leads to its file. A deleted file can be read and written until it is
-//! closed, so there is no other sign that all objects will be lost at the next start.
+//! Detects that an open cache file was deleted, replaced or truncated. A deleted file stays usable until it is closed, so nothing else
+//! reveals that a restart will lose all objects.
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,13 +14,13 @@ use crate::sys::identity::FileIdentity;
 pub enum Presence {
     /// The path still refers to the same file, and no truncation has been seen.
     InPlace,
-    /// The path leads nowhere, because the file was deleted or moved, or its device is gone.
+    /// The path no longer exists, because the file was deleted or moved, or its device is gone.
     Missing,
-    /// The path leads to another file or device.
+    /// The path now refers to a different file or device.
     Replaced,
     /// The file was truncated. The missing bytes are lost, even if the file has grown again since.
     Truncated {
-        /// The smallest length found, in bytes.
+        /// The smallest file length observed since the cache was opened, in bytes.
         len: u64,
     },
 }
@@ -35,8 +35,8 @@ pub(crate) struct FileAtPath {
 }
 
 impl FileAtPath {
-    /// The path and identity of an open file. The identity comes from the open file, because the path may lead to
-    /// another one by now.
+    /// Records the path, identity and length of an open file. The identity is read from the descriptor, because `path` may already refer to
+    /// a different file.
     pub(crate) fn of(path: &Path, file: &CacheFile) -> io::Result<Self> {
         // The program may change its working directory later.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
@@ -54,7 +54,7 @@ impl FileAtPath {
         Self { path: PathBuf::new(), identity, len: 0, shortest: AtomicU64::new(0) }
     }
 
-    /// Checks whether the path still leads to the open file. Blocks for one system call.
+    /// Checks whether the file at the path has been deleted, replaced or truncated since it was opened. Blocks.
     pub(crate) fn look(&self) -> io::Result<Presence> {
         use io::ErrorKind::{NotADirectory, NotFound};
         let (identity, len) = match identity_and_len(&self.path) {

@@ -33,13 +33,13 @@ pub struct ReadBack {
     key: Arc<str>,
     hash: u64,
     location: Location,
-    /// The object's description. `None` until a step has read the header.
+    /// The object's metadata, or `None` until its header has been read.
     description: Option<Arc<Description>>,
     position: Option<u64>,
     drops_unreadable: bool,
 }
 
-/// Why a step has failed.
+/// Why a call to [`ReadBack::step`] could not verify the next piece of the object.
 enum StepFailure {
     /// The object was removed, replaced or moved.
     Gone,
@@ -54,7 +54,7 @@ struct ExtentReader<'a> {
     reads: &'a ReadSide,
     version: Version,
     blocks: PooledBuffer,
-    /// The file offset of `blocks`.
+    /// The file offset of the buffered bytes in `blocks`, or `u64::MAX` before the first read.
     start: u64,
     _pin: PinGuard<'a>,
 }
@@ -196,7 +196,8 @@ impl ReadBack {
 }
 
 impl<'a> ExtentReader<'a> {
-    /// Creates a reader for the extent at a location, and takes over the pin on its segment.
+    /// Creates a reader for the stored object or body part at `location`. The caller must have pinned its segment against reuse; the reader
+    /// releases that pin on drop.
     fn new(
         reads: &'a Arc<ReadSide>,
         (location, (leader, seq)): (Location, (u32, u64)),
@@ -208,7 +209,7 @@ impl<'a> ExtentReader<'a> {
         Ok(Self { reads, version, blocks, start: u64::MAX, _pin: pin })
     }
 
-    /// Reads the description from the header. Fails if the header is damaged or has another key hash.
+    /// Reads and parses the stored header. Fails if the header is damaged or its key hash differs from `hash`.
     fn header(&mut self, hash: u64) -> Result<Arc<Description>, StepFailure> {
         let reads = self.reads;
         let version = self.version;
@@ -220,7 +221,8 @@ impl<'a> ExtentReader<'a> {
         description.filter(|description| description.hash == hash).ok_or(StepFailure::Damaged)
     }
 
-    /// Compares whole chunks of the body with their checksums, and returns their range.
+    /// Verifies `range` of the body against the stored checksums, and returns `range`. The range must cover whole 64 KiB chunks, except at
+    /// the end of the body.
     fn check_body(
         &mut self,
         extent: &Description,

@@ -14,7 +14,7 @@ pub(crate) struct ScrubControl {
     changed: Condvar,
 }
 
-/// Pause between two walks over all objects.
+/// How long the scrubber sleeps before each scan of all objects.
 const REST: Duration = Duration::from_mins(1);
 
 impl ScrubControl {
@@ -33,7 +33,8 @@ impl ScrubControl {
     }
 }
 
-/// The scrubber's thread. Returns after [`ScrubControl::stop`], or at once if the rate is zero.
+/// Repeatedly verifies the checksums of all objects, at `rate` bytes per second. Returns after [`ScrubControl::stop`], or immediately if
+/// `rate` is zero.
 pub(crate) fn run(reads: &Arc<ReadSide>, scrub: &ScrubControl, rate: u64) {
     if rate == 0 {
         return;

@@ -7,7 +7,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::device::file::{CacheFile, Device};
 
-/// A device that passes calls on to another one, except in the ranges that a test has chosen.
+/// A wrapper around a device that fails or blocks I/O in the byte ranges chosen by a test.
 pub(crate) struct FaultyDevice {
     inner: Arc<dyn Device>,
     refused: Mutex<Range<u64>>,
@@ -39,7 +39,7 @@ impl FaultyDevice {
         *self.unreadable.lock() = range;
     }
 
-    /// Holds up writes that begin in this range, and lets all others go on.
+    /// Blocks writes that begin in `range`. Replaces the previous range, and resumes any blocked writes outside the new range.
     pub(crate) fn hold(&self, range: Range<u64>) {
         *self.held.lock() = (range, false);
         self.released.notify_all();

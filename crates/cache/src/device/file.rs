@@ -49,7 +49,7 @@ pub(crate) trait Device: Send + Sync + 'static {
     /// Writes with `O_DIRECT` if the system supports it. Address, length and offset are multiples of 4096.
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<()>;
 
-    /// As [`Self::write_at`], from several buffers of which each is a multiple of 4096.
+    /// Writes `buffers` consecutively at `offset`, with `O_DIRECT` if supported. Addresses, lengths and `offset` must be multiples of 4096.
     fn write_vectored_at(&self, buffers: &[IoSlice<'_>], mut offset: u64) -> io::Result<()> {
         for buffer in buffers {
             self.write_at(buffer, offset)?;
@@ -73,7 +73,7 @@ const LOCK_WAIT: Duration = Duration::from_secs(3);
 /// How to open the file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FileAccess {
-    /// Whether to use only positioned reads and writes.
+    /// Whether to use only portable, buffered I/O, without `O_DIRECT` or read-ahead tuning.
     pub(crate) portable: bool,
 }
 
@@ -84,8 +84,8 @@ pub(crate) struct CacheFile {
     direct: Option<File>,
     read_handles: ReadHandles,
     mapping: Option<Arc<Mapping>>,
-    /// The record of which pages have passed their checksums. `None`: there is no mapping, or the system does not show
-    /// when it drops a page.
+    /// Tracks which cached pages have passed their checksums. `None` if the file is not memory-mapped, or if page eviction cannot be
+    /// detected on this system.
     verified: Option<VerifiedPages>,
     size: u64,
     /// Whether `sendfile` is safe on this file, meaning that overwriting the file does not change bytes already queued on a socket. Tested
@@ -104,7 +104,7 @@ pub(crate) struct OpenedFile {
 }
 
 impl CacheFile {
-    /// Opens the file, or creates one of `size` bytes with all blocks allocated. Never changes an existing file.
+    /// Opens and locks the file. A missing or empty file is preallocated to `size` bytes; any other file is left unchanged.
     pub(crate) fn open(
         path: &Path,
         size: u64,
@@ -161,7 +161,7 @@ impl CacheFile {
         Ok(OpenedFile { file, fresh })
     }
 
-    /// Opens an existing file for reading.
+    /// Opens and locks an existing, non-empty file without changing it. Requires write permission.
     pub(crate) fn open_existing(path: &Path, access: FileAccess) -> Result<Self, CacheError> {
         if let Err(source) = std::fs::metadata(path) {
             return Err(CacheError::Io {
@@ -197,7 +197,7 @@ impl CacheFile {
         Ok(())
     }
 
-    /// The metadata of the open file, whatever its path leads to now.
+    /// Returns the metadata of the open file, even if the file has since been moved or deleted.
     pub(crate) fn metadata(&self) -> io::Result<Metadata> {
         self.buffered.metadata()
     }
@@ -206,7 +206,7 @@ impl CacheFile {
         file::identity(&self.buffered)
     }
 
-    /// Writes no bytes. That changes nothing, but blocks like any write while the file system is frozen.
+    /// Issues a zero-length write to detect a frozen file system. The write changes nothing, but blocks while the file system is frozen.
     pub(crate) fn write_nothing(&self) {
         let _watched = self.watch.begin();
         // Errors show in real writes.
@@ -269,7 +269,7 @@ impl CacheFile {
         Some(FileRange { offset: offset as u64, len: slice.len() as u64 })
     }
 
-    /// The descriptors, for a backend that passes them to the kernel.
+    /// Returns the file descriptors for buffered and direct I/O, for use by an I/O backend such as `io_uring`.
     pub(crate) fn descriptors(&self) -> Descriptors {
         Descriptors::of(&self.buffered, self.direct.as_ref().unwrap_or(&self.buffered))
     }
@@ -281,7 +281,7 @@ impl CacheFile {
         mapping.and_then(|mapping| mapping.is_resident(range.start, range.len())).unwrap_or(true)
     }
 
-    /// Whether [`Self::is_verified`] can ever be true.
+    /// Whether this file tracks which cached pages have passed their checksums. If not, [`Self::is_verified`] always returns `false`.
     pub(crate) fn tracks_pages(&self) -> bool {
         self.verified.is_some()
     }
@@ -344,7 +344,7 @@ impl CacheFile {
         self.sends_by_reference.store(safe, Ordering::Relaxed);
     }
 
-    /// Sends part of the file to a socket by reference; may send less. Does not wait for a non-blocking socket.
+    /// Sends `range` of the file to `socket` with `sendfile`; may send less. Does not wait for a non-blocking socket.
     ///
     /// Fails with `Unsupported` where later writes to this part could change bytes that are still in the socket's queue.
     pub(crate) fn sendfile(&self, socket: BorrowedFd<'_>, range: FileRange) -> io::Result<usize> {
@@ -442,8 +442,8 @@ impl Device for CacheFile {
     }
 }
 
-/// Locks the file. Waits up to [`LOCK_WAIT`], because reads of io_uring outlive a killed process, and keep its lock
-/// until they end. Udev also locks a block device briefly after each change.
+/// Locks the file exclusively, retrying for up to [`LOCK_WAIT`]. A conflicting lock may be temporary: a killed process holds its lock until
+/// its `io_uring` reads finish, and udev briefly locks a block device after each change.
 fn lock(file: &File, path: &Path) -> Result<(), CacheError> {
     let deadline = Instant::now() + LOCK_WAIT;
     loop {

@@ -35,17 +35,16 @@ const SWEEP: usize = 2;
 #[derive(Debug)]
 pub(crate) struct VerifiedPages {
     witness: Mapping,
-    /// The file mapping that readers use. Its page tables are released together with those of `witness`, the private mapping that detects
-    /// dropped pages.
+    /// The file mapping that readers use. Held here so that its page tables can be released when they are no longer tracked.
     shared: Arc<Mapping>,
     page_map: PageMap,
     writers: OtherWriters,
-    /// Bytes that a page table covers.
+    /// The size of the address range that one page table maps, in bytes.
     span: usize,
     /// The offset of the mapping's start within the address range of its first page table: `address % span`.
     skew: usize,
     tables: RwLock<BTreeMap<usize, Arc<VerifiedBits>>>,
-    /// The keys of `tables`, in the order in which they are examined.
+    /// A round-robin queue of the tracked page table numbers. [`Self::sweep`] takes the next candidate for release from the front.
     order: Mutex<VecDeque<usize>>,
     /// Maximum number of tracked page tables: enough to map twice the machine's memory.
     max_tables: usize,
@@ -63,7 +62,8 @@ struct VerifiedBits {
 }
 
 impl VerifiedPages {
-    /// Creates an empty record for a mapped file. Fails where the system does not show its page tables.
+    /// Creates a tracker for a memory-mapped file, with no bytes verified yet. Fails if `/proc/self/pagemap` is unavailable or does not
+    /// work.
     pub(crate) fn new(file: &File, shared: Arc<Mapping>) -> io::Result<Self> {
         let page_map = PageMap::open()?;
         let witness = Mapping::without_read_ahead(file, shared.len())?;
@@ -119,8 +119,9 @@ impl VerifiedPages {
         })
     }
 
-    /// Calls `read`, which loads a folio (a large page), while no verification of that range is running. All pages of a folio are mapped at
-    /// once. A folio reloaded just after [`Self::clear_dropped`] would therefore make stale bits look valid.
+    /// Calls `read`, which loads a folio (a large page), while no verification of that range is running. Mapping one page of a folio maps
+    /// all its pages. A concurrent verification could therefore hide that neighbouring pages were evicted and reloaded, leaving them marked
+    /// as verified.
     pub(crate) fn between_checks<T>(
         &self,
         file: &File,
@@ -171,7 +172,8 @@ impl VerifiedPages {
         })
     }
 
-    /// Clears the bits of the pages that have no entry in the page table.
+    /// Marks pages of page table `number` as unverified if the kernel has unmapped them. Marks all its pages as unverified if the scan
+    /// fails or another process may have written to the file.
     fn clear_dropped(&self, number: usize, table: &VerifiedBits) {
         let clear = |words: &[AtomicU64]| {
             for word in words {
@@ -198,7 +200,7 @@ impl VerifiedPages {
         self.witness.get(range).and_then(|mapped| self.page_map.has_all(mapped)) == Some(true)
     }
 
-    /// Runs [`PageMap::scan`] on a range of the file. Returns `false` if the scan failed.
+    /// Calls `found(address, is_mapped)` for each page in the file range `range`. Returns `false` if the scan failed.
     fn scan(&self, range: &Range<usize>, found: impl FnMut(usize, bool)) -> bool {
         self.witness.get(range).is_some_and(|mapped| self.page_map.scan(mapped, found).is_ok())
     }
@@ -220,8 +222,8 @@ impl VerifiedPages {
         self.tables.write().entry(number).or_insert_with(new).clone()
     }
 
-    /// Examines the next table, and releases it if it has no pages left or there are too many tables. The system itself keeps an empty
-    /// page table until its mapping ends.
+    /// Checks the next tracked page table, and frees it if it is empty or too many tables are tracked. Skips a table that is in use. The
+    /// kernel would otherwise keep empty page tables until the file is unmapped.
     fn sweep(&self, file: &File) {
         let Some(number) = self.order.lock().pop_front() else { return };
         let mut has_pages = self.is_full(&self.covered(number));
@@ -247,12 +249,12 @@ impl VerifiedPages {
         }
     }
 
-    /// The numbers of the tables that a range touches.
+    /// Returns the numbers of the page tables that map the file range `range`.
     fn numbers(&self, range: &Range<usize>) -> Range<usize> {
         (range.start + self.skew) / self.span..(range.end + self.skew).div_ceil(self.span)
     }
 
-    /// The range of the file that a table covers.
+    /// Returns the file range that page table `number` maps.
     fn covered(&self, number: usize) -> Range<usize> {
         let end = (number + 1) * self.span - self.skew;
         (number * self.span).saturating_sub(self.skew)..end.min(self.witness.len())

@@ -1,4 +1,4 @@
-//! [`DiskWatch`]: knows the oldest unfinished operation of a disk, and so whether the disk has stopped answering.
+//! [`DiskWatch`]: detects a stalled disk from the age of its oldest pending operation.
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -11,8 +11,8 @@ use tokio::time::{Sleep, sleep};
 
 use crate::error::CacheError;
 
-/// The minimum time that a caller waits, even if the disk is already stalled. A frozen file system blocks writes, but reads may still
-/// succeed.
+/// The minimum time to wait for a disk operation, even if the disk already counts as stalled. This gives reads a chance to finish on a
+/// frozen file system, which blocks only writes.
 const GRACE: Duration = Duration::from_millis(100);
 /// A caller gives up after `QUEUE_FACTOR * timeout` even if the disk is making progress, because the I/O queue is then too long.
 const QUEUE_FACTOR: u32 = 5;

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::sys::page_cache::CloseEvents;
 use crate::sys::residency::tick_ms;
 
-/// Counts the writers that have closed a file.
+/// Detects possible changes to the cache file by other processes, by watching for a writable descriptor being closed.
 #[derive(Debug)]
 pub(super) struct OtherWriters {
-    /// The system's events for writers that close the file. `None`: the system reports nothing, so the count stays 0.
+    /// Kernel notifications that a writer has closed the file. `None` if they are unavailable, in which case no writers are detected.
     events: Option<CloseEvents>,
     polled_ms: AtomicU64,
     count: AtomicU64,

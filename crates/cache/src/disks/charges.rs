@@ -16,7 +16,7 @@ pub(super) type StemBytes = BTreeMap<String, u64>;
 #[derive(Debug)]
 pub(super) struct DiskCharge {
     pub(super) stems: StemBytes,
-    /// The bytes that existing keeps already reserve on this disk for the same key prefixes.
+    /// The bytes already reserved on this disk for the key prefixes of the [`Keep`] being stored.
     pub(super) claimed: u64,
     capacity: u64,
     limit: u64,
@@ -25,7 +25,8 @@ pub(super) struct DiskCharge {
 }
 
 impl DiskCharge {
-    /// Computes a disk's initial share: the bytes that it already stores under each key prefix in `wanted`, up to the wanted amount.
+    /// Computes a disk's initial share of a [`Keep`]'s space reservation: the bytes that the disk already stores under each key prefix in
+    /// `wanted`, capped at the wanted amount.
     pub(super) async fn of(slot: &DiskSlot, wanted: &StemBytes) -> Result<Self, CacheError> {
         let mut stems = StemBytes::new();
         for (stem, bytes) in wanted {

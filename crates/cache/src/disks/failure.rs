@@ -9,10 +9,10 @@ use super::membership::describe;
 use super::set::{DiskSlot, Disks};
 use crate::error::CacheError;
 
-/// A disk is taken out of service after this many consecutive failed health checks. Its cached objects are then lost, so a brief fault must
-/// not be enough.
+/// The number of consecutive failed health checks after which a disk is taken out of service. That loses the disk's objects, except kept
+/// ones, so the threshold is high enough to tolerate brief faults.
 pub(super) const MAX_FAILED_CHECKS: u32 = 30;
-/// A disk fails a check if an operation has been unfinished for this long.
+/// A disk fails its health check if an operation has been pending for this long, plus one second per consecutive failed check.
 const STALL: Duration = Duration::from_secs(2);
 
 impl Disks {

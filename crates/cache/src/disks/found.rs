@@ -55,8 +55,8 @@ impl FoundDisk {
         self.roster.as_ref().is_some_and(|roster| roster.names(id))
     }
 
-    /// Checks that a disk from outside the set may be emptied. Fails if it has kept objects, because the operator may
-    /// still need them.
+    /// Checks that a disk from another cache may be erased. Fails if the disk has objects protected from eviction, or if
+    /// [`CacheBuilder::format`] is not enabled.
     pub(super) fn check_erasable(&self) -> Result<(), CacheError> {
         let path = self.builder.path.clone();
         if self.slot.cache.protects_objects() {

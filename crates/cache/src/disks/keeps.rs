@@ -10,9 +10,9 @@ impl Disks {
         self.put_keep(keep, true).await
     }
 
-    /// As [`Self::keep`], but skips the size limit, so that a purge can update a keep while a disk is absent. `keep` must not reserve more
-    /// than was granted before. Also call this to redistribute the reservation once the objects are stored, and after a disk joins or
-    /// leaves.
+    /// Replaces a [`Keep`] without enforcing the size limit, so that a purge can update it even while a missing disk lowers that limit.
+    /// `keep` must not reserve more than was granted before. Also call this to redistribute the reserved space among the disks once the
+    /// objects are stored, and after a disk joins or leaves.
     pub async fn amend(&self, keep: Keep) -> Result<(), CacheError> {
         self.put_keep(keep, false).await
     }
@@ -41,7 +41,7 @@ impl Disks {
         outcome
     }
 
-    /// The names of the keeps, in order.
+    /// Returns the sorted, deduplicated names of the [`Keep`] records on all disks.
     pub fn keep_names(&self) -> Vec<String> {
         let mut names: Vec<_> =
             self.each().flat_map(RawDiskCache::keeps).map(|keep| keep.name).collect();
@@ -50,7 +50,7 @@ impl Disks {
         names
     }
 
-    /// Whether a keep covers a key.
+    /// Whether a [`Keep`] protects `key` from eviction.
     pub fn is_kept(&self, key: &str) -> bool {
         match self.only() {
             Some(only) => only.kept_until(key).is_some(),
@@ -62,7 +62,7 @@ impl Disks {
         self.sum(RawDiskCache::kept_bytes)
     }
 
-    /// As [`Self::kept_bytes`], but 0 if no keep lists any keys to protect.
+    /// Returns the bytes reserved by all [`Keep`] records, or 0 if none of them lists any keys to protect from eviction.
     pub fn protected_bytes(&self) -> u64 {
         if self.each().any(RawDiskCache::protects_objects) { self.kept_bytes() } else { 0 }
     }
@@ -81,7 +81,7 @@ impl Disks {
         crate::state::keeps::KeepLimits::footprint_in(region_size, len).bytes
     }
 
-    /// When the last keep ends, in milliseconds since the Unix epoch. 0: there is no keep.
+    /// Returns the latest expiry time of any [`Keep`] that protects objects, in milliseconds since the Unix epoch, or 0 if there is none.
     pub(super) fn kept_until_ms(&self) -> u64 {
         let tables = self.active().filter_map(|slot| slot.catalog().keep_table());
         tables.map(|table| table.last_end_ms()).max().unwrap_or(0)

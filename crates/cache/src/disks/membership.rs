@@ -28,7 +28,7 @@ const SHORT_WAIT: Duration = Duration::from_secs(2);
 type Faults = Vec<(PathBuf, CacheError)>;
 
 impl Disks {
-    /// As [`Self::open_with`], with the default policy.
+    /// Opens several disks as one cache, with the default [`DiskPolicy`]. See [`Self::open_with`] for the parameters and the result.
     pub async fn open(
         builders: Vec<CacheBuilder>,
         witness: PathBuf,
@@ -44,7 +44,8 @@ impl Disks {
     /// present. The returned `bool` is true if the first disk is the same as in the previous run.
     ///
     /// # Errors
-    /// Those of [`CacheBuilder::open`] that other settings would avoid, [`CacheError::OtherCache`] and [`CacheError::KeepsAtStake`].
+    /// [`CacheError::OtherCache`] if a disk belongs to another cache, and [`CacheError::KeepsAtStake`] if starting would put kept objects
+    /// at risk. Errors from [`CacheBuilder::open`] are returned if they are not disk failures, or if no disk works.
     pub async fn open_with(
         builders: Vec<CacheBuilder>,
         witness: PathBuf,
@@ -122,7 +123,7 @@ impl Disks {
     /// Adds a disk to the running cache, unless it is already in use. A disk that was a member before loses all but its kept objects.
     ///
     /// # Errors
-    /// As for [`Self::open`]. One that was known to be absent and still fails is no error.
+    /// Fails if the disk cannot be opened or cannot join the cache. If the disk is already listed as unavailable, the error is only logged.
     pub async fn add(&self, builder: CacheBuilder) -> Result<(), CacheError> {
         let mut roster = self.0.roster.lock().await;
         let path = builder.path.clone();

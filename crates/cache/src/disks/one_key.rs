@@ -20,7 +20,7 @@ use crate::write::queue::ExtentContent;
 /// to another disk.
 struct Placed<'a> {
     home: &'a DiskSlot,
-    /// The bit mask of the other disks that have the key.
+    /// The bit mask of the disks from which the key must be removed before it is changed on `home`.
     others: u64,
     _upload: UploadTicket,
 }

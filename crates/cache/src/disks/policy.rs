@@ -15,14 +15,15 @@ use crate::read::Object;
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct DiskPolicy {
-    /// Builds the predicate that selects which objects survive on a returning disk. The arguments are the keeps stored on that disk and the
-    /// current keeps. By default, objects of unchanged keeps survive. The disk has missed purges, so purging a kept object must first
-    /// change its keep.
+    /// Builds the predicate that selects which objects survive when a disk rejoins the cache. The arguments are the [`Keep`] records on
+    /// that disk and the current records. By default, objects survive if their keep's `note` is unchanged. An absent disk misses purges, so
+    /// a caller that purges a kept object must first change its keep.
     pub spared: fn(&[Keep], &[Keep]) -> SpareTest,
     /// Returns whether an object is only a placeholder for a missing object. If a returning disk has the real object, that object replaces
     /// the placeholder although it is older.
     pub is_stopgap: fn(&Object) -> bool,
-    /// Whether the keeps are also recorded outside the cache. If so, the cache may start even if every disk that stored them is missing.
+    /// Whether the [`Keep`] records, which protect objects from eviction, are also stored outside the cache. If so, the cache may start
+    /// even if every disk that stored them is missing.
     pub has_other_record: bool,
     /// The function that opens a disk. The simulator replaces it.
     pub(crate) open: fn(CacheBuilder) -> BoxFuture<'static, Result<RawDiskCache, CacheError>>,

@@ -53,7 +53,7 @@ impl PendingPurges {
         PurgeGuard { purges: self, number }
     }
 
-    /// Whether a purge of an object is under way.
+    /// Whether a purge in progress matches the object described by `meta`.
     pub(super) fn is_covering(&self, meta: &ObjectMeta) -> bool {
         self.under_way.lock().iter().any(|purge| match &purge.what {
             Purge::Key(key) => meta.key == *key,

@@ -1,6 +1,6 @@
 //! Brings a disk up to date before it joins the set.
 //!
-//! A disk that returns keeps its former number until all of this is durable, so the start after a crash repeats it.
+//! A returning disk keeps its old ID until the update is durable, so an update interrupted by a crash is repeated after the restart.
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 

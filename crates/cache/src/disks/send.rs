@@ -12,7 +12,7 @@ use crate::read::Object;
 use crate::zero_copy::{ReadPath, ZeroCopyConfig, ZeroCopyManager};
 
 impl Disks {
-    /// Whether a slice lies in the mapping of a disk.
+    /// Whether `slice` points into the memory-mapped cache file of any disk.
     #[inline]
     pub fn is_mapped(&self, slice: &[u8]) -> bool {
         match self.only() {
@@ -49,7 +49,8 @@ impl Disks {
         slot.cache.send_verified(object, socket, &slices[..end], way)
     }
 
-    /// Copies and verifies a memory-mapped `slice`; may return only a prefix. `object` is as for [`Self::send_verified`].
+    /// Copies and verifies a memory-mapped `slice`; may return only a prefix. The slice must belong to `object`, or to an object registered
+    /// by [`Object::lend`].
     pub fn copy_mapped(
         &self,
         object: Option<Object>,

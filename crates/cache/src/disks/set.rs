@@ -33,8 +33,8 @@ pub struct Disks(pub(super) Arc<DiskSetState>);
 #[derive(Debug)]
 pub(super) struct DiskSetState {
     first: DiskSlot,
-    /// The slots of all disks but the first. A slot is never emptied, because a socket may still hold slices of a disk
-    /// that has left.
+    /// All disks except the first. A disk stays here after it is taken out of service, because a connection may still be sending its
+    /// memory-mapped bytes.
     further: Box<[OnceLock<DiskSlot>]>,
     is_several: AtomicBool,
     /// The bit mask of the disks in use.
@@ -53,13 +53,14 @@ pub(super) struct DiskSetState {
     pub(super) keeping: tokio::sync::Mutex<()>,
     /// The path of a file with an extra copy of the list of member disks.
     pub(super) witness: Option<PathBuf>,
-    /// The disks that could not be opened or were given up, with the reasons.
+    /// The path and error message of each disk that could not be opened or was taken out of service.
     pub(super) absent: Mutex<Vec<(PathBuf, String)>>,
     /// The size of the in-memory body cache that all disks share, in bytes. `None`: the default.
     pub(super) memory: Mutex<Option<u64>>,
 }
 
-/// A value that changes whenever the objects of [`Disks`] do. It does not change when an object expires or an upload begins.
+/// A token for detecting changes to the contents of [`Disks`]. It changes with each store, removal, eviction and purge, but not when an
+/// object expires or an upload begins.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CacheRevision {
@@ -77,15 +78,17 @@ pub(super) struct DiskSlot {
     pub(super) id: u64,
     /// The single bit that represents this disk in a bit mask of disks.
     pub(super) bit: u64,
-    /// The number by which [`PendingPurges`] knows the disk.
+    /// The disk's ID in [`PendingPurges`], which tracks the disks that have yet to apply a purge.
     pub(super) source: u64,
     /// Serializes writes of the membership list to this disk. The blocking write holds the lock itself, because it may continue after its
     /// caller has timed out.
     pub(super) recording: Arc<tokio::sync::Mutex<()>>,
-    /// The value of [`Self::drops`] at the last [`Self::flush`]. `flushed_errors` is the I/O error count at the same moment.
+    /// The number of dropped objects ([`Self::drops`]) as of the last [`Self::flush`]. If the current number is higher, another flush is
+    /// needed.
     pub(super) flushed_drops: AtomicU64,
+    /// The disk's I/O error count as of the last [`Self::flush`]. If the current count is higher, the health check tests the disk.
     pub(super) flushed_errors: AtomicU64,
-    /// The number of checks in a row that the disk has failed.
+    /// The number of consecutive health checks that the disk has failed.
     pub(super) failed_checks: AtomicU32,
     pub(super) presence: Mutex<Presence>,
 }
@@ -119,8 +122,8 @@ impl Disks {
         }
     }
 
-    /// As [`Self::disk_of`], but also marks the key's backup copy on another disk as used. Readers never open that copy, so it would
-    /// otherwise be evicted.
+    /// Returns the disk from which to read `key`. Also marks any backup copy on another disk as used, because readers never open that copy
+    /// and it would otherwise be evicted.
     #[inline]
     pub fn disk_to_read(&self, key: &str) -> &RawDiskCache {
         if let Some(only) = self.only() {
@@ -142,7 +145,7 @@ impl Disks {
         self.active().map(|slot| &slot.cache)
     }
 
-    /// A number that changes when a disk joins or leaves. It is 1 for a set that has only ever had one disk.
+    /// Returns the bit mask of the disks in use, which changes whenever a disk joins or leaves. Bit 0 is the first disk.
     pub fn arrangement(&self) -> u64 {
         self.0.active.load(Ordering::SeqCst)
     }
@@ -164,7 +167,8 @@ impl Disks {
         self.only().is_some() && !self.has_lost_disk()
     }
 
-    /// Whether a disk has ever left the set, so that one may return with older objects.
+    /// Whether a disk has ever left the cache, and so might return with stale objects. Also returns `true` while the membership list is
+    /// locked.
     pub fn has_lost_disk(&self) -> bool {
         !self.0.roster.try_lock().is_ok_and(|roster| roster.departed.is_empty())
     }
@@ -174,7 +178,7 @@ impl Disks {
         &self.0.watch
     }
 
-    /// Random bytes that stay the same as long as any of the disks keeps its objects.
+    /// Returns the cache's random secret. It is stable across restarts, as long as at least one disk retains its objects.
     pub fn secret(&self) -> [u8; 16] {
         self.0.secret
     }
@@ -208,7 +212,8 @@ impl Disks {
         disks
     }
 
-    /// Begins to use a disk. Calls must not overlap, and the caller has checked that a slot is free.
+    /// Puts a disk into service. Must not be called concurrently. The caller must check that fewer than [`MAX_DISKS`] disks have been
+    /// opened.
     pub(super) fn join(&self, mut slot: DiskSlot) {
         let number = self.opened().count();
         let Some(place) = self.0.further.get(number - 1) else { return };
@@ -235,7 +240,7 @@ impl Disks {
         if self.0.is_several.load(Ordering::SeqCst) { None } else { Some(&self.0.first.cache) }
     }
 
-    /// All disks, also those that have left.
+    /// Iterates over all opened disks, including disks that were taken out of service.
     pub(super) fn opened(&self) -> impl Iterator<Item = &DiskSlot> {
         std::iter::once(&self.0.first).chain(self.0.further.iter().map_while(OnceLock::get))
     }
@@ -248,12 +253,12 @@ impl Disks {
         self.among(self.arrangement())
     }
 
-    /// The bit mask of the disks whose indexes have a key.
+    /// Returns the bit mask of the disks in use whose index contains `key`.
     pub(super) fn holders(&self, key: &str) -> u64 {
         self.mask(|catalog| catalog.index.find(catalog.hash(key)).is_some())
     }
 
-    /// The bit mask of the disks that have a key, or an upload of it.
+    /// Returns the bit mask of the disks in use that may store `key` or have an upload of it in progress.
     pub(super) fn claimants(&self, key: &str) -> u64 {
         self.mask(|catalog| catalog.may_hold(catalog.hash(key)))
     }

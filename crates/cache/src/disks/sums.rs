@@ -16,11 +16,11 @@ use crate::stats::{CacheStats, ZeroCopyStats};
 pub struct DiskReport {
     /// The path of the disk's file or block device.
     pub path: PathBuf,
-    /// Why the disk is not in use. Its statistics are then zero. `None`: it is in use.
+    /// Why the disk is out of service, or `None` if it is in use. A disk that is out of service reports all statistics as zero.
     pub fault: Option<String>,
-    /// The result of the last [`Disks::look_for_files`].
+    /// Whether the cache file was still at its path and untruncated at the last [`Disks::look_for_files`].
     pub presence: Presence,
-    /// Whether an operation has been unfinished for the time given to [`Disks::reports`].
+    /// Whether a disk operation has been pending for at least the `stall` timeout passed to [`Disks::reports`].
     pub is_stalled: bool,
     /// The statistics of this disk alone.
     pub stats: CacheStats,
@@ -32,7 +32,7 @@ macro_rules! add {
 }
 
 impl Disks {
-    /// The bytes that the disks have for objects.
+    /// The total space for objects on the disks in use, in bytes.
     pub fn capacity(&self) -> u64 {
         self.sum(|disk| disk.info().capacity)
     }
@@ -45,7 +45,7 @@ impl Disks {
         }
     }
 
-    /// The limit in bytes on a body that is stored as many objects.
+    /// Maximum size in bytes of a body that is split into several objects, and so can span all disks.
     pub fn largest_possible(&self) -> u64 {
         self.sum(RawDiskCache::largest_possible)
     }
@@ -54,7 +54,8 @@ impl Disks {
         self.sum(|disk| disk.bytes_hit_within(time))
     }
 
-    /// The properties of all disks together. Sizes are sums, and a property holds if it does for all disks.
+    /// Returns the combined properties of the disks in use. Capacities and index sizes are summed, and `max_object` is the minimum. An I/O
+    /// feature is reported only if every disk has it.
     pub fn info(&self) -> CacheInfo {
         let all = self.each().map(|disk| disk.info().clone()).reduce(|mut sum, info| {
             add!(sum, info: capacity, regions, index_slots, index_bytes, index_limit, recovered_objects);
@@ -69,7 +70,8 @@ impl Disks {
         all.unwrap_or_else(|| self.first().info().clone())
     }
 
-    /// The statistics of all disks together. The counters include those of disks that have left, so that they never fall.
+    /// Returns the summed statistics of all disks. Event counters include disks that were taken out of service, so that they never
+    /// decrease.
     pub fn stats(&self) -> CacheStats {
         let active = self.arrangement();
         self.opened().fold(CacheStats::default(), |mut sum, slot| {
@@ -103,7 +105,8 @@ impl Disks {
         self.apply_memory_setting();
     }
 
-    /// A report for each disk, with those in use first. `stall` is for [`DiskReport::is_stalled`].
+    /// Returns a report for each disk, listing the disks in use first. A disk is reported as stalled if an operation has been pending for
+    /// `stall`.
     pub fn reports(&self, stall: Duration) -> Vec<DiskReport> {
         let in_use = self.active().map(|slot| DiskReport {
             path: slot.path().to_owned(),
@@ -123,7 +126,8 @@ impl Disks {
         in_use.chain(absent).collect()
     }
 
-    /// Checks [`RawDiskCache::presence`] for each disk, and calls `note(path, previous, current)` with the result.
+    /// Checks whether each disk's cache file has been deleted, replaced or truncated. Calls `note(path, previous, current)` with each
+    /// result.
     pub async fn look_for_files(
         &self,
         note: fn(&std::path::Path, Presence, Presence),

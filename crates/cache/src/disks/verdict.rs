@@ -21,8 +21,8 @@ impl RosterEvidence<'_> {
         self.known.departed.contains(&disk.slot.id)
     }
 
-    /// Whether `found` includes a disk that continues the previous run: either a member from that run, or an up-to-date disk that lists
-    /// such a member. The second case covers a disk that got a new ID while the node used another data directory.
+    /// Whether `found` includes a disk that was in use before the restart, or an up-to-date disk whose membership list names such a disk.
+    /// The second case covers a disk that got a new ID while the node used another data directory.
     pub(super) fn has_successor(&self, found: &[FoundDisk]) -> bool {
         let continues = |disk: &FoundDisk, id: u64| {
             disk.slot.id == id || !self.has_left(disk) && disk.knows(id)
@@ -58,8 +58,8 @@ impl RosterEvidence<'_> {
         found.iter().enumerate().map(judge).collect()
     }
 
-    /// Determines the valid keeps from the disks in `found`. Fails if a disk with keeps has returned, and no other disk can show what was
-    /// purged during its absence.
+    /// Determines the valid [`Keep`] records from the disks in `found`. Fails if the disks were used separately and their records differ,
+    /// or if a returning disk's records cannot be checked because the previous run's disks are missing.
     pub(super) async fn keeps(&self, found: &[FoundDisk]) -> Result<Vec<Keep>, CacheError> {
         let anchor = self.anchor(found);
         let (mut returned, mut current): (Vec<_>, Vec<_>) =

@@ -17,7 +17,7 @@ impl DiskWalk {
         Self { walks, cursor }
     }
 
-    /// The next object, or `None` at the end, as [`ObjectIter::next`].
+    /// Returns the next object's metadata, or `None` once all disks are exhausted.
     pub async fn next(&mut self) -> Option<Result<ObjectMeta, CacheError>> {
         loop {
             let Some(first) = self.lowest() else {
@@ -35,7 +35,7 @@ impl DiskWalk {
         }
     }
 
-    /// The position of this walk, as [`ObjectIter::cursor`].
+    /// Returns the current position, from which a later iteration can resume.
     pub fn cursor(&self) -> u64 {
         self.cursor
     }

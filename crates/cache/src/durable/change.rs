@@ -24,7 +24,7 @@ pub(crate) enum ExpectedExtent {
 pub(crate) struct CommitOutcome {
     /// Whether the change took effect.
     pub(crate) applied: bool,
-    /// The previous location in the index.
+    /// The key's location in the cache file before the change, if the key was in the index.
     pub(crate) previous: Option<Location>,
     /// The version of the new object, if an insert took effect.
     pub(crate) version: Option<Version>,
@@ -36,8 +36,8 @@ pub(crate) type CommitReply = oneshot::Sender<Result<CommitOutcome, CacheError>>
 /// A change to the index.
 #[derive(Debug)]
 pub(crate) enum IndexChange {
-    /// Points a key to a newly written object. `upload` lets concurrent purges cover the object, and is held until the object is in the
-    /// index or the change is rejected.
+    /// Points a key to a newly written object. `upload` keeps the write registered until it is applied or rejected, so that a concurrent
+    /// purge does not miss the object.
     Insert {
         description: Arc<Description>,
         current: ExpectedExtent,
@@ -92,19 +92,19 @@ impl IndexChange {
     }
 }
 
-/// Why an object leaves the index. The committer itself flushes, counts and reports a requested removal. If the caller
-/// did so, a later store of the key could be reported first, and a cancelled caller would lose the event.
+/// Why an object is removed from the index. This determines whether the commit thread flushes the journal, updates counters and notifies
+/// observers. If callers notified observers themselves, events could be reordered, or lost on cancellation.
 #[derive(Debug)]
 pub(crate) enum RemovalCause {
     /// Background cleanup after a prefix or tag purge. The purge itself is already durable, and observers were notified of it.
     Swept,
     /// The caller no longer needs the object. The removal does not flush the journal, and observers are not notified.
     Discarded,
-    /// The object is evicted because a part of its body is. Observers are notified. The journal is not flushed, because an incomplete
-    /// object is still a miss if a crash brings it back.
+    /// The object is evicted because part of its body is being evicted. Observers are notified. The journal is not flushed, because an
+    /// incomplete object is still a miss if a crash brings it back.
     Evicted { key: String },
-    /// The retry of a client's failed removal or purge. The journal is flushed. Observers are not notified, because the client got an
-    /// error.
+    /// A removal that flushes the journal but does not notify observers. Used to retry a client's failed removal or purge, to remove a
+    /// duplicate from a second disk, and to force a flush.
     Overdue,
     /// A client removes the key. `live` is true if the key had a readable object.
     Removed { key: String, live: bool },

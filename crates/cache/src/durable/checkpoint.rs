@@ -21,7 +21,7 @@ use crate::segment::reserve::SegmentAllocator;
 /// `entries / ENTRIES_PER_ROUND` times [`INTERVAL`].
 const ENTRIES_PER_ROUND: u64 = 1 << 20;
 
-/// The longest time between two checkpoints while anything changes.
+/// How often the checkpoint thread checks whether a checkpoint is needed, unless it is woken earlier.
 const INTERVAL: Duration = Duration::from_mins(1);
 
 /// Delay before a failed checkpoint is tried again.
@@ -30,7 +30,7 @@ const AGAIN: Duration = Duration::from_secs(5);
 /// The size of the buffer in which checkpoint pages are collected for one write, in bytes.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// The checkpoint thread: returns once the journal is stopped.
+/// Runs the checkpoint thread, which saves the index periodically and on request. Returns once the journal is stopped.
 pub(crate) fn run(durable: &DurableState) {
     let mut pause = INTERVAL;
     let mut rounds = 0;
@@ -65,7 +65,7 @@ pub(crate) fn write(durable: &DurableState) -> io::Result<()> {
     write_with(durable, true)
 }
 
-/// Writes the checkpoint of a cache whose other threads have stopped.
+/// Writes the final checkpoint at shutdown, after the cache's background threads have stopped.
 pub(crate) fn write_last(durable: &DurableState) -> io::Result<()> {
     write_with(durable, durable.catalog.orphans.may_be_left())
 }
@@ -132,7 +132,7 @@ fn segments(segments: &SegmentAllocator) -> (Vec<SegmentEntry>, u64) {
     (kept.map(entry).collect(), space.map.next_seq())
 }
 
-/// Entries in a full page.
+/// The number of index entries in a full checkpoint page.
 #[expect(clippy::cast_possible_truncation, reason = "a page has 240")]
 const FULL: usize = ENTRIES_PER_PAGE as usize;
 
@@ -141,7 +141,7 @@ struct Dump<'a> {
     base: u64,
     page: u64,
     number: u64,
-    /// The last pages, which are not written yet.
+    /// Encoded checkpoint pages that have not been written to the disk yet.
     buffer: PooledBuffer,
 }
 

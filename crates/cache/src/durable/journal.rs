@@ -7,7 +7,7 @@ use parking_lot::{Condvar, Mutex};
 
 /// The number of blocks kept free between the journal's write position and the oldest block that recovery still needs.
 const MARGIN_BLOCKS: u64 = 16;
-/// How long the journal may wait for checkpoints to make room.
+/// How long a write to a full journal waits for a checkpoint to free space before it fails.
 const ROOM_WAIT: Duration = Duration::from_secs(30);
 
 /// The position at which the journal continues after recovery.
@@ -15,7 +15,7 @@ const ROOM_WAIT: Duration = Duration::from_secs(30);
 pub(crate) struct ResumePoint {
     /// The number of the next journal block to write.
     pub(crate) head: u64,
-    /// The oldest block that a checkpoint still needs.
+    /// The oldest journal block needed to recover from either stored checkpoint.
     pub(crate) from: u64,
     /// The first block to replay after the newest checkpoint.
     pub(crate) newest: u64,
@@ -40,7 +40,7 @@ pub(crate) struct Journal {
 
 #[derive(Debug, Clone, Copy)]
 struct Retention {
-    /// The oldest block that a checkpoint still needs.
+    /// The oldest journal block needed to recover from either stored checkpoint. Earlier blocks may be overwritten.
     from: u64,
     /// The first block to replay after the newest checkpoint.
     newest: u64,
@@ -71,7 +71,7 @@ impl Journal {
         }
     }
 
-    /// The block for the next change. All earlier blocks are applied.
+    /// Returns the number of the next journal block to write. All earlier blocks have been applied to the index.
     pub(crate) fn head(&self) -> u64 {
         self.head.load(Ordering::Acquire)
     }
@@ -91,7 +91,7 @@ impl Journal {
         self.moved.notify_all();
     }
 
-    /// The number that the next checkpoint gets; its parity picks the slot.
+    /// Returns the next checkpoint's sequence number. Even and odd checkpoints are written to two separate areas of the file.
     pub(crate) fn next_checkpoint(&self) -> u64 {
         self.retention.lock().number + 1
     }
@@ -127,8 +127,8 @@ impl Journal {
         self.moved.notify_all();
     }
 
-    /// Waits until a ring of `ring` blocks has room for `blocks` more. Requests checkpoints early enough to avoid the
-    /// wait.
+    /// Waits until the journal, a ring buffer of `ring` blocks, has room for `blocks` more. Checkpoints free journal space, so one is
+    /// requested early to make waiting rare. Fails after [`ROOM_WAIT`].
     pub(crate) fn make_room(&self, blocks: u64, ring: u64) -> io::Result<()> {
         let deadline = Instant::now() + ROOM_WAIT;
         let mut retention = self.retention.lock();

@@ -13,7 +13,7 @@ use crate::segment::reserve::HeldSpace;
 pub(crate) struct QueuedChange {
     pub(super) change: IndexChange,
     pub(super) reply: CommitReply,
-    /// Keeps the new extent's segment from being reclaimed until the index points to it.
+    /// Prevents the disk space of the newly written data from being reclaimed before the index points to it.
     pub(super) held: Option<HeldSpace>,
     /// The permit that bounds the queue length. Held here rather than by the caller, because the caller may be cancelled while the change
     /// is still queued.
@@ -29,7 +29,8 @@ pub(crate) struct Committer {
 }
 
 impl QueuedChange {
-    /// Wraps a change for the queue. `permit` comes from the sender's own limit on queued changes.
+    /// Wraps a change for the commit queue. The caller's `permit` is held until the change is processed, which limits how many changes the
+    /// caller can queue.
     pub(crate) fn new(
         change: IndexChange,
         held: HeldSpace,
@@ -55,7 +56,7 @@ impl std::fmt::Debug for QueuedChange {
     }
 }
 
-/// Limit on the changes that callers may have under way.
+/// Maximum number of pending index changes from [`Committer::commit`] and [`Committer::commit_all`].
 const MAX_CHANGES: usize = 1024;
 /// Maximum number of changes that [`Committer::commit_together`] queues at a time. Less than the queue's capacity, so that network threads
 /// do not block on a full queue.
@@ -71,7 +72,8 @@ impl Committer {
         (Self { sender, permits, journal }, CommitQueue(receiver))
     }
 
-    /// Commits a change and waits until it is durable (where that matters) and visible.
+    /// Commits an index change, and waits until it is journaled and visible to lookups. Also waits for a flush if the change needs one, as
+    /// an overwrite or a client's removal does.
     ///
     /// A queued change happens even if the caller drops this future.
     pub(crate) async fn commit(
@@ -86,7 +88,8 @@ impl Committer {
         answer.await.map_err(|_| CacheError::Closed)?
     }
 
-    /// As [`Self::commit`] for at most 64 changes, which share as few batches as possible. Returns the first error.
+    /// Commits `changes` in as few batches as possible, and waits until they are visible to lookups. Returns the first error. Pass at most
+    /// 64 changes.
     pub(crate) async fn commit_all(&self, changes: Vec<IndexChange>) -> Result<(), CacheError> {
         let together = u32::try_from(changes.len()).unwrap_or(u32::MAX);
         // All permits at once. If callers took them one by one, several of them could wait for each other forever.
@@ -104,7 +107,7 @@ impl Committer {
         Ok(())
     }
 
-    /// As [`Self::commit`], from a thread that may block.
+    /// Commits an index change, blocking the thread until it is journaled and visible to lookups.
     pub(crate) fn commit_blocking(
         &self,
         change: IndexChange,
@@ -115,7 +118,8 @@ impl Committer {
         answer.blocking_recv().map_err(|_| CacheError::Closed)?
     }
 
-    /// Queues several changes, which share a batch. If the committer has stopped, their replies are dropped.
+    /// Queues several changes together, so that they can be committed in one batch. If the commit thread has stopped, their reply channels
+    /// are dropped.
     pub(crate) fn hand_in_all(&self, ops: Vec<QueuedChange>) {
         self.sender.send_all(ops);
     }
@@ -162,7 +166,7 @@ impl Committer {
     }
 }
 
-/// The receiving end of the committer.
+/// The receiving end of the queue of index changes, drained by the commit thread.
 #[derive(Debug)]
 pub(crate) struct CommitQueue(pub(super) Receiver<QueuedChange>);
 

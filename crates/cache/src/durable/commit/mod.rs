@@ -33,7 +33,8 @@ const MAX_UNFLUSHED: usize = 4096;
 /// Maximum number of changes that share a flush.
 const MAX_BATCH: usize = 512;
 
-/// The committer's thread: returns when [`Committer::stop`](super::queue::Committer::stop) was called and the queue is empty.
+/// Runs the commit thread, which journals and applies queued index changes in batches. Returns once
+/// [`Committer::stop`](super::queue::Committer::stop) has been called and the queue is empty.
 pub(crate) fn run(durable: &DurableState, queue: &CommitQueue) {
     let mut writer = match JournalWriter::new(durable) {
         Ok(writer) => writer,
@@ -133,8 +134,8 @@ fn answer(reply: CommitReply, result: Result<CommitOutcome, CacheError>) {
 #[derive(Default)]
 struct Decided {
     accepted: Vec<(QueuedChange, Option<Location>)>,
-    /// The replies for rejected changes. They are answered after the batch is applied, because only then does the index
-    /// show the reason.
+    /// The replies for rejected changes. They are sent only after the batch is applied, so that a rejected caller can see the conflicting
+    /// change in the index.
     rejected: Vec<(CommitReply, CommitOutcome)>,
     records: Vec<JournalRecord>,
     overlay: HashMap<u64, Option<Location>>,
@@ -308,13 +309,13 @@ struct JournalWriter {
     block: straightway_buffer::PooledBuffer,
     /// The highest journal block known to be flushed. If this block or an earlier one is missing at recovery, the cache starts empty.
     synced: u64,
-    /// The disk's count of failed flushes, as of the last successful journal write. `None` at startup and after an error: a failed flush
-    /// may then have lost the last journal blocks, and flushing again would not restore them.
+    /// The disk's count of failed flushes at the last successful journal write. A higher count later means that journal blocks may have
+    /// been lost. `None` at startup and after an error, which makes the next write flush the disk first.
     failed_flushes: Option<u64>,
-    /// One past the highest journal block ever written. If this is above the journal's head, the blocks in between belong to a failed batch
-    /// and must be overwritten.
+    /// One past the highest journal block that this writer has tried to write. If this is beyond the journal's write position, the blocks
+    /// in between belong to a failed batch and must be overwritten.
     written_below: u64,
-    /// Hashes that were displaced or dropped from the index. Their removal is not journaled yet.
+    /// The key hashes of entries that did not fit into the index or were dropped from it, and whose removal is not journaled yet.
     displaced: Vec<u64>,
     /// The hashes of keys whose removal or metadata update is in the journal, but not flushed yet.
     unflushed: HashSet<u64>,
@@ -333,7 +334,7 @@ impl JournalWriter {
         })
     }
 
-    /// Writes the records. Returns the new head, which is the block after the last written one.
+    /// Appends a batch's records to the journal, flushing if required. Returns the number of the next block to write.
     ///
     /// Also overwrites all blocks left by a failed batch, with empty blocks if necessary. Recovery would otherwise replay them after the
     /// new records.

@@ -30,7 +30,7 @@ pub(crate) struct RecoveredState {
     pub(crate) purges: RecoveredPurges,
     /// The input for a search for orphaned body parts, which a crash or a shrunk index may leave behind. `None`: no search is needed.
     pub(crate) separated: Option<OrphanSearch>,
-    /// The sorted key index's count of stores at the last clean shutdown. `None`: unknown because of a crash.
+    /// The write counter of the sorted key index, as saved at the last shutdown. `None` if that shutdown was not clean.
     pub(crate) stored: Option<u64>,
     /// Descriptions of damaged metadata.
     pub(crate) damage: Vec<String>,
@@ -55,7 +55,7 @@ const SEQ_SKIP: u64 = 1024;
 /// could cause an overflow.
 const MAX_NUMBER: u64 = 1 << 62;
 
-/// Memory for an entry of the index, with spare room.
+/// The estimated memory per index entry in bytes, including room for growth.
 const ROOMY_ENTRY_BYTES: u64 = 30;
 
 /// Rebuilds the index from the checkpoint and the journal. `index_memory` limits the index size in bytes; `None` allows as much as needed.
@@ -145,7 +145,8 @@ struct State<'a> {
 /// metadata.
 ///
 /// # Errors
-/// The disk fails as a whole. It may come back, and to go on would empty the cache for good.
+/// Fails if the file is truncated or the whole disk is unreadable. A disk failure may be temporary, whereas treating the metadata as lost
+/// would empty the cache permanently.
 fn read_block(device: &dyn Device, offset: u64) -> io::Result<Option<Block>> {
     let mut block = BLANK;
     for _ in 0..2 {
@@ -160,7 +161,7 @@ fn read_block(device: &dyn Device, offset: u64) -> io::Result<Option<Block>> {
     Ok(None)
 }
 
-/// Whether the device can read either superblock. Bypasses the page cache, which has had both since the file was opened.
+/// Whether either copy of the superblock can be read from the device. Uses direct I/O, because cached pages would hide a failed disk.
 fn reads_a_superblock(device: &dyn Device) -> bool {
     #[repr(align(4096))]
     struct AlignedBlock(Block);
@@ -247,7 +248,8 @@ fn install(map: &mut SpaceMap, layout: &FileLayout, entry: &SegmentEntry) {
     }
 }
 
-/// Applies the journal from a checkpoint's start to the first block that is damaged in both copies.
+/// Replays the journal on top of the checkpoint `head`, stopping at the first block that is missing or damaged in both journal copies.
+/// Returns the position at which writing resumes.
 fn replay(
     device: &dyn Device,
     layout: &FileLayout,
@@ -462,7 +464,8 @@ impl State<'_> {
     }
 }
 
-/// Drops entries that point into freed segments, and counts the live bytes of every segment.
+/// Finishes recovery after the journal replay. Shrinks the index if requested, drops entries that point into freed space, and recounts each
+/// segment's live bytes.
 fn settle(
     state: State<'_>,
     (index_memory, shrinks): (u64, bool),
