@@ -1,8 +1,8 @@
-//! A body that several readers take while it arrives, each at its own pace.
+//! A body that several readers stream during its download, each at its own pace.
 //!
-//! The newest bytes are kept in memory and shared by reference. A reader that falls behind them reads what the store has already, and goes
-//! on with the stored body as soon as there is one. So no reader slows the others or the upstream.
-//! If the body cannot be stored, its bytes are kept until the slowest reader has taken them, or another one has overtaken it.
+//! The newest bytes stay in memory and are shared by reference. A lagging reader gets older bytes from the store, so it slows down neither
+//! the other readers nor the upstream. If the body cannot be stored, its bytes stay in memory until the slowest reader has consumed them,
+//! or until a faster reader calls [`Reader::overtake`].
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::future::Future;
@@ -21,9 +21,8 @@ const COPY_BYTES: u64 = 64 * 1024;
 
 /// Read access to the part of a body that has been written to the store so far.
 pub trait Written: fmt::Debug + Send + Sync {
-    /// Reads at most `max_len` bytes at offset `at`, and waits until they are written. Yields
-    /// `None` if the write has since completed or been abandoned, so that the bytes cannot be read
-    /// this way.
+    /// Waits until the store has written the data at offset `at`, and reads up to `max_len` bytes. Yields `None` if the write is no longer
+    /// in progress, because it has completed or was abandoned.
     fn copy(&self, at: u64, max_len: usize) -> Copying;
 }
 
@@ -34,7 +33,7 @@ pub type Copying = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 #[derive(Debug, Default)]
 pub struct Arrival {
     progress: Mutex<Progress>,
-    /// Notified when a reader has taken bytes of a body that cannot be stored, or has left.
+    /// Wakes the writer when it waits for readers. Notified when a reader is dropped, or makes progress on a body that is not being stored.
     taken: Notify,
     /// Notified once it is known whether the body was stored.
     settled: Notify,
@@ -90,8 +89,8 @@ impl Progress {
         (skipped < piece.len()).then(|| piece.slice(skipped..))
     }
 
-    /// The offset of the slowest reader, or `None` without readers. Readers left behind by [`Reader::overtake`] count only if there are no
-    /// others.
+    /// Returns the offset of the slowest reader, or `None` without readers. Ignores the readers that the download no longer waits for (see
+    /// [`Reader::overtake`]), unless only such readers remain.
     fn slowest(&self) -> Option<u64> {
         self.readers.values().map(|reader| (reader.is_overtaken, reader.at)).min().map(|(_, at)| at)
     }
@@ -133,8 +132,7 @@ impl Arrival {
         self.progress.lock().arrived
     }
 
-    /// Whether no more bytes will arrive, because the body is complete, broke off or continues
-    /// elsewhere.
+    /// Whether no more bytes will arrive, because the transfer has completed, failed or been stopped early.
     pub fn has_ended(&self) -> bool {
         self.progress.lock().end.is_some()
     }
@@ -184,7 +182,7 @@ impl Arrival {
         Reader { arrival: self.clone(), id, at: start, end, stays: false, copying: None }
     }
 
-    /// The whole body, if it is complete and in memory in one piece. It then needs no [`Reader`].
+    /// Returns the whole body if it is complete and buffered as a single chunk, so that the caller needs no [`Reader`].
     #[doc(hidden)]
     pub fn whole(&self) -> Option<Bytes> {
         let progress = self.progress.lock();
@@ -192,8 +190,8 @@ impl Arrival {
         progress.piece_at(0).filter(|_| is_whole)
     }
 
-    /// Keeps the buffered bytes and all later ones in memory, for a reader that comes later. The
-    /// caller must limit the length of the body.
+    /// Returns a guard that keeps the buffered bytes and all future bytes in memory, for a reader that is created later. The caller must
+    /// limit the body's length, because this buffer is unbounded.
     #[doc(hidden)]
     pub fn keep(self: &Arc<Self>) -> KeptBytes {
         self.progress.lock().keepers += 1;
@@ -210,8 +208,7 @@ impl Arrival {
         wake(progress);
     }
 
-    /// Marks the body as passing through without being stored. A reader that is behind the bytes in
-    /// memory then gets [`Next::Elsewhere`].
+    /// Records that the body will not be stored. A reader whose next bytes are no longer in memory gets [`Next::Elsewhere`].
     pub(crate) fn give_up_storing(&self) {
         let mut progress = self.progress.lock();
         progress.unstored = true;
@@ -330,7 +327,7 @@ pub enum Next {
     /// The remaining bytes must be read from another source. That is the store if
     /// [`Arrival::is_stored`] returns `true`.
     Elsewhere,
-    /// The body, or the range of it, is complete.
+    /// The reader has reached the end of the body or of its requested range.
     End,
     /// The transfer failed before the body was complete.
     Broken,
@@ -342,8 +339,7 @@ pub struct Reader {
     id: u64,
     at: u64,
     end: Option<u64>,
-    /// Whether the reader keeps using [`Written`] although the body is not in the store. Set by
-    /// [`Self::stay`].
+    /// Whether the reader may still read old bytes through [`Written`] after storing has succeeded or failed. Set by [`Self::stay`].
     stays: bool,
     /// The pending read from the store. The mutex is never locked. It only makes the reader `Sync`,
     /// which some types of HTTP bodies must be.
@@ -376,9 +372,11 @@ impl Reader {
         self.at < progress.start() && progress.outcome() == Some(false)
     }
 
-    /// Makes this reader continue through [`Written`] after [`Next::Elsewhere`], for a body that
-    /// the store refused or has since lost. Returns `false` if the body broke off or is still being
-    /// stored. [`Next::Elsewhere`] can come again if the store refused a part of the body.
+    /// Lets a reader that got [`Next::Elsewhere`] continue with the bytes already written to the store ([`Written`]). Use this if the store
+    /// has rejected or lost the body.
+    ///
+    /// Returns `true` if the body has arrived completely, or is still arriving without being stored. The reader can get [`Next::Elsewhere`]
+    /// again if some bytes were never written.
     pub fn stay(&mut self) -> bool {
         let progress = self.arrival.progress.lock();
         self.stays = progress.end.map_or(progress.unstored, |end| end == End::Whole);

@@ -10,9 +10,12 @@ pub trait Upstream<C = Bytes>: Send {
     /// Why the rest of the body is not available.
     type Error;
 
-    /// Whether the digest of the body is known. If so, the last bytes are withheld until the digest is verified, so that no reader receives
-    /// a corrupt body in full. A body that the store refuses is not fetched any further, because its readers can get the same bytes from
-    /// elsewhere. Without a digest, such a body is passed on at the pace of its slowest reader.
+    /// Whether the body's expected digest is known.
+    ///
+    /// If `true`, the last chunk is withheld until the digest is verified, so that no reader receives a corrupt body in full. A store error
+    /// ends the download, because readers can get identical bytes from another source.
+    ///
+    /// If `false`, the download continues after a store error, at the pace of the slowest reader.
     const HAS_DIGEST: bool;
 
     /// Returns the next chunk, which starts at offset `at`, or `None` if the body is complete. If a
@@ -26,7 +29,7 @@ pub trait Upstream<C = Bytes>: Send {
     }
 }
 
-/// The store of a body. Dropping it discards the written bytes.
+/// The destination in which a body is stored. Dropping an unfinished sink discards the written bytes.
 pub trait Sink<C = Bytes>: Send {
     /// Why the body is not stored.
     type Error;

@@ -9,15 +9,15 @@ use tokio::task::{JoinHandle, spawn_blocking};
 /// Number of bytes that a background thread hashes in one batch. For shorter input, switching threads would cost more than hashing.
 const BATCH_BYTES: usize = 256 * 1024;
 const LONG_BATCH_BYTES: usize = 2 << 20;
-/// Minimum size that each chunk adds to its batch, because even a tiny chunk may keep a whole read buffer alive.
+/// Each chunk counts as at least this many bytes towards the batch size, because even a tiny chunk may keep a whole read buffer allocated.
 const MIN_CHUNK_BYTES: usize = 8 * 1024;
 
-/// One permit for each batch that may be hashed at a time.
+/// Limits concurrent background hashing to one batch per CPU core.
 static CORES: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)));
 
-/// Hashes one body into the hasher state `S`, on another thread if the body is long. It holds at
-/// most two batches, and fails only while the runtime stops.
+/// Feeds one body into the hasher state `S`, on a background thread if the body is long. Buffers at most two batches of input. Hashing
+/// fails only during runtime shutdown.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct BackgroundHasher<S> {

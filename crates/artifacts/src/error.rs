@@ -44,7 +44,7 @@ pub enum KeepError {
     /// A soft purge has taken effect but could not be persisted, so a restart would undo it.
     #[error("a restart would undo the soft purge, because it cannot be recorded")]
     Unrecorded(#[source] std::io::Error),
-    /// The ledger has refused a change. Status 507 at a limit, and otherwise 409.
+    /// The ledger has rejected a change. Status 507 if a ledger limit would be exceeded, and 409 otherwise.
     #[error(transparent)]
     Ledger(#[from] LedgerError),
     /// The node cannot start, because a later release has written its ledger.

@@ -1,4 +1,4 @@
-//! [`ArtifactReader`]: makes the records of stored artifacts, for a keep or for a bundle.
+//! [`ArtifactReader`]: builds the records (file lists and metadata) of stored artifacts, for the ledger or for a bundle.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub(crate) struct ArtifactReader {
     proxy: Arc<Proxy>,
     operator: BundleOperator,
     holders: ResponseHolders,
-    /// Where the bytes of a bundle's blobs are stored.
+    /// The mirror and stored file from which to read each blob of the bundle, keyed by the blob's hex digest.
     pub(super) blobs: BTreeMap<String, (Arc<MirrorSite>, SourceFile)>,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct SourceFile {
     /// The path, relative to the mirror's path.
     pub(super) path: String,
     len: Option<u64>,
-    /// The digest that the service states for the body.
+    /// The body's digest according to the origin.
     digest: Option<Digest>,
     /// The cache key under which the inventory has found the body.
     key: Option<String>,
@@ -130,7 +130,8 @@ impl ArtifactReader {
         Ok((Arc::new(self.proxy.site(&named, kind, None)?), record))
     }
 
-    /// Builds the records of a model or a package. Pass `has_blobs` if the files go into a bundle, where each file needs a SHA-256.
+    /// Builds the records (file lists and metadata) of a model or package. With `has_blobs`, also registers each stored file as a bundle
+    /// blob, and computes its SHA-256 if necessary.
     async fn describe(
         &mut self,
         site: &Arc<MirrorSite>,
@@ -200,8 +201,10 @@ impl ArtifactReader {
         Ok(pages)
     }
 
-    /// Sets `is_anonymous` on the pages that are served to clients without credentials, and adds such pages that are missing, up to `left`
-    /// bytes. A cache key does not reveal its credentials, so this looks each page up as an anonymous client.
+    /// Finds out which metadata `pages` are public, and sets their `is_anonymous`. Public variants that `pages` lacks are appended, up to a
+    /// total of `left` bytes.
+    ///
+    /// A cache key does not reveal which credentials fetched the page, so each page is looked up again without credentials.
     async fn mark_anonymous(&self, site: &MirrorSite, pages: &mut Vec<StoredPage>, mut left: u64) {
         let places: BTreeSet<_> = pages
             .iter()
@@ -258,7 +261,7 @@ impl ArtifactReader {
         })
     }
 
-    /// Adds the manifests as they are stored, so that the image keeps its digest.
+    /// Adds a container image to the bundle `layout`. The manifests are copied byte for byte, so that the image's digest does not change.
     async fn add_image(
         &mut self,
         site: &Arc<MirrorSite>,

@@ -14,8 +14,8 @@ use crate::keep::Keeps;
 
 /// Estimated cache space that the metadata of one file takes in addition to the body.
 const OVERHEAD_BYTES: u64 = 8 * 1024;
-/// Files that are not kept go to the member that their key hashes to, provided that each member has room for `OWNER_MARGIN` times the bytes
-/// that it would receive.
+/// The free-space safety factor for placing imported files by key hash. If a member cannot hold this multiple of its share, the files that
+/// are not kept are distributed by capacity instead.
 const OWNER_MARGIN: u64 = 2;
 
 /// A response that an import stores.

@@ -1,4 +1,4 @@
-//! Makes a bundle of stored artifacts, whichever login has fetched them.
+//! Builds a bundle from stored artifacts, regardless of whose credentials fetched them.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -31,7 +31,7 @@ use crate::keep::Keeps;
 
 /// Concurrency limit for storing name entries (URL-to-file mappings), and for checking that responses are stored.
 const AT_ONCE: usize = 16;
-/// A document of more bytes than this is parsed on another thread.
+/// Maximum size of bundle metadata that is parsed inline. Larger input is parsed on a blocking thread.
 const SHORT_BYTES: usize = 64 * 1024;
 
 /// What an import has stored.
@@ -71,9 +71,9 @@ pub struct ImportedArtifact {
     pub omitted_files: usize,
     /// The number of signatures and OCI referrers attached to an image.
     pub attachments: usize,
-    /// The folder of the package index that lists the artifact, or `None` for the default index.
+    /// For a package, the URL folder of the package index that lists it. `None` means the default index.
     pub index: Option<String>,
-    /// The URL path of the exporting mirror, or `None` for the default path.
+    /// The URL path of the mirror from which the artifact was exported, or `None` if that mirror used the default path.
     pub mirror: Option<String>,
 }
 
@@ -104,7 +104,7 @@ pub(crate) struct OpenBundle<'a> {
     reused: Vec<(ReusedBlob, ReuseSource)>,
 }
 
-/// The key of the body that is being stored.
+/// The cache key of the body that an import is currently writing. Used to remove the partial body if the import is aborted.
 type Unfinished = Mutex<Option<String>>;
 
 /// The stream of a bundle.
@@ -226,8 +226,8 @@ fn with_sites(
 }
 
 impl Import {
-    /// Fills `known_keys` from the ledger. Call this before taking the import's lease, because the lease adds all keys of the bundle to the
-    /// ledger.
+    /// Records in `known_keys` which of the bundle's cache keys are already in the ledger. Must run before the import leases its files,
+    /// because leasing adds all their keys to the ledger.
     async fn note_known_keys(&mut self, artifacts: &[SitedRecord], mode: ImportMode) {
         for (_, destination, _) in
             artifacts.iter().flat_map(|record| body_destinations(record, mode))
@@ -267,7 +267,8 @@ impl Import {
         Ok(total)
     }
 
-    /// Copies an already stored file to the destinations that lack it, such as the path of a small file in a new commit.
+    /// Stores a file that an incremental bundle omits, by copying it from the cached `source` to each destination that lacks an intact
+    /// copy.
     async fn reuse(
         &self,
         ReusedBlob { blob, files }: &ReusedBlob,
@@ -426,8 +427,8 @@ impl Import {
         }
     }
 
-    /// Whether any member has the response. Asking only the responsible member is not enough, because responsibility moves when a member
-    /// rejoins or the response becomes kept.
+    /// Whether any member stores the response. Asks the member assigned to the key first, and then all members, because the assignment may
+    /// have changed since the response was written.
     async fn is_stored(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
         let at_holder = self.holds(destination, false).await;
         if !matches!(at_holder, Ok(true)) {
@@ -520,7 +521,7 @@ impl ImportedArtifact {
 }
 
 impl BundleInput<'_> {
-    /// Feeds the reader up to the next blob, or to the end.
+    /// Feeds input to the bundle parser until it reaches the next blob or the end of the bundle.
     async fn advance(
         &mut self,
         mut reader: BundleReader,
@@ -545,7 +546,7 @@ impl BundleInput<'_> {
         }
     }
 
-    /// The next `len` bytes.
+    /// Returns a stream of the bundle's next `len` bytes, which fails if the bundle is truncated.
     fn next_bytes(&mut self, len: u64) -> TransferStream<'_> {
         let pieces = stream::try_unfold((self, len), |(input, left)| async move {
             if left == 0 {

@@ -18,7 +18,7 @@ const MAX_NAMED: usize = 20;
 /// An artifact and its mirror.
 pub(crate) type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
 
-/// A cache location that may hold the bytes of a [`ReusedBlob`].
+/// A cache location that may hold a file which an incremental bundle omits.
 pub(super) struct ReuseSource {
     site: Arc<MirrorSite>,
     path: String,
@@ -89,8 +89,8 @@ pub(super) async fn find_sources(
     Ok(sources)
 }
 
-/// Pairs each reused blob that `artifacts` need with its stored copy. If a copy is missing, the error lists the earlier artifacts to import
-/// first.
+/// Finds the entry in `sources` for each file that `artifacts` need but the incremental bundle omits. If a file has no stored copy, the
+/// error lists the artifacts to import first.
 pub(super) fn needed_sources(
     artifacts: &[SitedRecord],
     reused: Vec<ReusedBlob>,
@@ -122,7 +122,7 @@ pub(super) fn lack_of<'a>(files: impl IntoIterator<Item = &'a EarlierFile>) -> T
 }
 
 impl ReuseSource {
-    /// Reads the blob from any member that has it. `None`: no member does.
+    /// Opens the blob on any member that stores it. Returns `None` if the blob is not found.
     pub(super) async fn open(
         &self,
         holders: &ResponseHolders,
@@ -130,8 +130,8 @@ impl ReuseSource {
         self.ask(holders, HolderCall::ReadAny { file: Some(self.wanted()), skip: 0 }).await
     }
 
-    /// Whether any member has the blob. First asks only the member responsible for the key, which reads no bytes. Then tries all members,
-    /// because responsibility may have moved since the earlier import.
+    /// Whether any member stores the blob. Starts with a cheap existence check on the member assigned to the key. Falls back to opening the
+    /// blob on any member, because the assignment may have changed.
     async fn is_stored(&self, holders: &ResponseHolders) -> Result<bool, TransferError> {
         let check = HolderCall::Check { file: Some(self.wanted()), is_use: true };
         let is_at_owner = self.ask(holders, check).await?.is_some();

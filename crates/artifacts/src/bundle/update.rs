@@ -12,7 +12,7 @@ use straightway_proxy::transfer::MirrorSite;
 
 use super::reuse::{ReuseSources, SitedRecord, image_name};
 
-/// How a version was listed in the earlier bundles that an incremental bundle builds on.
+/// Information about a version that was already exported in the earlier bundles on which an incremental bundle is based.
 #[derive(Default)]
 struct EarlierListing<'a> {
     locks: BTreeSet<&'a String>,
@@ -20,11 +20,11 @@ struct EarlierListing<'a> {
     has_arrived: bool,
 }
 
-/// Filters an incremental bundle: drops from `artifacts` the versions that this site has removed, and the lock files that it has released.
-/// Returns the names of the dropped versions.
+/// Stops an incremental bundle from restoring content that this site has deliberately removed. Drops the removed versions from `artifacts`
+/// and returns their names. Also drops references to lock files that no longer keep a version here.
 ///
-/// `digest` identifies the incremental bundle, and `sources` lists the reused blobs that are stored. With `skips_missing`, all earlier
-/// bundles count as imported, and each version that lacks one of their files is dropped.
+/// `digest` identifies the bundle. `reused` lists the files that the bundle omits, and `sources` their stored copies. With `skips_missing`,
+/// all earlier bundles count as imported, and every version that needs a missing file is dropped too.
 pub(super) fn skip_removed(
     ledger: &Ledger,
     digest: &str,
@@ -81,10 +81,11 @@ pub(super) fn skip_removed(
     skipped
 }
 
-/// Whether the site already has every version that the incremental bundle adds, which means that the import is a rollback or a repeat.
+/// Whether the incremental bundle adds at least one version, and all added versions are already in the ledger. If so, the import is a
+/// repeat or a rollback.
 ///
-/// Normally the ledger's holds show which bundles were imported. They do not after a restore, an import by an earlier release, or an import
-/// without `--keep`.
+/// This check is needed because the ledger does not always know which bundles were imported: not after a restore, an import by an earlier
+/// release, or an import without `--keep`.
 fn has_new_versions(
     ledger: &Ledger,
     artifacts: &[SitedRecord],
@@ -125,13 +126,13 @@ fn earlier_listings<'a>(
     listings
 }
 
-/// Whether a model or an image has a tag. Packages do not count, because an import never moves their tags back.
+/// Whether `record` is a model or image with at least one tag. Package tags are ignored, because importing an old package never rolls them
+/// back.
 fn is_tagged(record: &ArtifactRecord) -> bool {
     !record.tags.is_empty() && record.kind.shape() != ArtifactShape::Package
 }
 
-/// Whether all tags of `record` are gone from the ledger, as when `v1.2` is removed with its version. Always `false` if the record has the
-/// default tag, such as `main`.
+/// Whether none of the tags of `record` exists in the ledger. Always `false` if the record has the default tag, such as `main`.
 fn are_tags_removed(ledger: &Ledger, repository: &RepositoryId, record: &ArtifactRecord) -> bool {
     let default = repository.mirror.preset().and_then(Preset::default_version);
     let mut tags = record.tags.iter().map(String::as_str);

@@ -1,4 +1,4 @@
-//! [`MemberCall`] and [`MemberAnswer`]: all that one member asks of another about artifacts and responses.
+//! [`MemberCall`] and [`MemberAnswer`]: the requests and responses that members exchange about artifacts and cached data.
 //!
 //! Both travel as JSON, so a member ignores unknown fields and refuses unknown calls. Members of the previous release must
 //! understand every call that the cluster needs during an upgrade, so names and fields do not change.
@@ -18,7 +18,7 @@ use straightway_proxy::probe::{CacheAnswer, CacheQuestion};
 pub enum MemberCall {
     /// Asks the member to apply the keeps in the Raft log. Only members that run an earlier release send this call.
     Follow {
-        /// The names of the keeps that must be fully applied when the call returns.
+        /// The names of the keeps that the caller waits for. This release ignores the list and catches up on the whole log.
         names: Vec<String>,
     },
     /// Asks the member to wait until its pending response writes have finished.
@@ -47,7 +47,7 @@ pub enum MemberCall {
         number: u64,
         /// The names of the keeps or leases whose files to replicate, or `None` for all.
         names: Option<Vec<String>>,
-        /// A member that is to get no replicas, because it is being removed.
+        /// The ID of a member that is being removed from the cluster, and so must not be assigned replicas. `Some(0)` cancels the removal.
         leaving: Option<u64>,
     },
     /// Asks the member to flush its cache to durable storage.
@@ -91,7 +91,7 @@ pub enum MemberCall {
 pub enum MemberAnswer {
     /// The member has applied as much of the Raft log as it could.
     Follow {
-        /// An error message if the member's cache has rejected one of the requested keeps.
+        /// An error message if the member's cache has rejected a requested keep. Only earlier releases set this field.
         refusal: Option<String>,
     },
     /// The member's pending response writes have finished, or the wait has timed out.
@@ -122,15 +122,16 @@ pub enum MemberAnswer {
     Object(ReplicaObjectStream),
     /// The member's progress in verifying its objects on disk.
     ReadBack(ReadBackReport),
-    /// For each requested key prefix, when the member last verified its copy on disk. The least recently verified object counts.
+    /// For each requested key prefix, when the member last verified the data on disk. If a prefix has several objects, this is the oldest
+    /// time.
     LastChecks(Vec<LastCheck>),
-    /// The hash of the bytes that the member could read. `None`: it lacks the object.
+    /// The length and hash of the object's readable bytes, or `None` if the member does not have the object.
     Fingerprint(Option<Fingerprint>),
     /// The member has tried to remove the corrupt parts of the replica.
     DropWrong,
     /// The member has tried to remove the orphaned body slices.
     DropStrays,
-    /// The member's part of the inventory.
+    /// The member's response to a query about its stored models, images and packages.
     Inventory(CacheAnswer),
     /// Whether the member's copy of the ledger is up to date.
     LedgerStatus(LedgerStatus),
@@ -191,7 +192,7 @@ impl fmt::Debug for ReplicaObjectStream {
 pub struct ReadBackReport {
     /// The number of bytes that were read and found intact.
     pub(crate) bytes: u64,
-    /// The number of objects that the node has dropped.
+    /// The number of objects that were found damaged and removed.
     #[serde(default)]
     pub(crate) damaged: u64,
     /// The cursor for the next call, or `None` if the node has read everything.
@@ -202,7 +203,7 @@ pub struct ReadBackReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LastCheck {
-    /// The node has not read all of its copy yet.
+    /// At least part of the node's copy has never been verified.
     Never,
     /// The time of the check, in seconds since the Unix epoch.
     At(u32),
@@ -221,7 +222,8 @@ pub struct Fingerprint {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReadBackCursor {
     pub(crate) key: String,
-    /// The ID of the stored copy that `offset` refers to. If the object has been rewritten since, `offset` is ignored.
+    /// Identifies the on-disk copy of the object being verified. If the object has been rewritten since, the ID differs and `offset` is
+    /// ignored.
     pub(crate) copy: u64,
     pub(crate) offset: u64,
 }
@@ -245,11 +247,11 @@ pub struct KeepCapacity {
     pub(crate) region_size: u64,
 }
 
-/// One member's replicas under one stem (key prefix), and which of them the member is assigned.
+/// One member's report about a key prefix: the replicas that it stores, and the byte ranges that it is assigned to store.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct StemHolding {
-    /// For each extent (byte range) of the file, whether the member considers itself assigned to store that extent. Sampled before
-    /// `replicas`.
+    /// For each extent (byte range) of the file, whether the member is assigned to store it. Reflects the member's view just before it
+    /// listed `replicas`.
     pub(crate) duties: Vec<bool>,
     /// Whether the member's cache protects these replicas from eviction.
     pub(crate) is_kept: bool,
@@ -285,7 +287,7 @@ impl PassReport {
 /// The actual and wanted replica counts of a keep's least replicated file. The worst shortage sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReplicaShortage {
-    /// The number of replicas on voters that answer.
+    /// The number of replicas on reachable voters.
     pub replicas: usize,
     /// The target number of replicas: `min(--copies, number of voters)`.
     pub wanted: usize,
@@ -323,9 +325,9 @@ impl ReplicaShortage {
 pub struct KeepLoss {
     /// The name of the keep.
     pub name: String,
-    /// The number of missing files.
+    /// The number of the keep's files that are missing, or that no route serves any more.
     pub files: u64,
-    /// The size of the missing files in bytes.
+    /// The total size in bytes of the lost files.
     pub bytes: u64,
     /// Whether some of the keep's files are unreachable because no route serves them. Such files count in `files`, even if they are stored.
     pub is_unrouted: bool,

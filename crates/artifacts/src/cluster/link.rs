@@ -29,13 +29,13 @@ pub trait ClusterLink: Debug + Send + Sync {
     /// Returns the IDs of all members, including this one, as of the last applied log entry.
     fn members(&self) -> Vec<u64>;
 
-    /// The name and the addresses of a member. `None`: it is not a member.
+    /// Returns the name and addresses of `member`, or `None` if the cluster has no member with this ID.
     fn member(&self, member: u64) -> Option<PeerMember>;
 
     /// Whether `member` is reachable: it is the local member, or its heartbeats are arriving.
     fn answers(&self, member: u64) -> bool;
 
-    /// The members that vote now, and the outgoing voters of a joint configuration.
+    /// Returns the IDs of `[current voters, outgoing voters]`. Outgoing voters exist during a Raft membership change (joint consensus).
     fn voter_sets(&self) -> [Vec<u64>; 2];
 
     /// Whether `member` is a voter or has joined to become one. Other members may be removed from the cluster automatically.
@@ -62,16 +62,18 @@ pub trait ClusterLink: Debug + Send + Sync {
     fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool>;
 
     /// Appends a ledger entry to the Raft log, optionally together with a purge. Each member passes `entry` to
-    /// [`LocalMember::apply_entry`](crate::LocalMember::apply_entry) once, instead of applying the purge separately. Waits and returns like
-    /// [`Self::purge`].
+    /// [`LocalMember::apply_entry`](crate::LocalMember::apply_entry) once, and does not apply the purge separately.
+    ///
+    /// Returns once each member has applied the entry or may no longer serve reads. The result is the number of purged objects, counted as
+    /// in [`Self::purge`].
     fn append<'a>(
         &'a self,
         entry: &'a [u8],
         purge: Option<&'a Purge>,
     ) -> BoxFuture<'a, Result<u64, ClusterError>>;
 
-    /// Lists the keep records that releases without a ledger wrote to the Raft log, as of the last applied entry. The list may include
-    /// expired records.
+    /// Lists the legacy keep records in the applied part of the Raft log, possibly including expired ones. Earlier Straightway releases
+    /// stored keeps this way, before the ledger existed.
     fn records(&self) -> Vec<RecordEntry>;
 
     /// Reads the body of a record listed by [`Self::records`].
@@ -80,8 +82,8 @@ pub trait ClusterLink: Debug + Send + Sync {
         entry: &'a RecordEntry,
     ) -> BoxFuture<'a, Result<Vec<u8>, LogError>>;
 
-    /// Replaces a record, or removes it if `new` is `None`, provided that the record's log index is still `expected`. Otherwise returns
-    /// `false` and changes nothing.
+    /// Performs a compare-and-swap on the legacy keep record `name`: replaces it with `new`, or removes it for `None`. Returns `false` and
+    /// changes nothing if the record's log index differs from `expected`.
     fn write_record<'a>(
         &'a self,
         name: &'a str,
@@ -93,7 +95,7 @@ pub trait ClusterLink: Debug + Send + Sync {
     /// the removed objects that clients had uploaded, but not cached origin responses.
     fn purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<u64, ClusterError>>;
 
-    /// Like [`Self::purge`], but only marks cached origin responses as stale.
+    /// Marks the cached origin responses that match `what` as stale on all members, without removing them.
     fn purge_softly<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<(), ClusterError>>;
 
     /// Whether another member may have a response stored under `key`. Also returns `true` if a member does not respond in time.
@@ -115,7 +117,7 @@ pub trait ClusterLink: Debug + Send + Sync {
 /// The replication settings for kept files: `--copies` and `--repair-after`.
 #[derive(Debug, Clone, Copy)]
 pub struct ReplicationSettings {
-    /// The number of voters that hold each kept file.
+    /// The target number of replicas of each kept file.
     pub copies: usize,
     /// How long a voter may be unreachable before other voters take over its replicas. Zero disables the takeover.
     pub repair_after: Duration,
@@ -124,7 +126,7 @@ pub struct ReplicationSettings {
 /// The members among which [`ClusterLink::keeper`] chooses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeeperChoice {
-    /// All members that answer.
+    /// All reachable members.
     AnyMember,
     /// The reachable [voters](ClusterLink::is_lasting), or all reachable members if no voter is reachable.
     LastingFirst,
@@ -153,12 +155,12 @@ impl RecordEntry {
     }
 }
 
-/// A record that is to be written.
+/// The new content of a legacy keep record, for [`ClusterLink::write_record`].
 #[derive(Debug, Clone)]
 pub struct NewLogRecord {
     /// The record's content.
     pub body: Vec<u8>,
-    /// When the record expires, as in [`RecordEntry::expires_ms`].
+    /// When the record expires, in milliseconds since the Unix epoch. `None` means never.
     pub expires_ms: Option<u64>,
 }
 
@@ -171,7 +173,7 @@ pub enum LogError {
     /// The cluster cannot read or write the record now.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// The body did not arrive.
+    /// No member has sent the record's body.
     #[error("no member has sent the record of a keep; try again")]
     NoCopy,
 }

@@ -1,4 +1,4 @@
-//! [`MajorityWatch`]: knows that a member is cut off, so that requests and commands do not each wait to find that out.
+//! [`MajorityWatch`]: detects a network partition in the background, so that requests and commands can fail without waiting for a timeout.
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use tokio::time::sleep_until;
 use super::link::ClusterLink;
 
 const TICK: Duration = Duration::from_millis(250);
-/// How long a probe waits for the leader. A member that has just resumed from suspension looks partitioned too, but reaches the leader
-/// within this time.
+/// Timeout for the probe that checks whether the leader is reachable. It gives a member that has just resumed from suspend time to
+/// reconnect before it counts as partitioned.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]

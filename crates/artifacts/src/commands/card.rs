@@ -24,7 +24,7 @@ const MAX_TRIES: usize = 4;
 /// Maximum length of a field value in characters. Longer values are truncated.
 const MAX_CHARS: usize = 200;
 
-/// What the publisher says about a model.
+/// A model's licence, task and library, as stated by its publisher.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ModelCard {
     license: Option<String>,
@@ -120,8 +120,8 @@ async fn is_public(holders: &ResponseHolders, site: &MirrorSite, model: &Artifac
     false
 }
 
-/// Whether the cache would serve this exact `README.md` to an anonymous client under a branch or tag. Access to other files of the branch
-/// proves nothing, because they may belong to an earlier commit.
+/// Whether the model's `README.md` is public: an anonymous client can get a file with the same digest from the cache, under one of the
+/// model's branches or tags. Checking other files would not suffice, because they may be from an earlier commit.
 async fn has_public_readme(holders: &ResponseHolders, site: &MirrorSite, model: &Artifact) -> bool {
     let readme = model.files.iter().find(|file| file.name == README);
     let Some(digest) = readme.and_then(|file| file.digest.as_ref()) else { return false };
@@ -171,7 +171,8 @@ async fn in_readme(reader: &ArtifactReader, model: &Artifact) -> Option<ModelCar
     spawn_blocking(parse).await.ok().flatten()
 }
 
-/// Whether one of the repository's paths is `api/models/NAME` or `api/datasets/NAME`, with or without a revision.
+/// Whether `path`, which must belong to `repository`, requests its description: `api/models/NAME` or `api/datasets/NAME`, with or without a
+/// revision.
 fn is_description(path: &str, repository: &str) -> bool {
     let named = path.strip_prefix("api/models/").or_else(|| path.strip_prefix("api/"));
     let rest = named.and_then(|named| named.get(repository.len()..));

@@ -29,7 +29,7 @@ const TIDY_INTERVAL: Duration = Duration::from_hours(1);
 const CHORE_TICK: Duration = Duration::from_secs(5);
 /// How often a member checks whether all members are reachable, which is required to free the blobs of removed artifacts.
 const REMOVAL_TICK: Duration = Duration::from_secs(1);
-/// How often the node checks for expired holds and leases.
+/// How often the node checks for expired keeps and expired file leases.
 const EXPIRY_TICK: Duration = Duration::from_millis(250);
 
 impl Artifacts {
@@ -109,8 +109,8 @@ impl Artifacts {
         }
     }
 
-    /// Periodically passes the member list to the pull counters. Once all members are reachable, also frees the blobs that earlier removals
-    /// left behind.
+    /// Periodically tells the download statistics which members exist. Whenever all members are reachable, also frees the unused blobs of
+    /// artifacts that were removed while a member was unreachable.
     async fn watch_members(&self) {
         let Some(cluster) = self.keeps.cluster() else { return self.note_members(&[]) };
         let unnamed_blobs = &self.keeps.ledger.copy.unnamed_blobs;

@@ -1,4 +1,4 @@
-//! Chooses the stored artifacts that an export takes.
+//! Selects the stored artifacts for an export.
 mod kept;
 mod needed;
 
@@ -43,7 +43,8 @@ pub struct ExportRequest {
     /// exported even while a member is unreachable.
     #[serde(default)]
     pub partial: bool,
-    /// Whether the repositories that models need are exported too. It is not sent if false, because earlier nodes refuse the field.
+    /// Whether to also export the repositories that the selected models depend on. Omitted from the JSON if false, because older nodes
+    /// reject the field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_needed: bool,
     /// The host name that clients use for the node. Needed to match routes that are restricted to a host.
@@ -64,7 +65,7 @@ pub struct PreparedExport {
     pub left_out: Vec<String>,
     /// The ids of the members that have not answered.
     pub missing_members: BTreeSet<u64>,
-    /// Warnings about things that the other site will need besides the bundle.
+    /// Warnings about content that the importing site may need but the bundle lacks.
     pub warnings: Vec<String>,
 }
 
@@ -78,7 +79,7 @@ struct ExportChoice {
 }
 
 impl Artifacts {
-    /// Chooses the artifacts of a request, and describes their files. It changes nothing, and asks no origin.
+    /// Prepares an export: selects the requested artifacts and builds their file lists. Changes nothing, and contacts no origin.
     ///
     /// # Errors
     /// A name matches nothing, or the export would be incomplete without being `partial`.
@@ -111,8 +112,10 @@ impl Artifacts {
     }
 }
 
-/// Edits `since` so that the importing site cannot skip explicitly requested content as previously removed. Clears the references to the
-/// lock files in `locked` and, unless `names_bundles` is set, the references to earlier bundles.
+/// Makes the importing site accept explicitly requested content, even if that site removed the content earlier.
+///
+/// An import recognizes removed content by the lock file and bundle digests in `since`. This function therefore strips the digests of the
+/// lock files in `locked`, and also all bundle digests if `names_bundles` is `false`.
 fn require_named(
     since: BTreeSet<EarlierFile>,
     locked: &[LockedPackage],
@@ -205,8 +208,8 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
     Ok(choice)
 }
 
-/// Selects the kept versions that match `name`, which was parsed from `typed`. Finding none is an error, unless the name is a whole kind
-/// such as `npm:`.
+/// Selects the kept versions that match `name`, which was parsed from the user's input `typed`. Fails if nothing matches, unless the name
+/// selects a whole mirror kind such as `npm:`.
 async fn choose_kept(
     artifacts: &Artifacts,
     request: &ExportRequest,
@@ -287,8 +290,8 @@ async fn choose_locked(
     Ok(())
 }
 
-/// Whether the artifact is kept and complete, so that it can be exported while a member is unreachable. An artifact that is not kept may
-/// look complete even though that member has more platforms, signatures or wheels.
+/// Whether the artifact is kept and complete, which makes it safe to export while a member is unreachable. An artifact that is not kept can
+/// falsely look complete, because the unreachable member may store additional platforms, signatures or wheels.
 fn is_vouched_for(artifact: &Artifact) -> bool {
     artifact.files.iter().any(|file| file.is_kept) && artifact.has_all_parts()
 }

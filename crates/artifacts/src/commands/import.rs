@@ -25,27 +25,27 @@ use crate::warm::KeepTime;
 /// How a bundle is imported.
 #[derive(Debug, Clone, Copy)]
 pub struct ImportRequest<'a> {
-    /// The operator on whose behalf the mirrors are asked.
+    /// The operator's host, route and token, which are used to access the mirrors.
     pub operator: &'a BundleOperator,
     /// Who has asked for the import.
     pub requester: &'a Requester,
     /// Whether the import stores whole artifacts, or only their blobs.
     pub mode: ImportMode,
-    /// How long the files are kept. `None`: they may be evicted, and have one copy.
+    /// How long to keep the imported files. With `None`, the files are not replicated and may be evicted.
     pub keep: Option<KeepTime>,
     /// Whether to skip, instead of failing on, the versions in an incremental bundle that need missing files from earlier bundles.
     pub skips_missing: bool,
 }
 
 impl Artifacts {
-    /// Imports a bundle. Returns what it has stored, and the keeps that it has made.
+    /// Imports a bundle. Returns a report of the stored content, and the created keeps.
     ///
     /// # Errors
-    /// [`KeepError::NoRoom`] if the keeps do not fit, after the bundle is imported without them. After any other error, all or none of its
-    /// versions, tags and holds are in force.
+    /// [`KeepError::NoRoom`] if there is no room to keep the files. The bundle may still have been imported without keeps, which the
+    /// message says. After any other error, either all or none of the bundle's versions, tags and keeps are committed.
     ///
     /// # Cancel safety
-    /// The same holds if the future is dropped.
+    /// If the future is dropped, the commit also happens completely or not at all.
     #[inline(never)]
     pub fn import<'a>(
         &'a self,
@@ -86,8 +86,8 @@ impl Artifacts {
         })
     }
 
-    /// Takes the lease that covers a bundle's files during the import. If the files should be kept but do not fit, takes a lease without
-    /// eviction protection, and also returns the error to report after the import.
+    /// Registers a bundle's files in the ledger for the duration of the import (a lease). If the files should be kept, the lease also
+    /// protects them from eviction. If there is no room for that, returns an unprotected lease and the error to report after the import.
     async fn lease_bundle(
         &self,
         wanted: &[WantedPaths],
@@ -193,8 +193,8 @@ fn wanted_paths(bundle: &OpenBundle<'_>) -> Vec<WantedPaths> {
         .collect()
 }
 
-/// Copies `hold`, which keeps the imported package `id`, for each lock file in `locks`. Skips lock files that already keep the package for
-/// longer.
+/// Builds the ledger entries that keep the imported package `id` on behalf of each lock file in `locks`, for the duration given in `hold`.
+/// Skips lock files that already keep the package for longer.
 fn lock_holds(
     ledger: &Ledger,
     id: &ItemId,

@@ -112,8 +112,8 @@ impl Artifacts {
         kept
     }
 
-    /// Builds the ledger additions that create `holds`. Also returns the keys of the files that the command has downloaded, which must
-    /// still be stored.
+    /// Builds the ledger additions for the requested keeps (`holds`) and their `resolved` files. Also returns the keys of the files whose
+    /// bodies must be in the cache at commit time.
     async fn additions_for(
         &self,
         operator: &BundleOperator,
@@ -193,8 +193,8 @@ impl Artifacts {
     }
 }
 
-/// Finds a version in `additions` that a concurrent `rm` removed, and that now has no record. The lease has preserved the files, but an
-/// imported version is incomplete without its record.
+/// Finds a version in `additions` that a concurrent `rm` removed while this command was running. The command's `lease` preserves the files
+/// but not the version's record (file list and metadata), so the version would be incomplete.
 fn removed_version<'a>(
     ledger: &Ledger,
     lease: LeaseId,

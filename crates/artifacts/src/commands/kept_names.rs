@@ -1,4 +1,4 @@
-//! [`KeptNames`]: the kept artifacts that a purge or a removal takes. It does no I/O.
+//! [`KeptNames`]: the kept artifacts that a purge or removal affects. It does no I/O.
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ const MAX_NAMES: usize = 100;
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeptNames {
-    /// The first names, at most 100.
+    /// The names of the affected artifacts, truncated to the first 100 in sort order.
     #[serde(rename = "kept", skip_serializing_if = "BTreeSet::is_empty")]
     pub names: BTreeSet<String>,
     /// The number of artifacts, including those that `names` leaves out.
@@ -53,12 +53,13 @@ impl KeptNames {
         self.total == 0
     }
 
-    /// The number of artifacts whose names are left out.
+    /// Returns how many affected artifacts are missing from the truncated `names` list.
     pub fn unnamed(&self) -> usize {
         self.total.saturating_sub(self.names.len())
     }
 
-    /// Adds the artifacts affected by another purge. An artifact that both purges affect counts twice if a truncated `names` list omits it.
+    /// Merges in the artifacts affected by another purge. `total` may overcount, because duplicates are detected only among the listed
+    /// `names`.
     pub fn merge(&mut self, other: Self) {
         let unnamed = self.unnamed().saturating_add(other.unnamed());
         self.names.extend(other.names);

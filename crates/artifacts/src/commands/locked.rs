@@ -73,8 +73,8 @@ pub(super) fn refusal(lacking: &[(&LockedPackage, String)], needs_keeps: bool) -
     KeepError::Conflict(detail)
 }
 
-/// Checks the lock files' hashes against `records`. This second check is needed because files without a suitable digest from the origin are
-/// first hashed when their records are built. Returns warnings about target platforms that get no wheel.
+/// Checks that the files in the bundle's `records` match the hashes in the lock files. Some hashes are first computed when the records are
+/// built, so they cannot be checked during selection. Returns warnings about target platforms that get no wheel.
 pub(super) fn verify(
     packages: &[LockedPackage],
     left_out: &[String],

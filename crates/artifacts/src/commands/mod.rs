@@ -1,5 +1,5 @@
-//! The operator's commands that take several steps, on a node or in its cluster. Each makes one change of the ledger at most, beside
-//! those of its lease. The program only reads their arguments and checks rights.
+//! The operator's multi-step commands, on a node or cluster. Apart from leasing its files, each command makes at most one ledger change.
+//! The binary only parses the arguments and checks permissions.
 //!
 //! | file | command |
 //! |---|---|

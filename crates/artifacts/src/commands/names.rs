@@ -15,8 +15,8 @@ const SHORT_DIGITS: std::ops::Range<usize> = 7..40;
 type FoundArtifacts = (Vec<Artifact>, Vec<MissingMember>);
 
 impl Artifacts {
-    /// Parses `typed` as an artifact name, or as a name prefix if `is_beginning` is set. Returns `None` unless `typed` starts with the
-    /// `KIND:` of one of the node's mirrors. The text is then an ordinary object key.
+    /// Parses `typed` as an artifact name, or as a name prefix if `is_beginning` is set. Returns `None` if `typed` is an ordinary object
+    /// key, that is, if it does not start with the kind of a configured mirror, such as `npm:`.
     ///
     /// # Errors
     /// [`KeepError::Invalid`] if the name is malformed.
@@ -36,7 +36,8 @@ impl Artifacts {
         name.map(Some).map_err(|error| KeepError::Invalid(error.to_string()))
     }
 
-    /// Like [`Self::name_in`], but fails if `typed` is not an artifact name.
+    /// Parses `typed` as an artifact name, or as a name prefix if `is_beginning` is set. Fails if the name is malformed or the node has no
+    /// mirror of its kind.
     pub fn required_name(
         &self,
         typed: &str,
@@ -109,9 +110,10 @@ impl Artifacts {
         artifacts
     }
 
-    /// Parses `typed` and finds its artifacts like [`Self::find`]. The text is treated as a prefix only if no repository has exactly that
-    /// name, so `org/model` does not match `org/model-large`. For a repository name without a version, returns only the versions that
-    /// satisfy `is_preferred`, if any do.
+    /// Finds the artifacts that match the user's input `typed`. Also returns the members that did not respond.
+    ///
+    /// The input is treated as a prefix only if no repository has exactly that name. If it names a repository without a version, and some
+    /// versions satisfy `is_preferred`, only those versions are returned.
     pub(super) async fn select(
         &self,
         typed: &str,
@@ -156,7 +158,7 @@ fn completed<'a>(
     }
 }
 
-/// The message for a name that selects nothing.
+/// Returns the error message for a name that matches no stored artifact.
 pub fn no_match_text(name: &ArtifactName) -> String {
     format!(
         "nothing that is stored matches {name}; ls {}: shows what is there",

@@ -29,7 +29,8 @@ impl Artifacts {
         })
     }
 
-    /// Like [`Self::purge`], but leaves the related keys under which a mirror stores the same URL.
+    /// Purges exactly the keys that match `what`, and removes their files from the ledger. Unlike [`Self::purge`], does not include the
+    /// related keys under which a mirror stores the same URL.
     #[inline(never)]
     pub fn purge_exactly<'a>(
         self: &'a Arc<Self>,
@@ -132,8 +133,8 @@ impl Artifacts {
         !tagged_keys.is_empty() || purges.iter().any(|purge| ledger.is_touched_by(purge))
     }
 
-    /// Purges on a standalone node. Locks the ledger until the cache is purged too, so that no command can lease a file in between. Not
-    /// cancel-safe.
+    /// Purges on a standalone node. Holds the ledger lock until the cache is purged, so that no concurrent command starts to rely on a file
+    /// that is about to be removed. Not cancel-safe.
     async fn purge_alone(
         &self,
         forms: Vec<Purge>,
@@ -183,7 +184,7 @@ impl Artifacts {
         Ok(total)
     }
 
-    /// Like [`Self::purge`], but only marks cached origin responses as stale. Kept responses stay kept.
+    /// Marks the cached origin responses that match `what` as stale, without removing them. Kept responses stay kept.
     #[inline(never)]
     pub fn purge_softly(&self, what: Purge) -> BoxFuture<'_, Result<(), KeepError>> {
         Box::pin(async move {

@@ -22,7 +22,7 @@ use crate::keep::{WantedPaths, resolve};
 use crate::ledger::{Requester, address_of, mirror_of};
 use crate::service::Artifacts;
 
-/// A record, and its mirror.
+/// An artifact's record (file list and metadata), with the route of its mirror.
 pub(crate) type RoutedRecord = (Arc<Route>, ArtifactRecord);
 
 /// The entries that one command adds to the ledger.
@@ -30,7 +30,8 @@ pub(crate) type RoutedRecord = (Arc<Route>, ArtifactRecord);
 pub(crate) struct LedgerAdditions {
     pub(crate) all: Vec<Addition>,
     addresses: BTreeSet<(MirrorId, Address)>,
-    /// The ledger position at which this command first looked up an existing record to merge with.
+    /// The ledger position when this command added its first record, or `None` before that. New records are merged with existing ones, so
+    /// they depend on the ledger's state at this position.
     as_of: Option<Position>,
 }
 
@@ -72,7 +73,8 @@ impl Artifacts {
         })
     }
 
-    /// Commits ledger additions that keep nothing. Their files need no eviction protection, so no lease is taken.
+    /// Commits `additions` to the ledger without first protecting their files from eviction. Use this only for additions that create no
+    /// keeps.
     pub(crate) async fn commit_additions(
         &self,
         additions: LedgerAdditions,
@@ -87,8 +89,10 @@ impl Artifacts {
         Ok(())
     }
 
-    /// Builds records for the stored versions among `names`. Model files that are neither kept nor in `wanted` are marked as deliberately
-    /// omitted. If `wanted` has no file of a model, all its stored files count as wanted.
+    /// Builds the records (file lists and metadata) of the stored versions that match `names`.
+    ///
+    /// `wanted` has the keys of the files that the command selected. A model's other files are marked as deliberately omitted, unless they
+    /// are kept. If no file of a model is in `wanted`, all its stored files count as selected.
     pub(crate) async fn describe(
         &self,
         operator: &BundleOperator,
@@ -233,8 +237,8 @@ impl LedgerAdditions {
     }
 }
 
-/// Marks the files of a model that are neither wanted nor kept as left out. Clients may have pulled files of a model besides the wanted
-/// ones. Their eviction must not make the keep incomplete.
+/// Marks a model's files as deliberately omitted if they are neither kept nor selected by `is_wanted`. Clients may have pulled such files,
+/// and evicting them must not make the kept model look incomplete. Does nothing if no file is selected.
 fn omit_pulled_files(
     record: &mut ArtifactRecord,
     stored: &Artifact,

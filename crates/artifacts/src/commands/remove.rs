@@ -30,8 +30,8 @@ pub struct ArtifactRemoval {
     pub removed: Vec<String>,
     /// The number of purged cache objects, counting file bodies, metadata documents and URL-to-file mappings.
     pub purged: usize,
-    /// The unreachable members for which the operator must repeat the removal. Unreachable members that are not listed apply it when they
-    /// rejoin.
+    /// The unreachable members that will not apply the removal automatically when they rejoin. The operator must repeat the command once
+    /// they are back.
     pub missing_members: Vec<MissingMember>,
     /// Whether a running command still uses some of the files. Those files are removed when the command ends, unless the command keeps
     /// them.
@@ -51,11 +51,11 @@ impl Artifacts {
     /// responses are only marked as stale, and stay kept.
     ///
     /// # Errors
-    /// [`KeepError::NotFound`] if nothing matches, [`KeepError::Conflict`] if a branch or tag no longer tells which kept version is
-    /// meant, and those of a purge.
+    /// [`KeepError::NotFound`] if nothing matches, [`KeepError::Conflict`] if the name's branch or tag was kept but has since been lost or
+    /// moved, or an error from the cache or cluster.
     ///
     /// # Cancel safety
-    /// The removal happens wholly or not at all.
+    /// The removal happens completely or not at all.
     #[inline(never)]
     pub fn remove<'a>(
         &'a self,
@@ -162,8 +162,8 @@ impl Artifacts {
         })
     }
 
-    /// Builds an instruction for the unreachable `members` to find and remove their responses for `name` when they rejoin. Their keys
-    /// cannot be listed now.
+    /// Builds a ledger instruction that makes the unreachable `members` remove the artifact `name` when they rejoin. The instruction uses
+    /// the name instead of cache keys, because those members' keys cannot be listed now.
     pub(super) fn named_discard(
         &self,
         name: &ArtifactName,

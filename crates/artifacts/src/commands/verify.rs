@@ -1,4 +1,5 @@
-//! `verify`: checks each replica of some artifacts, mends what it can, and checks that again. It does not change the ledger.
+//! `verify`: checks each replica of the selected artifacts, repairs damage where possible, and checks the repairs. It does not change the
+//! ledger.
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +21,8 @@ use crate::service::Artifacts;
 /// The number of files verified concurrently, so that disk reads overlap with hashing.
 const AT_ONCE: usize = 4;
 
-/// The progress of `verify`, in bytes of one replica of each file. The total rises if files have to be checked again.
+/// The progress of `verify` in bytes, counting each file once regardless of its replicas. The total grows if files have to be checked
+/// again.
 #[derive(Debug, Default)]
 pub struct VerifyProgress {
     /// The bytes that have been checked.
@@ -196,7 +198,8 @@ impl Verification {
         }
     }
 
-    /// Downloads the damaged files that are not kept again. Skips missing files, because possibly no client ever requested them.
+    /// Downloads the artifact's damaged files again, except kept files, which are repaired separately. Skips missing files, because clients
+    /// may never have requested them.
     async fn refetch_unkept(&self, artifact: &Artifact) {
         let Some(proxy) = self.artifacts.keeps.proxy() else { return };
         let files = artifact.files.iter().filter_map(|file| Some((file.stem()?, &file.path)));
@@ -219,8 +222,8 @@ impl Verification {
         self.histories.get(file.stem()?)
     }
 
-    /// Whether `verify` reports missing files of this version as a failure. Clients often pull only some files, so a partly pulled version
-    /// is exempt if it is neither kept nor recorded, and was matched only by a name prefix.
+    /// Whether `verify` treats missing files of this version as a failure. This is so if the version is complete, kept or recorded in the
+    /// ledger, or if the user gave its full repository name. Other versions are exempt, because clients often pull only some files.
     fn must_be_complete(&self, artifact: &Artifact) -> bool {
         let mut whole_names =
             self.names.iter().filter_map(|typed| typed.parse::<ArtifactName>().ok());

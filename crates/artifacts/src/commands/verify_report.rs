@@ -9,7 +9,7 @@ use crate::keep::StemCheck;
 /// The result of `verify`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct VerifyReport {
-    /// Whether all artifacts are sound now.
+    /// Whether all artifacts are intact after any repairs.
     pub sound: bool,
     /// The checked versions, in the order of their names.
     pub artifacts: Vec<VerifiedArtifact>,
@@ -49,17 +49,17 @@ pub struct VerifiedFile {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckState {
-    /// All replicas were sound.
+    /// All replicas were intact.
     Sound,
-    /// Some replicas were damaged or missing, and all are sound now.
+    /// Some replicas were damaged or missing, and all have been repaired.
     Mended,
     /// A replica could not be read.
     Unchecked,
     /// A damaged or missing replica could not be restored.
     Degraded,
-    /// The file does not match its digest, and nothing tells which of its slices are wrong.
+    /// The file does not match its digest, and the corrupt slices cannot be identified.
     Damaged,
-    /// No member that answers has all of the file.
+    /// The file or version is not fully stored on the reachable members.
     Missing,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct StemHistory {
 }
 
 impl CheckState {
-    /// Whether nothing is wrong any more.
+    /// Whether the data is intact now, either from the start or after a repair.
     pub fn is_sound(self) -> bool {
         self <= Self::Mended
     }
@@ -100,8 +100,8 @@ impl CheckState {
 }
 
 impl StemHistory {
-    /// Derives the state from the first and last check. Ignores missing data, which the inventory judges, because another stored response
-    /// may serve the same file.
+    /// Derives the reported state from the checks before and after repair. Never returns `Missing`, because a file that is absent under
+    /// this key may be stored under another. The caller checks completeness separately.
     pub(super) fn state(&self) -> CheckState {
         let is_flawed = |check: &StemCheck| !check.damaged.is_empty() || check.lacks_replicas;
         match () {

@@ -43,8 +43,8 @@ impl HistoryFilter {
         Ok(Self::Name(whole.filter(|name| is_exact || is_known(name)).unwrap_or(beginning)))
     }
 
-    /// Removes the items that do not match the filter from `entry`. Returns whether the entry matches, through an item or through its
-    /// target.
+    /// Removes the items that do not match the filter from `entry`. Returns `true` if an item remains, or if the filter matches the name or
+    /// key that the entry removed or purged.
     pub(super) fn narrow(&self, entry: &mut HistoryEntry, routes: &Routes) -> bool {
         let has_all_items = !entry.items.is_empty() && entry.omitted_items == 0;
         entry.items.retain(|item| match self {
@@ -113,7 +113,7 @@ fn overlaps(name: &ArtifactName, removed: &str) -> bool {
     })
 }
 
-/// The key or the prefix of a purge.
+/// Returns the purged key or key prefix, or `None` if `entry` is not a purge by key or prefix.
 fn purged_text(entry: &HistoryEntry) -> Option<&str> {
     match entry.target.as_ref()? {
         HistoryTarget::Purge(Purge::Key(text) | Purge::Prefix(text)) => Some(text),

@@ -33,14 +33,15 @@ pub struct HistoryRequest {
 pub struct ChangeList {
     /// The matching changes, the newest first.
     pub changes: Vec<ListedChange>,
-    /// The number of matching changes, without the limit.
+    /// The number of matching changes before the request's `limit` was applied.
     pub total: usize,
-    /// The latest prefix purge that covers the requested name but is not in `changes`. It is unknown whether that purge removed any pulled
-    /// files of the artifact.
+    /// The latest purge whose key prefix is broad enough to cover the requested name, among the purges not listed as matching. Such a purge
+    /// may or may not have removed cached files of the artifact.
     pub wider_purge: Option<ListedChange>,
-    /// The time of the latest entry that the history has dropped.
+    /// The time of the newest entry that was trimmed from the history, in milliseconds since the Unix epoch. The history is incomplete up
+    /// to this time.
     pub dropped_until_ms: Option<u64>,
-    /// The value of [`HistoryRequest::shows_clients`].
+    /// Whether the entries include sensitive details: token names, client addresses, kept paths and purged keys.
     pub shows_clients: bool,
     /// Whether this member is known to have the cluster's latest changes.
     pub is_current: bool,
@@ -49,7 +50,7 @@ pub struct ChangeList {
 /// One entry of the history.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedChange {
-    /// The number of the change in the ledger.
+    /// The change's sequence number in the ledger.
     pub number: u64,
     /// The time of the change, in milliseconds since the Unix epoch.
     pub time_ms: u64,
@@ -68,7 +69,7 @@ pub struct ListedChange {
 }
 
 impl Artifacts {
-    /// Reads the history. A member that is cut off answers with the entries that it has.
+    /// Returns the history entries that match `request`. A partitioned member returns its local entries, which may be out of date.
     ///
     /// # Errors
     /// [`KeepError::Invalid`] if the name is malformed.
@@ -95,7 +96,8 @@ impl Artifacts {
     }
 }
 
-/// The matching changes, the oldest first, and [`ChangeList::wider_purge`].
+/// Returns the entries that match `request`, oldest first. Also returns the latest other entry whose prefix purge covers the requested
+/// name.
 fn select(
     entries: Vec<HistoryEntry>,
     request: &HistoryRequest,

@@ -85,7 +85,8 @@ fn is_of_hub(artifact: &Artifact) -> bool {
     artifact.name.kind.is_hub() && !artifact.is_own_model()
 }
 
-/// The key of a repository's stored description. Prefers the description that the node itself renews.
+/// Returns the cache key of a model repository's API description, if one is stored. Prefers `/revision/main`, which the node itself
+/// refreshes.
 fn description_key(repository: &StoredRepository) -> Option<String> {
     let descriptions = repository.keys.iter().filter(|key| {
         let request = HubRequest::of(repository.preset, &key.place());

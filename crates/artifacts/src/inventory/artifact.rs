@@ -21,9 +21,9 @@ pub struct Artifact {
     pub name: ArtifactName,
     /// The mirror that has the artifact.
     pub route: Arc<Route>,
-    /// The commit, the digest of the manifest, or the version of a package. `None`: the node has only layers of the image.
+    /// The model's commit, the image's manifest digest, or the package's version. `None` for an image of which only layers are stored.
     pub revision: Option<String>,
-    /// The branches and tags that lead to this version.
+    /// The branches and tags that point to this version.
     pub pointers: Vec<String>,
     /// The branches and tags that fall back to this version while the origin is unavailable, because their current version is not fully
     /// stored.
@@ -34,15 +34,15 @@ pub struct Artifact {
     pub(super) is_attached: bool,
     /// The ledger's records of this version, one per package index.
     pub(crate) records: Vec<ArtifactRecord>,
-    /// The former names of a model. Only an export looks for them.
+    /// The former names of a renamed model. Filled in only during an export.
     pub(crate) aliases: Vec<String>,
-    /// The digests of the lock files that need a package. Only an export looks for them.
+    /// The digests of the lock files that need this package. Filled in only during an export.
     pub(crate) locks: BTreeSet<String>,
     /// The platforms that have been pulled, for a multi-platform image.
     pub platforms: Vec<String>,
     /// Whether the version's file list, manifests or index page are stored. If not, `files` contains only the files whose URLs are cached.
     pub is_listed: bool,
-    /// Whether a list, a manifest, an index page, a branch or a tag is missing although it is kept.
+    /// Whether kept metadata is missing from the caches: a file list, manifest, index page, branch or tag.
     pub has_lost_lists: bool,
     /// Whether the image's manifest is stored under its tag but not under its digest URL. Docker and containerd request both, so an offline
     /// pull would fail.
@@ -53,7 +53,7 @@ pub struct Artifact {
     pub documents: Vec<ArtifactDocument>,
     /// When the first response for this version was stored, in milliseconds since the Unix epoch.
     pub(crate) stored_ms: Option<u64>,
-    /// The pulls by clients.
+    /// Statistics on how clients have pulled this version.
     pub pulls: PullCount,
     /// The cache keys that this version uses, other than blobs: name entries (URL-to-file mappings), documents, and bodies keyed by URL.
     /// Includes keys shared with other versions.
@@ -69,7 +69,7 @@ pub struct Artifact {
 pub struct Attachment {
     /// The digest of the manifest.
     pub digest: String,
-    /// The tag of the manifest. `None`: clients find it among the referrers.
+    /// The manifest's tag, or `None` if clients discover the manifest through the OCI referrers API.
     pub tag: Option<String>,
     /// Whether all layers of the attachment are stored.
     pub is_complete: bool,
@@ -91,7 +91,7 @@ pub struct ArtifactFile {
     pub digest: Option<Digest>,
     /// The number of bytes that the cache can serve without contacting the origin.
     pub stored_bytes: u64,
-    /// Why the file is missing. `None`: it is stored whole.
+    /// Why the file is missing, or `None` if it is fully stored.
     pub missing: Option<MissingReason>,
     /// Whether the file is kept (protected from eviction) as part of its version.
     pub is_kept: bool,
@@ -118,7 +118,7 @@ pub struct ArtifactDocument {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingReason {
-    /// No client has fetched all of the file, or that is so long ago that the node has no trace of it.
+    /// The node has no evidence that the file was ever fully fetched. This includes files that were evicted long ago.
     NeverFetched,
     /// The file was evicted to make room for other objects.
     Evicted,

@@ -1,4 +1,4 @@
-//! [`ProbeBatch`]: gathers the probes of many repositories, so that a member or a disk is asked once for all of them.
+//! [`ProbeBatch`]: batches the cache lookups of many repositories, to save requests to members and disks.
 use std::cell::RefCell;
 use std::pin::pin;
 
@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::caches::SiteCaches;
 
-/// Limit on the total [weight](Probe::weight) of the probes in one request, so that it fits the 64 KiB of a call to a member.
+/// The total [weight](Probe::weight) at which a batch of cache lookups is full. Keeps a request to another member within its 64 KiB limit.
 const MAX_QUESTION_WEIGHT: usize = 40 << 10;
 
 type Waiting = (Vec<Probe>, oneshot::Sender<Vec<ProbeResult>>);

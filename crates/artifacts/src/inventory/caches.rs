@@ -10,10 +10,10 @@ use tokio::runtime::Handle;
 
 use crate::cluster::{CallError, ClusterLink, MemberAnswer, MemberCall};
 
-/// How long a member may take for each part of its answer.
+/// Timeout for each 64 KiB of a member's response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The caches of a node or of its cluster, for one run of the inventory. A member that has failed is not asked again.
+/// Access to the caches of a node or cluster for one artifact listing. After a request to a member fails, the listing skips that member.
 pub(crate) struct SiteCaches {
     pub(super) local: LocalCache,
     cluster: Option<Arc<dyn ClusterLink>>,

@@ -9,7 +9,7 @@ use super::repository::StoredRepository;
 /// Maximum number of URLs under which the body of one file is looked up.
 const MAX_PLACES: usize = 32;
 
-/// A file whose body has to be looked for.
+/// A file of an artifact whose stored size has not been looked up yet.
 pub(super) struct UnmeasuredFile<'a> {
     pub(super) name: String,
     /// The path, relative to the mirror's path.
@@ -30,7 +30,7 @@ pub(super) struct UnmeasuredFile<'a> {
 pub(super) struct FileContent {
     pub(super) len: Option<u64>,
     pub(super) digest: Option<Digest>,
-    /// The file's `ETag`, unless that is made from the digest.
+    /// The file's `ETag`. `None` if it is unknown or can be derived from the digest.
     pub(super) etag: Option<String>,
 }
 

@@ -21,7 +21,7 @@ struct ImageKeys<'a> {
     blobs: BTreeMap<String, Vec<&'a StoredKey>>,
     /// The keys of manifests, by tag or digest.
     references: BTreeMap<String, Vec<&'a StoredKey>>,
-    /// The keys of the lists of referrers, by the digest of their subject.
+    /// The cache keys of OCI referrer lists, keyed by the digest of the manifest that the referrers are attached to.
     referrers: BTreeMap<String, Vec<&'a StoredKey>>,
     /// The digest of each tag.
     tags: BTreeMap<String, String>,
@@ -38,7 +38,7 @@ struct ImageKeys<'a> {
 
 struct NamedManifest {
     document: ArtifactDocument,
-    /// The parsed manifest. `None`: its body is not stored.
+    /// The parsed manifest, or `None` if its body is not stored or cannot be parsed.
     parsed: Option<ImageManifest>,
 }
 
@@ -137,7 +137,8 @@ impl ImageKeys<'_> {
         }
     }
 
-    /// The artifact for one tag or digest. Also returns the digests of its stored manifests.
+    /// Builds the artifact for the image with the manifest `digest`, named by `tag` if given. Also returns the digests of the image's
+    /// stored manifests.
     async fn version(
         &self,
         repository: &StoredRepository,
@@ -205,8 +206,9 @@ impl ImageKeys<'_> {
         (artifact, seen.into_iter().cloned().collect())
     }
 
-    /// Selects the manifests in an image index whose layers were pulled. A stored manifest alone does not count, because clients also fetch
-    /// manifests just to inspect them.
+    /// Selects the entries of a multi-platform image index whose layers were pulled or are in `recorded`. A stored manifest alone is not
+    /// enough, because clients also fetch manifests just to inspect them. If no platform qualifies, returns all entries with a stored
+    /// manifest.
     fn pulled<'p>(
         &self,
         parts: &'p [ImagePart],

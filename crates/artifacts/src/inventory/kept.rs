@@ -42,14 +42,14 @@ pub struct KeptResponse {
     pub blob: Option<String>,
     /// The length of the response body in bytes.
     pub bytes: u64,
-    /// Whether the response was stored when the keep was made. Only then can it be lost.
+    /// Whether the response was in the cache when the keep was created. A response that was never stored is not reported as lost.
     pub was_stored: bool,
 }
 
 /// The paths of a kept version that belong to one repository at one mirror.
 pub(super) struct RepositoryKeep {
     pub(super) route: Arc<Route>,
-    /// The name of the repository, as in [`Subject::repository`].
+    /// The repository's name, as parsed from request paths into [`Subject::repository`].
     pub(super) repository: String,
     /// The name of the repository as it was typed.
     pub(super) spelled: String,
@@ -61,7 +61,7 @@ pub(super) struct RepositoryKeep {
 pub(super) struct KeptPlace {
     pub(super) response: KeptResponse,
     pub(super) subject: Subject,
-    /// The path's cache key prefix. `key.base` is 0 if no route serves the origin any more.
+    /// The path's cache key prefix. Its `base` offset is 0 if no configured route serves the origin any more.
     pub(super) key: StoredKey,
 }
 
@@ -122,7 +122,8 @@ impl RepositoryKeep {
     }
 }
 
-/// The branch or tag that a path depends on.
+/// Returns the branch or tag that a request path refers to. A model path without a revision refers to the default branch. Returns `None`
+/// for commits, digests, signature tags and packages.
 pub(super) fn pointer_in<'a>(preset: &dyn Preset, subject: &'a Subject) -> Option<&'a str> {
     let version = subject.version.as_deref();
     if preset.is_hub() {

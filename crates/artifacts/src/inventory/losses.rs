@@ -80,8 +80,8 @@ impl LossSearch<'_> {
         versions.push(artifact);
     }
 
-    /// Adds `pointer`, a branch or tag under which the version was kept, to that version. Does not add a pointer that may have moved to
-    /// another version.
+    /// Restores the branch or tag `pointer` on the entry of `versions` that was kept under it, unless the pointer may have moved to another
+    /// version. `target` is the pointer's current commit, if known.
     fn add_pointer(
         &self,
         keep: &RepositoryKeep,
@@ -151,8 +151,8 @@ impl LossSearch<'_> {
         places.filter_map(wanted).collect()
     }
 
-    /// Whether a kept path with no stored response might still be served from a ledger record or another response. Other parts of the
-    /// inventory check whether it actually can.
+    /// Whether a kept path could be served from a ledger record or another cached response if its own response is missing. Does not check
+    /// that such a substitute is usable.
     fn may_have_stand_in(&self, keep: &RepositoryKeep, subject: &Subject) -> bool {
         let StoredRepository { preset, records, .. } = self.repository;
         let mut records = records.iter().filter(|record| record.artifact.version == keep.version);

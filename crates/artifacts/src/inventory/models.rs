@@ -23,8 +23,8 @@ struct FileKey<'a> {
     key: &'a StoredKey,
     /// The commit, branch or tag, as the client has named it.
     revision: String,
-    /// The commit that this key belongs to. `None` if the key maps to no file, or was not read because another key already describes the
-    /// file.
+    /// The commit that this key belongs to. `None` if it was not determined: the key is for a body, its entry is gone, or the lookup was
+    /// unnecessary.
     commit: Option<String>,
     content: FileContent,
 }
@@ -113,7 +113,8 @@ pub(super) async fn versions(
     (without_remains(repository, versions), targets.collect(), keys.sightings)
 }
 
-/// Filters out the leftovers of removed commits, that is, commits whose only stored keys are still used by another version.
+/// Drops the leftovers of removed commits from `versions`. A leftover is not kept, has no file list, branch or tag, and consists only of
+/// cache keys that other versions use.
 fn without_remains(repository: &StoredRepository, versions: Vec<Artifact>) -> Vec<Artifact> {
     let is_kept = |artifact: &Artifact| {
         repository.keeps.iter().any(|keep| artifact.has_version(Some(&keep.version)))
@@ -216,8 +217,11 @@ impl<'a> ModelKeys<'a> {
         }
     }
 
-    /// Returns the keys in other revisions that `commit` needs to serve `file`, because an unchanged file is stored only once. These are
-    /// the body with its name entries (URL-to-file mappings) and, if `commit` has no such entry, all entries with the same digest.
+    /// Returns the cache keys of other revisions that `commit` needs in order to serve `file`. An unchanged file is stored only once, so
+    /// its body may be under another revision's URL.
+    ///
+    /// The result covers that body and its URL-to-file mappings. If `commit` has no mapping for the file, it also covers all mappings with
+    /// the same digest.
     fn needed_for(&self, commit: &str, file: &ArtifactFile) -> impl Iterator<Item = &'a StoredKey> {
         let keys = self.files.get(&file.name).map_or(&[][..], Vec::as_slice);
         let stem = file.body_key.as_ref().map(|key| ResponseKey::parse(key).stem);

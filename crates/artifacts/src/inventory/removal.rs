@@ -20,24 +20,25 @@ use super::service::Inventory;
 pub struct RemovalPlan {
     /// The artifacts to remove.
     pub artifacts: Vec<Artifact>,
-    /// The purges for everything that the artifacts store by URL: name entries (URL-to-file mappings), documents, and bodies other than
-    /// blobs.
+    /// The purges for the artifacts' URL-keyed cache objects: URL-to-file mappings, metadata documents and bodies. Bodies keyed by digest
+    /// are listed in `blobs` instead.
     pub names: Vec<Purge>,
-    /// The number of cache objects that the purges in `names` cover.
+    /// The number of URL-keyed cache objects to purge. Blobs, which are keyed by digest, are not counted.
     pub objects: usize,
     /// The keys of the artifacts' blobs that no other cached URL refers to. Some may still be in use according to the ledger.
     pub blobs: BTreeSet<String>,
-    /// If the requested branch or tag matches no artifact now, the versions that were once kept under it. The error message suggests them.
+    /// The versions that were once kept under the requested branch or tag. Filled only if that branch or tag now matches nothing, so that
+    /// the error message can suggest them.
     pub candidates: Vec<String>,
-    /// The keys among `names` whose responses say where a branch or tag leads.
+    /// The cache keys to purge whose URL refers to a branch or tag, rather than to a fixed commit or digest.
     pub(crate) pointers: HashSet<String>,
     /// The key prefixes that must not be removed: the remaining URLs of the selected repositories, and blobs that other URLs refer to.
     pub(crate) spared_stems: HashSet<String>,
     /// The revisions, tags and digests to remove, if a single version was requested. An unreachable member uses them to find its own
     /// responses when it rejoins.
     pub(crate) references: BTreeSet<String>,
-    /// The equivalent of `references` for `prune`. Has one entry per model or image repository, identified by the name of one pruned
-    /// version.
+    /// The revisions, tags and digests that `prune` removes, so that an unreachable member can remove its copies when it rejoins. Has one
+    /// entry per model or image repository, identified by the name of one pruned version.
     pub(crate) pruned_references: Vec<(ArtifactName, BTreeSet<String>)>,
     /// The versions and tags to remove from the ledger.
     pub records: Vec<RecordRemoval>,
@@ -115,8 +116,8 @@ impl Inventory<'_> {
         Ok(unused)
     }
 
-    /// Plans the removal of all artifacts that match `name`. To find shared blobs, also scans other repositories of the same kind that have
-    /// unkept files. Fully kept repositories need no scan, because the ledger tracks their blobs.
+    /// Plans the removal of all artifacts that match `name`. Blobs that other repositories share must remain, so those repositories are
+    /// scanned too. Fully kept repositories are skipped, because the ledger already protects their blobs.
     ///
     /// # Errors
     /// A cache cannot be read.
@@ -194,7 +195,8 @@ impl Inventory<'_> {
         Ok(plan)
     }
 
-    /// Returns the keys of all blobs that an unkept URL refers to, and possibly more. The ledger tracks the blobs of kept URLs.
+    /// Returns the keys of the blobs that cached URLs still refer to. Blobs that only kept URLs use may be missing, because the ledger
+    /// tracks those separately.
     pub(crate) fn named_blobs(&self) -> Result<HashSet<String>, InventoryError> {
         let mut named = HashSet::new();
         for kind in self.kinds().into_iter().filter(|kind| kind.has_blobs()) {
@@ -206,8 +208,8 @@ impl Inventory<'_> {
 }
 
 impl RemovalPlan {
-    /// Whether the reachable members could identify all responses that belong to `name`. If not, only an unreachable member may know the
-    /// target of the branch or tag, or the image's manifests and layers.
+    /// Whether the plan identifies everything that belongs to `name`, even though a member is unreachable. Returns `false` for a single
+    /// image version, whose manifests may be on that member, and for a model branch or tag whose commit was not found.
     pub(crate) fn resolves(&self, name: &ArtifactName) -> bool {
         let Some(version) = name.version.as_ref().filter(|_| name.kind.has_blobs()) else {
             return true;
@@ -326,8 +328,8 @@ impl RemovalPlanner<'_> {
         self.plan.artifacts.extend(going);
     }
 
-    /// Plans the removal of the ledger records of the versions being removed. Returns the file URLs that are known only from those records,
-    /// because the version's file list or manifest is no longer cached.
+    /// Adds the ledger records of the removed versions to the plan. Returns additional file URLs to purge, for versions that are recorded
+    /// in the ledger but were not found in the caches.
     fn add_records(
         &mut self,
         repository: &StoredRepository,
@@ -370,8 +372,8 @@ impl RemovalPlanner<'_> {
         urls
     }
 
-    /// Protects `key` from a planned prefix purge, by falling back to single-key purges. For example, the keys of an image named
-    /// `app/blobs` share a prefix with the layers of the image `app`, which is planned first.
+    /// Ensures that `key` survives: if a planned prefix purge covers it, replaces that purge with single-key purges. For example, purging
+    /// the layers of the image `app` by prefix would also hit an image named `app/blobs`.
     fn spare(&mut self, key: &StoredKey) {
         let folder = self.folders.range_mut::<String, _>(..=&key.key).next_back();
         if let Some((_, purges)) = folder.filter(|(prefix, _)| key.key.starts_with(*prefix)) {
@@ -379,8 +381,8 @@ impl RemovalPlanner<'_> {
         }
     }
 
-    /// Returns the list to add a purge of `key` to: the group for its prefix if the whole repository is removed (`is_whole`), or else the
-    /// plan's own list.
+    /// Returns the list to which the caller should add the purge of `key`. If the whole repository is removed (`is_whole`), keys are
+    /// grouped by prefix where possible, so that each group can become one prefix purge.
     fn purges_for(
         &mut self,
         repository: &StoredRepository,

@@ -14,15 +14,15 @@ use super::kept::RepositoryKeep;
 pub(super) struct StoredRepository {
     pub(super) route: Arc<Route>,
     pub(super) preset: &'static dyn Preset,
-    /// The name of the repository, as in [`Subject::repository`].
+    /// The repository's name, as parsed from request paths into [`Subject::repository`].
     pub(super) name: String,
     /// The repository's stored keys, sorted.
     pub(super) keys: Vec<StoredKey>,
     pub(super) keeps: Vec<RepositoryKeep>,
     pub(super) records: Vec<StoredRecord>,
-    /// The pulls by clients, by version.
+    /// The pull statistics of each version.
     pub(super) pulls: HashMap<String, PullCount>,
-    /// The length of the largest file that the mirror stores.
+    /// The mirror's size limit for one file, in bytes.
     pub(super) max_len: u64,
 }
 

@@ -51,15 +51,15 @@ impl<'a> Inventory<'a> {
         Self { caches, holdings, prefixes: &[], is_wanted: &|_| true }
     }
 
-    /// The kinds of the node's mirrors, each once.
+    /// Returns the distinct kinds of the node's mirrors.
     pub fn kinds(&self) -> Vec<&'static dyn Preset> {
         self.caches.local.routes().kinds()
     }
 
-    /// Visits the artifacts that a name selects, in the order of their names. The default version of a repository comes last.
+    /// Calls `visit` for each artifact that matches `name`, sorted by repository name. A repository's default version comes last.
     ///
     /// # Errors
-    /// A cache cannot be read, or has too many keys below the name.
+    /// A cache cannot be read, or too many keys match the name.
     pub fn each(
         &self,
         name: &ArtifactName,
@@ -76,10 +76,10 @@ impl<'a> Inventory<'a> {
         })
     }
 
-    /// As [`Self::each`], for some repositories of a kind.
+    /// Calls `visit` for each artifact in the given `repositories` of the mirror kind `kind`.
     ///
     /// # Errors
-    /// The errors of [`Self::each`].
+    /// A cache cannot be read, or has too many keys of this kind.
     pub fn each_among(
         &self,
         kind: &'static dyn Preset,
@@ -93,7 +93,7 @@ impl<'a> Inventory<'a> {
         Inventory { is_wanted: &is_wanted, ..*self }.each(&ArtifactName::all(kind), visit)
     }
 
-    /// Whether a version of the ledger is stored, and complete under each of its tags.
+    /// Whether the version with the ledger ID `id` is fully stored. An image with several tags must be complete under every tag.
     pub(crate) fn is_complete(&self, id: &ItemId) -> Result<bool, InventoryError> {
         let ItemId::Version(RepositoryId { mirror, name }, version) = id else { return Ok(false) };
         let Some(kind) = mirror.preset() else { return Ok(false) };
@@ -190,8 +190,8 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// Returns the repositories that match `name` and have a name entry (URL-to-file mapping) that is not kept. For packages, any unkept
-    /// response counts. Reads only keys, not bodies.
+    /// Returns the repositories that match `name` and have at least one cached file URL that is not kept. For packages, any response that
+    /// is not kept counts. Reads only keys, not bodies.
     ///
     /// # Errors
     /// A cache cannot be read, or has too many keys below the name.

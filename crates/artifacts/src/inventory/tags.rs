@@ -1,4 +1,4 @@
-//! The one place that decides where a recorded branch or tag leads, for `ls` and for the mirrors.
+//! Decides which version a branch or tag in the ledger points to. Both `ls` and the mirrors use this module.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
@@ -18,7 +18,7 @@ impl TagSightings {
         *last_ms = sent_ms.max(*last_ms);
     }
 
-    /// When the service last answered for each tag, in milliseconds since the Unix epoch.
+    /// Returns the time of the latest origin response for each tag, in milliseconds since the Unix epoch.
     pub(super) fn last_ms(&self) -> HashMap<String, u64> {
         self.0
             .iter()
@@ -59,8 +59,11 @@ fn histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget
     all
 }
 
-/// Returns the `(tag, version)` pairs for which the ledger overrides the cache. `sent_ms` has the time of the last origin response for each
-/// tag. Such a response wins, unless the tag was imported later or the model comes from a local folder.
+/// Returns the `(tag, version)` pairs for which the ledger's target takes precedence over cached origin responses. `sent_ms` has the time
+/// of each tag's latest origin response.
+///
+/// The ledger wins if the tag has no such response, if the tag was imported after that response, or if the model was imported from a local
+/// folder.
 pub(super) fn newest(
     repository: &StoredRepository,
     sent_ms: &HashMap<String, u64>,
@@ -74,8 +77,9 @@ pub(super) fn newest(
     newest.collect()
 }
 
-/// Finds a fully stored fallback version for each tag whose current version is incomplete. `targets` maps a model's branches to commits,
-/// including commits that are not in `versions`.
+/// Assigns a fully stored fallback version to each recorded tag whose current version is incomplete. If the mirror is offline or the
+/// current version is unknown, moves the tag to the fallback. `targets` maps a model's branches to commits, including commits that are not
+/// in `versions`.
 pub(super) fn settle(
     repository: &StoredRepository,
     versions: &mut Vec<Artifact>,

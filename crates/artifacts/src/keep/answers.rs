@@ -1,4 +1,4 @@
-//! Answers the calls of other members, and lets a command call this node as it calls them.
+//! Handles requests from other members. Commands use the same interface to call the local node.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ impl Keeps {
         self.ledger.member_id().unwrap_or_default()
     }
 
-    /// The IDs of this node and of the other members that answer.
+    /// Returns the IDs of all reachable members, including this node.
     pub(super) fn answering(&self) -> Vec<u64> {
         let Some(cluster) = self.cluster() else { return vec![self.local_id()] };
         cluster.members().into_iter().filter(|member| cluster.answers(*member)).collect()

@@ -80,7 +80,7 @@ impl LocalLeases {
 }
 
 impl CommandLease {
-    /// Leaves the lease to a client, which has to renew or end it.
+    /// Hands the lease over to an API client, which must renew or end it. Dropping the returned value no longer ends the lease.
     pub(super) fn handed_over(mut self) -> Self {
         self.is_over = true;
         self
@@ -98,7 +98,7 @@ impl CommandLease {
             .phase())
     }
 
-    /// The files among these that the lease does not cover yet.
+    /// Returns the `files` that the lease does not cover yet.
     pub(super) fn lacking<'a>(&self, files: impl Iterator<Item = &'a File>) -> Vec<File> {
         let ledger = self.leases.ledger.copy.read();
         let lease = ledger.leases().get(&self.id);
@@ -141,7 +141,8 @@ impl CommandLease {
         Ok(())
     }
 
-    /// Ends the lease, unless it was committed. If that fails, it counts as [abandoned](LocalLeases::abandoned).
+    /// Ends the lease, unless it was already committed or handed to a client. If the ledger write fails, a background task later ends the
+    /// lease as [abandoned](LocalLeases::abandoned).
     pub(crate) async fn end(mut self) {
         if let Some(ending) = self.begin_end() {
             drop(timeout(END_TIMEOUT, ending).await);

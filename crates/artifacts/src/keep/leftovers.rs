@@ -1,7 +1,7 @@
-//! Frees the space that leftovers of earlier imports and downloads occupy under the stems (key prefixes) of a new lease.
+//! Frees the space that earlier imports and downloads have left occupied under the key prefixes of a new lease.
 //!
-//! The lease protects those bytes wherever they lie, but the placement does not count them. A small member would thus have no room for
-//! its share, or would evict a file that the command has skipped.
+//! The lease protects those bytes from eviction on every member, but the replica assignment does not count them. A small member could
+//! therefore lack room for its assigned files, or evict a file that the command skipped as already stored.
 use std::collections::BTreeSet;
 
 use straightway_ledger::{File, LeasePhase};
@@ -61,14 +61,15 @@ impl Keeps {
         Ok(())
     }
 
-    /// Returns the sequence number of the last ledger change, if the caller's lease is the only one. Returns `None` if another command is
-    /// running.
+    /// Returns the sequence number of the last ledger change, or `None` unless exactly one lease (the caller's) exists. Two equal numbers
+    /// show that no other command ran in between.
     fn change_with_one_lease(&self) -> Option<u64> {
         let ledger = self.ledger.copy.read();
         (ledger.leases().len() == 1).then(|| ledger.number())
     }
 
-    /// Returns the stems (key prefixes) of the leased bodies that are worth moving, but that background replication does not handle yet.
+    /// Returns the key prefixes of the files in `lease` that may have to move to their assigned members. Excludes files that background
+    /// replication already handles, and files that `placement` does not consider worth moving.
     fn newly_placed(&self, lease: &CommandLease, placement: &Placement) -> Vec<String> {
         let ledger = self.ledger.copy.read();
         let Some(lease) = ledger.leases().get(&lease.id) else { return Vec::new() };

@@ -1,6 +1,6 @@
-//! What a command asks of the cache of each member. A node outside a cluster asks itself.
+//! Sends a command's queries to the cache of each member. A standalone node queries only itself.
 //!
-//! A member that does not answer is left out: it owns nothing meanwhile.
+//! Unreachable members are skipped, because they are not responsible for any keys.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -22,10 +22,11 @@ use crate::ledger::SiteLedger;
 use crate::storage::KeepStorage;
 use crate::units::human_bytes;
 
-/// How long a member waits for responses that are being stored.
+/// Timeout for waiting until pending response writes have finished. Also the timeout for pinging a member.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a command waits for a member to either respond or be marked unreachable. `ABSENCE_CHECK` is the retry interval.
+/// How long a command waits for a member to either respond or be marked unreachable.
 const ABSENCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between pings to a member that has not responded and is not yet marked unreachable.
 const ABSENCE_CHECK: Duration = Duration::from_millis(250);
 /// Maximum total size of the keys in one request to a member, which is limited to 64 KiB. Also the page size for listing tagged keys.
 const KEYS_BYTES: usize = 24 << 10;
@@ -139,7 +140,7 @@ impl KeepMembers {
         join_all(members.map(of_member)).await.concat()
     }
 
-    /// Asks one member for a page of its kept keys with a tag. A `member` of `None` stands for this node.
+    /// Requests one page of the kept keys that carry the purge tag `tag` from `member`, or from this node if `member` is `None`.
     async fn tagged_at(&self, member: Option<u64>, tag: &str, cursor: u64) -> Option<MemberAnswer> {
         match self.ledger.cluster().map(Arc::as_ref).zip(member) {
             Some((cluster, member)) => {
@@ -149,7 +150,7 @@ impl KeepMembers {
         }
     }
 
-    /// The answer of this node to [`MemberCall::Tagged`].
+    /// Lists one page of this node's kept keys that carry the purge tag `tag`, starting at `cursor`.
     pub(super) async fn local_tagged(
         &self,
         tag: &str,
@@ -200,8 +201,8 @@ impl KeepMembers {
         self.refusal(cause).map_or(error, KeepError::NoRoom)
     }
 
-    /// Like [`Self::lack_of_room`], but for the ledger records of an import without `--keep`. These may exceed the keep limit by one
-    /// eighth, so that a site at its limit can still import.
+    /// Returns an error message if this node has no room for `bytes` of ledger records from an import without `--keep`. Such records may
+    /// exceed the limit for kept bytes by one eighth, so that a site at its limit can still import.
     pub(super) async fn lack_of_room_for_records(&self, bytes: u64) -> Option<String> {
         let disks = &self.storage.disks;
         if disks.kept_bytes().saturating_add(bytes) <= disks.keep_limit() + disks.keep_limit() / 8 {

@@ -23,41 +23,44 @@ pub struct KeepRequest {
     pub host: String,
     /// The versions and paths to keep.
     pub keeps: Vec<WantedKeep>,
-    /// The lease under which the files were fetched. The request is then refused unless all files with `bytes` are stored.
+    /// The ID of the [lease](LeaseRequest) that protected the files during their download. If set, the request fails unless every file with
+    /// a stated length ([`WantedFile::bytes`]) is stored. Metadata documents are exempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<u64>,
 }
 
-/// The body of `POST /api/leases`, which protects files for five minutes without keeping them. The answer is a [`LeaseAnswer`].
+/// The body of `POST /api/leases`. A lease temporarily protects files from eviction, for five minutes unless renewed. The response is a
+/// [`LeaseAnswer`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LeaseRequest {
-    /// The `Host` of the requests, as in [`KeepRequest::host`].
+    /// The `Host` header with which the client fetches the files from the node. Needed for host-specific routes.
     #[serde(default)]
     pub host: String,
-    /// The lease to renew. If it has ended, a request with files begins another one.
+    /// The ID of the lease to renew, or `None` to start a new lease. If the lease has already ended, a new one is started, provided that
+    /// `files` is not empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<u64>,
-    /// The files to add.
+    /// The files to add to the lease.
     #[serde(default)]
     pub files: Vec<WantedFile>,
 }
 
-/// A lease that is in force.
+/// The response to `POST /api/leases`, which identifies the started or renewed lease.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct LeaseAnswer {
     /// The lease ID, which is used to renew or end the lease.
     pub lease: u64,
 }
 
-/// A request to keep one artifact version or one path.
+/// A request to keep one artifact version or one path. If the version is already kept, the files are added to it.
 ///
-/// If the version is already kept, the files are added to it. A kept version has one expiry time per owner, and this request replaces the
-/// time of its owner: `lock` if set, or else `typed_name`. With neither, it replaces the times of all owners.
+/// Several lock files and tags can keep the same version, each with its own expiry time. This request sets the time for `lock` if given, or
+/// else for `typed_name`. With neither, it replaces all the times.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WantedKeep {
-    /// `huggingface:org/m@COMMIT`, `docker:team/app@sha256:HEX`, or the path.
+    /// The exact version or URL path to keep, such as `huggingface:org/m@COMMIT` or `docker:team/app@sha256:HEX`.
     pub name: String,
     /// The name as the user typed it, such as `docker:team/app:3`. This name can also be used to release the keep.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,10 +68,11 @@ pub struct WantedKeep {
     /// How long the keep lasts from now, in milliseconds. Give either this or `forever`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_ms: Option<u64>,
-    /// Whether the keep has no end.
+    /// Whether the keep never expires.
     #[serde(default)]
     pub forever: bool,
-    /// All paths that clients need: files by commit or digest and by branch or tag, descriptions, lists, manifests and index pages.
+    /// All URL paths that clients need to pull the version, including metadata such as file lists, manifests and index pages. List a file
+    /// both under its commit or digest and under its branch or tag.
     pub files: Vec<WantedFile>,
     /// The digest of the lock file that asks for the keep.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -87,8 +91,8 @@ pub struct WantedFile {
     /// The length of the file in bytes, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
-    /// Whether this is the path of a tag that the command sets. The response cached there is ignored, because it may belong to another
-    /// version.
+    /// Whether the path resolves a branch or tag that the command is about to set. Any response cached for the path is ignored, because it
+    /// may describe the tag's previous version.
     #[serde(skip)]
     pub(crate) is_tag: bool,
 }
@@ -96,18 +100,18 @@ pub struct WantedFile {
 /// The response of `/api/keeps`. `GET` lists all keeps, `POST` the created keeps, and `DELETE ?name=` the released keeps, if any.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct KeepList {
-    /// The keeps, sorted by name.
+    /// The keeps. `POST` returns them in request order, and a listing sorts them by name.
     pub keeps: Vec<KeepSummary>,
 }
 
 /// A summary of one keep: a version or path that is protected from eviction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct KeepSummary {
-    /// The name of the version or path, as in [`WantedKeep::name`].
+    /// The kept version or URL path, such as `huggingface:org/m@COMMIT`.
     pub name: String,
-    /// The names that were typed to make the keep.
+    /// The names that users gave when creating the keep, such as `docker:team/app:3`.
     pub typed_names: Vec<String>,
-    /// The end of the keep, in milliseconds since the Unix epoch. `None`: forever.
+    /// When the keep expires, in milliseconds since the Unix epoch. `None` means never.
     pub kept_until_ms: Option<u64>,
     /// The number of URL paths that the keep protects.
     pub paths: usize,
@@ -118,19 +122,19 @@ pub struct KeepSummary {
     pub shortage: Option<ReplicaShortage>,
 }
 
-/// One hold on a version: an owner, such as a tag or a lock file, that keeps the version until some time.
+/// One reason why a version is kept (a hold): an owner, such as a tag or a lock file, and an expiry time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct HoldSummary {
-    /// The kind of the hold's owner: `exact`, `name`, `lock`, `bundle` or `unknown`.
+    /// What the version is kept for: `exact` (the version itself), `name` (a branch or tag), `lock` (a lock file), `bundle` or `unknown`.
     pub kind: &'static str,
-    /// The hold's owner: an artifact name, or the digest of a lock file or bundle. `None` for the kinds `exact` and `unknown`.
+    /// The artifact name, lock file digest or bundle digest for which the version is kept. `None` if `kind` is `exact` or `unknown`.
     pub owner: Option<String>,
-    /// The end of the hold, in milliseconds since the Unix epoch. `None`: forever.
+    /// When this owner stops keeping the version, in milliseconds since the Unix epoch. `None` means never.
     pub until_ms: Option<u64>,
 }
 
 impl KeepSummary {
-    /// The warning about too few replicas, for the operator who has just made the keep.
+    /// Returns a warning for the operator if the keep has too few replicas.
     pub fn warning(&self) -> Option<String> {
         self.shortage.map(|shortage| {
             format!("{} has only {shortage}, because {}", self.name, shortage.advice())
@@ -138,11 +142,11 @@ impl KeepSummary {
     }
 }
 
-/// The body of `POST /api/choices`.
+/// The body of `POST /api/choices`, which marks the missing files of partly downloaded models as deliberately omitted.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ChoiceRequest {
-    /// The `Host` of the requests, as in [`KeepRequest::host`].
+    /// The `Host` header with which the client fetched the files from the node. Needed for host-specific routes.
     #[serde(default)]
     pub host: String,
     /// The model versions, named by commit, that should count as complete with the files that are stored now.

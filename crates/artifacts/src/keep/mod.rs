@@ -1,5 +1,5 @@
-//! Keeps: models, images and paths that are not evicted, and that outlive their removal at the service. The [ledger](crate::SiteLedger)
-//! says which those are.
+//! Keeps: models, images and paths that are protected from eviction, and stay available after the origin deletes them. The
+//! [ledger](crate::SiteLedger) lists them.
 //!
 //! | file | job |
 //! |---|---|

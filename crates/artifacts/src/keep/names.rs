@@ -22,8 +22,9 @@ pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>)
 
 /// Selects the holds (the ledger entries that keep a version) that `--keep 0` releases for `name`.
 ///
-/// With `lock`, only that lock file's holds are released. An exact version releases all its holds. A branch or tag releases the holds that
-/// it owns or, if it owns none, the holds that an import or a lock file created under that name.
+/// If `lock` is given, selects that lock file's holds. Otherwise, an exact version selects all its holds, and a branch or tag selects the
+/// holds created for it. Matching holds with an unknown owner are always included. If a branch or tag selects nothing this way, the holds
+/// that imports or lock files created under that name are selected.
 pub(super) fn released_by(ledger: &Ledger, name: &str, lock: Option<&str>) -> Vec<HoldSelector> {
     let parsed = name.parse::<ArtifactName>().ok();
     let is_typed = |hold: &Hold| hold.typed_names.iter().any(|typed| is_same_name(typed, name));
@@ -58,7 +59,8 @@ pub(super) fn released_by(ledger: &Ledger, name: &str, lock: Option<&str>) -> Ve
     named.into_iter().map(selector).collect()
 }
 
-/// Adds to `removal` the ledger items and holds to delete when `name` is removed. `going` lists the stored artifacts that match `name`.
+/// Adds to `removal` the versions, paths and keeps to delete from the ledger when `name` is removed. `going` lists the stored artifacts
+/// that match `name`.
 pub(crate) fn add_removed(
     removal: &mut Removal,
     ledger: &Ledger,

@@ -1,4 +1,4 @@
-//! [`RecentRecords`]: the parsed records of the repositories that were asked for last.
+//! [`RecentRecords`]: an in-memory cache of the parsed ledger records of recently requested repositories.
 use std::sync::Arc;
 
 use quick_cache::Weighter;
@@ -10,11 +10,13 @@ use straightway_proxy::RepositoryRecords;
 use super::views::RepositoryItems;
 use crate::ledger::SiteLedger;
 
-/// Bytes of memory for all parsed records together.
+/// Memory limit in bytes for the cache of parsed ledger records.
 const RECENT_BYTES: u64 = 64 << 20;
-/// Estimated memory use of one parsed version. The next two constants add the cost per file and per byte of embedded JSON.
+/// Estimated memory use in bytes of one parsed version record, excluding its files and embedded JSON.
 const VERSION_BYTES: usize = 1024;
+/// Estimated memory use in bytes of each file in a parsed record.
 const FILE_BYTES: usize = 400;
+/// Estimated memory use of parsed JSON, in bytes per byte of JSON text.
 const VALUE_BYTES: usize = 10;
 
 #[derive(Debug)]
@@ -62,8 +64,8 @@ impl RecentRecords {
         Some(records)
     }
 
-    /// Like [`Self::get`], but blocks and bypasses the in-memory cache, so that a scan of all repositories does not evict the records that
-    /// clients use.
+    /// Parses a repository's ledger records on the calling thread, or returns `None` if it has none. Bypasses the in-memory cache, so that
+    /// a scan of all repositories does not evict the records that clients use.
     pub(crate) fn read(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
         let generation = self.ledger.copy.revision.count();
         Some(parse(&self.items(name)?, generation))

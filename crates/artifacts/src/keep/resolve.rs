@@ -13,7 +13,7 @@ use super::stored::parts_under_key;
 use crate::ledger::role_of;
 use crate::placement::MAX_WHOLE_BYTES;
 
-/// Maximum depth when following a path to its related paths. Each page of a paginated file list adds one level.
+/// Maximum recursion depth when discovering additional URL paths to keep, such as the next page of a file list. Each page adds one level.
 const MAX_STEPS: usize = 1024;
 
 /// The URL paths that a command wants to keep under one name.
@@ -32,7 +32,7 @@ pub(crate) struct WantedPaths {
 pub(crate) struct ResolvedPaths {
     /// The files, by key.
     pub(crate) files: BTreeMap<Text, File>,
-    /// The keys of the files whose bodies must be stored. A command signals this by stating the file's length.
+    /// The keys of the files whose bodies must be in the cache. These are the files for which the request gave a length.
     pub(crate) with_bodies: BTreeSet<Text>,
     /// The requested paths, each resolved to its route. Excludes related paths that were added automatically.
     pub(crate) places: Vec<KeepablePath>,

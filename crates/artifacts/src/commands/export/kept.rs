@@ -1,4 +1,4 @@
-//! What the ledger says about an export: the kept versions with their files and tags, and the locks that hold packages.
+//! Looks up in the ledger which versions, files and tags of an export are kept, and for which lock files.
 use std::collections::{BTreeMap, BTreeSet};
 
 use straightway_ledger::{Item, ItemId, Ledger, MirrorId, Owner, RepositoryId};
@@ -39,7 +39,8 @@ pub(super) async fn select(
     Ok((selection, missing))
 }
 
-/// Selects the kept versions of a name. `stored` has all versions of the repositories that the name selects.
+/// Selects the kept versions that match `name`, reduced to their kept files. `stored` must contain all versions of the matching
+/// repositories.
 pub(super) fn among(ledger: &Ledger, name: &ArtifactName, stored: &[Artifact]) -> KeptSelection {
     let mut selection = KeptSelection::default();
     // An image has a row for each tag, and travels once with all of them.
@@ -107,8 +108,8 @@ pub(super) fn add_locks(ledger: &Ledger, sources: &mut [Artifact]) {
     }
 }
 
-/// Derives a single-platform image from the multi-platform index that lists its manifest `digest`. This is needed because the inventory
-/// stops listing a manifest separately once a client has pulled such an index.
+/// Builds the artifact for a kept single-platform image with the manifest `digest`, from a multi-platform image in `stored` that includes
+/// it. Such a manifest has no separate entry in `stored`. Returns `None` if no image includes the manifest.
 fn platform_of_index(
     stored: &[Artifact],
     repository: &RepositoryId,
@@ -158,8 +159,8 @@ fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
     }
 }
 
-/// Sets the branches and tags of an artifact from the ledger. Each points to the kept version that a command last assigned to it, even if
-/// the origin has moved it since.
+/// Replaces the artifact's branches and tags with the ones recorded in the ledger. An exported tag thus points to the version most recently
+/// kept under it, even if the origin has moved the tag since.
 fn narrow_tags(artifact: &mut Artifact, ledger: &Ledger) {
     if ArtifactShape::of(artifact.name.kind) == Some(ArtifactShape::Package) {
         return;

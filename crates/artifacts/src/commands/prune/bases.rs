@@ -16,11 +16,11 @@ use crate::service::Artifacts;
 /// The base model versions that must not be pruned, each with the reason and the name of an adapter that depends on it.
 pub(super) type NeededBases = BTreeMap<ItemId, (PruneReason, String)>;
 
-/// One stored version of an adapter.
+/// One stored version of an adapter: a fine-tuned model that needs a base model.
 pub(super) struct AdapterVersion {
     id: Option<ItemId>,
     name: ArtifactName,
-    /// The base models that the adapter names. `None`: a configuration cannot be read.
+    /// The base models that the adapter depends on, or `None` if one of its configuration files is unreadable.
     bases: Option<Vec<ArtifactName>>,
 }
 

@@ -18,7 +18,7 @@ pub struct PruneRequest {
     pub remove: bool,
 }
 
-/// The plan of a `prune`.
+/// The result of `prune`: which versions are removed or retained, and why.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct PruneReport {
     /// All versions of the selected repositories, grouped by repository, the most recently added first.
@@ -31,7 +31,7 @@ pub struct PruneReport {
     pub missing_members: Vec<MissingMember>,
 }
 
-/// One version in a plan.
+/// The decision of `prune` about one version.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PruneRow {
     /// The artifact name including its commit, digest or version.
@@ -40,7 +40,7 @@ pub struct PruneRow {
     pub remove: bool,
     /// Why the version is removed or retained.
     pub reason: PruneReason,
-    /// The branches and tags that lead to the version.
+    /// The branches and tags that point to the version.
     pub tags: Vec<String>,
     /// The name of an adapter model that needs this version as its base.
     pub needed_by: Option<String>,
@@ -48,7 +48,7 @@ pub struct PruneRow {
     pub kept: bool,
     /// The version's stored size in bytes, including files shared with other versions.
     pub bytes: u64,
-    /// When the version arrived, in milliseconds since the Unix epoch.
+    /// When the version was added to this site, in milliseconds since the Unix epoch, if known.
     pub arrived_ms: Option<u64>,
     /// When a client last pulled the version, in milliseconds since the Unix epoch.
     pub last_pulled_ms: Option<u64>,
@@ -60,7 +60,7 @@ pub struct PruneRow {
 pub enum PruneReason {
     /// No rule retains the version. This is the only reason that leads to removal.
     Old,
-    /// A branch or tag leads to the version.
+    /// A branch or tag points to the version.
     Tag,
     /// The version is kept for a lock file.
     Lock,
@@ -68,24 +68,25 @@ pub enum PruneReason {
     Needed,
     /// The configuration of a remaining adapter model is unreadable, so the adapter may need this version.
     UnknownNeeds,
-    /// The version is kept, and the node cannot tell whether a lock file or something else requested that.
+    /// The version is kept for an unknown reason, so a lock file may need it.
     UnknownHold,
-    /// Another command works on the version.
+    /// A concurrent command is using or has changed the version.
     Command,
-    /// The version is one of the newest.
+    /// The version is among the newest `keep_last` versions of its repository.
     Newest,
     /// The version is the package's highest release, which clients install by default.
     Highest,
-    /// This is the last version of a model from a local folder. Removing it would let the origin serve a model under that name.
+    /// The version is the last remaining one of a model imported from a local folder. Without it, requests for the model's name would go to
+    /// the origin, which could serve a different model.
     LastOwn,
-    /// The version was pulled lately.
+    /// A client has pulled the version within the `unused_for_ms` period.
     Pulled,
-    /// The version has arrived lately, or a tag has moved to it.
+    /// The version was added, or a tag was moved to it, within the `unused_for_ms` period.
     Arrived,
     /// Pulls were not tracked for the whole `unused_for_ms` period, so the version may have been used.
     UnknownPulls,
     /// The package's index page is unreadable, so a tag may point to the version.
     UnknownTags,
-    /// A member that does not answer may know of a pull or a tag.
+    /// A member is unreachable, and only that member may know that the version is tagged or was recently pulled.
     MemberAway,
 }

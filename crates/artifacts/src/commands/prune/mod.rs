@@ -33,7 +33,7 @@ use crate::service::Artifacts;
 /// Maximum number of retries after a concurrent command has invalidated the prune plan.
 const RETRIES: usize = 2;
 
-/// One run of the command.
+/// The state of one `prune` command.
 struct Pruning {
     request: PruneRequest,
     names: Vec<ArtifactName>,
@@ -49,14 +49,14 @@ struct Pruning {
 type PrunePlan = (RemovalPlan, Vec<PruneRow>);
 
 impl Artifacts {
-    /// Plans the removal of old versions, and carries it out in one change if the request says so.
+    /// Plans the removal of old versions. If `request.remove` is set, also removes them in a single ledger change.
     ///
     /// # Errors
-    /// [`KeepError::Invalid`] without a rule or for a name with a version, [`KeepError::NotFound`] if a name matches nothing, and those
-    /// of a change of the ledger.
+    /// [`KeepError::Invalid`] if the request has no rule or a name includes a version, [`KeepError::NotFound`] if a name matches nothing,
+    /// or an error from committing to the ledger.
     ///
     /// # Cancel safety
-    /// The removal happens wholly or not at all.
+    /// The removal happens completely or not at all.
     #[inline(never)]
     pub fn prune<'a>(
         &'a self,

@@ -7,12 +7,12 @@ pub(super) struct PruneRules {
     /// A version is unused if it was added and last pulled before this time. `None` if the request has no age rule, and `Err` with the
     /// reason if usage is unknown.
     pub(super) cutoff_ms: Option<Result<u64, PruneReason>>,
-    /// `now - unused_for_ms`. A version that was added or pulled since then is retained. An older version must still pass `cutoff_ms` to be
-    /// removed.
+    /// The start of the recent-use period, `now - unused_for_ms`. A version added or pulled at or after this time is retained.
     pub(super) recent_ms: u64,
 }
 
-/// How deliberately a version was stored, from weakest to strongest. For `keep_last`, a weaker version never displaces a stronger one.
+/// How a version came to be stored, from lowest to highest priority. When `keep_last` counts the versions newer than a given one, it
+/// ignores versions of lower priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum VersionFirmness {
     PartlyPulled,
@@ -26,7 +26,8 @@ pub(super) enum VersionFirmness {
 pub(super) struct VersionFacts {
     /// A reason to retain the version regardless of the rules, such as a tag that points to it.
     pub(super) obstacle: Option<PruneReason>,
-    /// Missing information that makes removal unsafe. Reported as the reason only if no rule retains the version.
+    /// Set if missing information, such as an unreachable member, makes removal unsafe. The version is retained for this reason if no other
+    /// reason applies.
     pub(super) doubt: Option<PruneReason>,
     pub(super) firmness: VersionFirmness,
     pub(super) is_complete: bool,
@@ -34,7 +35,8 @@ pub(super) struct VersionFacts {
     pub(super) is_highest: bool,
     /// The sequence number of the ledger change that added the version or last moved a tag to it.
     pub(super) number: u64,
-    /// The time of the ledger change `number`. For a version without one, the time when its first response was stored.
+    /// When the version was added to the ledger or last received a tag, in milliseconds since the Unix epoch. Falls back to the time when
+    /// its first response was cached.
     pub(super) time_ms: Option<u64>,
     /// A tie-breaker that orders versions which were added at the same time.
     pub(super) place: usize,
@@ -42,8 +44,8 @@ pub(super) struct VersionFacts {
 }
 
 impl VersionFacts {
-    /// Returns the key for sorting by age among versions whose firmness is at least `least`. Uses the ledger's sequence number if all those
-    /// versions are imported or kept, and wall-clock time otherwise.
+    /// Returns a key that sorts versions from oldest to newest. `least` is the lowest [`VersionFirmness`] among the compared versions. Only
+    /// imported and kept versions are sure to have a ledger sequence number, so other comparisons use wall-clock time.
     fn order_among(&self, least: VersionFirmness) -> (u64, usize) {
         let is_in_ledger = least >= VersionFirmness::Imported;
         (if is_in_ledger { self.number } else { self.time_ms.unwrap_or_default() }, self.place)
@@ -106,7 +108,8 @@ impl PruneRules {
     }
 }
 
-/// Returns the sorted age keys of the versions that can displace a version of this `firmness` from the newest `keep_last`.
+/// Returns the age sort keys, oldest first, of the versions that count towards `keep_last` when judging a version with the priority
+/// `firmness`. Versions of lower priority never count, and incomplete versions count only against partly pulled ones.
 fn rivals_of(firmness: VersionFirmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
     let rivals = versions.iter().filter(|version| {
         version.firmness >= firmness

@@ -26,7 +26,7 @@ pub(super) struct PruneSurvey<'a> {
     pub(super) rules: PruneRules,
 }
 
-/// The tags that lead to each version.
+/// Maps each version to the tags that point to it.
 type TagsByVersion = BTreeMap<String, BTreeSet<String>>;
 
 #[derive(Deserialize)]
@@ -53,7 +53,8 @@ impl PruneSurvey<'_> {
         self.judge_with(&versions, tags, (!is_read).then_some(PruneReason::UnknownTags))
     }
 
-    /// Adds the tags in a package's stored pages. Returns false if pages are stored, and none can be read.
+    /// Adds the `dist-tags` from an npm package's stored metadata pages to `tags`. Returns `false` if a page is unreadable and no other
+    /// page has tags.
     fn add_page_tags(&self, artifacts: &[Artifact], tags: &mut TagsByVersion) -> bool {
         let pages = artifacts.iter().flat_map(|artifact| &artifact.documents);
         let keys: BTreeSet<_> = pages.map(|page| &page.key).collect();
@@ -165,7 +166,8 @@ impl PruneSurvey<'_> {
         }
     }
 
-    /// The time of a version's last pull. Clients may also ask by a former name of a model, or by the digest of one platform of an image.
+    /// Returns when the version was last pulled. Includes pulls under a model's former names, and pulls of a single image platform by
+    /// digest.
     fn last_pull_of(&self, artifact: &Artifact) -> Option<u64> {
         let aliases = artifact.records.iter().flat_map(|record| &record.aliases);
         let renamed =

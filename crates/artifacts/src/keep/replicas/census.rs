@@ -89,12 +89,13 @@ impl StemCensus {
         })
     }
 
-    /// Returns the replica count and byte offset of the file's least replicated slice. Counts only members that satisfy `counts` and
-    /// protect the file from eviction.
+    /// Returns `(replica count, byte offset)` for the file's least replicated slice. Only members that satisfy `counts` and protect the
+    /// file from eviction are counted.
     ///
-    /// Only the best replicated body and the best replicated name entry (URL-to-file mapping) are considered, in any version, so that a new
-    /// login or version does not look like a shortage. If `needed` requires either and no complete copy exists, the count is 0. Returns
-    /// `None` if neither exists nor is required.
+    /// A file has two components: its body and its URL-to-file mapping. Each may exist in several variants, such as one per login. The best
+    /// replicated variant is used, so that a newly cached variant does not look like a shortage.
+    ///
+    /// The count is 0 if a component in `needed` has no complete copy. Returns `None` if no component is complete or needed.
     pub(super) fn fewest(
         &self,
         needed: FileParts,

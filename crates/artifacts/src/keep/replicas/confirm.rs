@@ -15,9 +15,10 @@ use crate::keep::members::batches;
 use crate::keep::stored::stored_parts;
 use crate::placement::VoterPresence;
 
-/// Maximum number of attempts to give each file a majority of its replicas, with `PAUSE` between attempts. A busy disk or a burst of purges
-/// can make copies fail temporarily.
+/// Maximum number of attempts to store a majority of each file's replicas. Retries help because a busy disk or a burst of purges can make
+/// copying fail temporarily.
 const ATTEMPTS: usize = 5;
+/// The pause between attempts to replicate a command's files.
 const PAUSE: Duration = Duration::from_secs(2);
 
 /// The files that have too few replicas, keyed by stem (key prefix).
@@ -136,8 +137,8 @@ impl Replicator {
     }
 }
 
-/// Returns a name for a lease that can be used in a list of keep names. It starts with a control character, so it cannot collide with a
-/// real keep.
+/// Encodes a lease ID as a keep name, so that one list of names can select both keeps and leases for replication. The name starts with a
+/// control character, so it cannot collide with a real keep.
 pub(in crate::keep) fn lease_name(lease: LeaseId) -> String {
     format!("\u{1}{}", lease.0)
 }

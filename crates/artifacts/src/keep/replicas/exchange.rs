@@ -20,7 +20,7 @@ impl Replicator {
         self.holdings(stems).await
     }
 
-    /// Answers [`MemberCall::Object`]. `None`: this member lacks the object, or it may have been purged.
+    /// Opens a stored object for another member to copy. Returns `None` if this member lacks the object or may have missed a purge.
     pub(in crate::keep) async fn object_for_member(
         &self,
         wanted: &ReplicaObject,
@@ -102,8 +102,8 @@ impl ReplicaSource for Replicator {
         })
     }
 
-    /// Returns the log index of the last purge. A member without routes does not track purges, so it returns `u64::MAX` to reject all
-    /// incoming replicas.
+    /// Returns the Raft log index of the last purge, which is used to reject replicas that predate it. A member without routes does not
+    /// track purges, so it returns `u64::MAX` and rejects all replicas.
     fn last_purge(&self) -> u64 {
         self.members.proxy.get().map_or(u64::MAX, |proxy| proxy.last_purge())
     }

@@ -1,4 +1,4 @@
-//! Tells an import on which members its files have room.
+//! Assigns an import's files to members that have room for them.
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -21,7 +21,8 @@ use crate::keep::views::{held_named, keep_name};
 use crate::ledger::detached;
 use crate::placement::{Placement, at_offset};
 
-/// Maximum age of a listing of the members' replicas. A member does not release a copy on the basis of an older listing.
+/// How long a listing of the other members' replicas stays valid for deciding to release a local copy. After that, the listed replicas may
+/// no longer exist.
 const CENSUS_LIFETIME: Duration = Duration::from_secs(10);
 /// Concurrency limit for the files that a replication pass works on.
 const AT_ONCE: usize = 16;
@@ -31,7 +32,7 @@ const EXCESS_PART: u64 = 8;
 /// The shared state for replicating one batch of files, whose replicas were listed together.
 struct PassBatch<'a> {
     replicator: &'a Replicator,
-    /// The other members that have answered.
+    /// The IDs of the other members that have listed their replicas for this batch.
     others: &'a [u64],
     /// The members that have flushed their replicas to disk since listing them. Filled on first use.
     flushed: OnceCell<Vec<u64>>,

@@ -24,16 +24,16 @@ use crate::units::human_bytes;
 /// key-hashing secrets.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 const OFFER_PAUSE: Duration = Duration::from_millis(50);
-/// How long a new member waits for the secrets with which the cluster hashes logins into cache keys. Without them, it rejects the Xet
-/// tokens of other members until a replication pass fetches the secrets.
+/// How long a new member waits at startup for the cluster's shared secrets, which are used to hash credentials into cache keys. After a
+/// timeout, the member rejects Xet download tokens issued by other members until background replication fetches the secrets.
 const SECRETS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a member that is being removed stays excluded from replica assignment. The removal command restarts this timer for as long as
 /// it runs.
 const LEAVING_TIME: Duration = Duration::from_secs(45);
 /// How long one polling request waits for a replication pass to finish.
 pub(super) const POLL: Duration = Duration::from_secs(5);
-/// Concurrency limit for fetching replica objects. A pair of members has four transfer slots, and one stays free for listings and `PUT`
-/// replication.
+/// Concurrency limit for fetching replica objects. Two members can run four transfers at a time, so this leaves one for replica listings
+/// and `PUT` replication.
 const PULLS_AT_ONCE: usize = 3;
 /// The number of sharded locks that serialize replication work on the same stem (key prefix).
 pub(super) const STEM_LOCKS: usize = 256;
@@ -47,8 +47,8 @@ pub(in crate::keep) struct Replicator {
     /// copy.
     pub(super) placing: RwLock<()>,
     pub(super) pulls: Arc<Semaphore>,
-    /// Sharded locks that stop two replication passes from working on the same stem (key prefix). Each stores when a replica was last
-    /// fetched under that lock.
+    /// Sharded locks that prevent concurrent replication of the same key prefix. Each holds the time of the last fetch in its shard, so
+    /// that the next holder can tell whether its replica listing is outdated.
     pub(super) stem_locks: Vec<tokio::sync::Mutex<Option<Instant>>>,
 }
 
@@ -67,8 +67,8 @@ pub(super) struct ReplicatorState {
 }
 
 impl Replicator {
-    /// Creates the replicator, and agrees with the other members on the secrets that hash logins into cache keys. Returns `None` on a
-    /// standalone node.
+    /// Creates the replicator. First exchanges the secrets for hashing credentials into cache keys with the other members, so that all
+    /// derive the same keys. Returns `None` on a standalone node.
     pub(in crate::keep) async fn start(members: &Arc<KeepMembers>) -> Option<Arc<Self>> {
         let stem_locks = (0..STEM_LOCKS).map(|_| tokio::sync::Mutex::new(None)).collect();
         let replicator = Self {

@@ -15,10 +15,11 @@ use crate::error::KeepError;
 /// Maximum number of rounds, in each of which every member runs one replication pass. Four are typical: free space, copy, release surplus
 /// copies, and confirm.
 const MAX_ROUNDS: usize = 12;
-/// Maximum number of replication rounds that make no progress. `IDLE_PAUSE` follows each such round.
+/// Maximum number of replication rounds without progress before a command stops waiting.
 const MAX_IDLE_ROUNDS: usize = 3;
+/// The pause after a replication round that made no progress.
 const IDLE_PAUSE: Duration = Duration::from_millis(200);
-/// A sentinel for the ID of the leaving member, which cancels the removal. No real member has this ID.
+/// A member ID that no real member has. Sending it as the `leaving` member cancels a member removal in progress.
 const NO_MEMBER: u64 = 0;
 /// How long a new member keeps trying to fetch its replicas without making progress.
 const SHARE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -50,12 +51,14 @@ impl Replicator {
         );
     }
 
-    /// Waits until all members have reserved space for the leased files, releasing other replicas if necessary.
+    /// Asks all reachable members to reserve cache space for the files of running commands, and waits for them. Members release surplus
+    /// replicas in the process.
     pub(in crate::keep) async fn make_room(self: &Arc<Self>) {
         self.rounds(Some(&[]), None).await;
     }
 
-    /// Moves the replicas of `member` to the other voters. Fails if removing the member would still lose kept files.
+    /// Moves the replicas of `member` to the other voters. Fails if removing the member would still lose kept files. Does nothing if the
+    /// member is unreachable or is the only voter.
     pub(in crate::keep) async fn drain(self: &Arc<Self>, member: u64) -> Result<(), KeepError> {
         let has_files =
             self.members.ledger.copy.protects_any() || !self.members.ledger.await_changes().await;
@@ -82,7 +85,8 @@ impl Replicator {
         )))
     }
 
-    /// Fails if another member is being removed, because two members that leave at once could rely on each other.
+    /// Fails if a member other than `leaving` is already being removed. Two members that leave concurrently could each count on the other's
+    /// replica, and so lose a file.
     fn require_turn(&self, leaving: Option<u64>) -> Result<(), KeepError> {
         let both = leaving.filter(|id| *id != NO_MEMBER).zip(self.leaving());
         if both.is_some_and(|(id, other)| id != other && self.cluster.member(other).is_some()) {

@@ -1,7 +1,7 @@
-//! [`CheckLog`]: when each stored copy of a kept object was last found sound.
+//! [`CheckLog`]: when each stored copy of a kept object was last verified as intact.
 //!
-//! The file is a list of records, of which the last one for a copy counts. It has no checksums and is never flushed: a lost or damaged
-//! record only makes its copy due, at once or within the usual interval.
+//! The file is a list of records, and the last record for a copy wins. It has no checksums and is never synced, because after a lost or
+//! damaged record the copy is still verified again, either immediately or within the usual interval.
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
@@ -9,17 +9,19 @@ use std::path::PathBuf;
 use tokio::fs::{self, File};
 use tokio::io::AsyncWriteExt as _;
 
-/// The length of a record: the [ID of a copy](straightway_cache::ReadBack::copy_id) as a u64, and its time as a u32, both little-endian.
+/// The size of one log record: the [ID of a stored copy](straightway_cache::ReadBack::copy_id) (`u64`) and the time of its last check
+/// (`u32`), both little-endian.
 const RECORD_BYTES: usize = 12;
 
-/// When each stored copy was last found sound, in seconds since the Unix epoch.
+/// A persistent log of when each stored copy was last verified as intact, in seconds since the Unix epoch.
 #[derive(Debug)]
 pub(super) struct CheckLog {
     path: PathBuf,
     times: HashMap<u64, u32>,
     /// The encoded records that have not been appended to the file yet.
     unsaved: Vec<u8>,
-    /// The length of the log file. `None` if the file may end in a partial record and must be rewritten.
+    /// The length of the log file in bytes. `None` if the file must be rewritten, because it is empty, unreadable or may end in a partial
+    /// record.
     saved_bytes: Option<usize>,
     has_warned: bool,
 }

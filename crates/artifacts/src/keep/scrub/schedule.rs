@@ -1,16 +1,17 @@
-//! When an object is due, and how fast it is read. Times are seconds since the Unix epoch.
+//! Decides when an object must be verified again, and how fast the scrubber reads. Times are seconds since the Unix epoch.
 use std::time::Duration;
 
 /// How long after a successful check an object is due to be verified again.
 const CHECK_INTERVAL: Duration = Duration::from_hours(14 * 24);
-/// Time limit of one scrub round, after which it starts no further file. This way, new files do not wait behind a long backlog.
+/// Time limit for one round of background disk verification. A round starts no further file after this time, so that the next round can
+/// pick up new files without waiting for a long backlog.
 pub(in crate::keep) const ROUND_TIME: Duration = Duration::from_hours(1);
 /// The scrub rate in bytes per second while clients are active, unless the amount of kept data requires more. Doubling it raises the p99
 /// latency of cache hits by 10%.
 const BUSY_RATE: u64 = 4 << 20;
 /// While clients are active, the scrubber uses at most `1 / BUSY_SHARE` of the combined time of all disks.
 const BUSY_SHARE: u32 = 10;
-/// The minimum size that a read counts as for rate limiting, because smaller reads are no cheaper.
+/// For rate limiting, each read counts as at least this many bytes, because smaller reads cost the disk just as much.
 const MIN_STEP_BYTES: u64 = 64 << 10;
 
 /// Whether an object last verified at `checked` must be verified again now. A time in the future comes from a wrong clock, and also makes
@@ -20,7 +21,7 @@ pub(super) fn is_due(checked: Option<u32>, now: u32) -> bool {
     age.is_none_or(|age| u64::from(age) >= CHECK_INTERVAL.as_secs())
 }
 
-/// The figures that decide how fast a round of the scrubber reads.
+/// The inputs for rate limiting the scrubber, which verifies kept files on disk in the background.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ScrubPace {
     pub(super) kept_bytes: u64,
