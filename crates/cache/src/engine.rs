@@ -35,7 +35,7 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    /// Builds the other parts of the engine from `writes` and `durable`, and reads the keeps. Blocks.
+    /// Builds the engine's remaining components from `writes` and `durable`, and loads the keeps (eviction exemptions) from disk. Blocks.
     pub(crate) fn new(writes: WriteSide, durable: DurableState) -> Result<Self, CacheError> {
         let writes = Arc::new(writes);
         let durable = Arc::new(durable);

@@ -14,7 +14,7 @@ pub enum CacheError {
         /// Why the key is invalid.
         reason: &'static str,
     },
-    /// Content type or tags exceed what an extent header can hold.
+    /// The object's metadata, such as its content type or tags, is too long for the on-disk header.
     #[error("the {what} is {len} long, over the limit of {limit}; shorten it")]
     MetadataTooLong {
         /// The name of the metadata field that is too long.
@@ -39,7 +39,7 @@ pub enum CacheError {
         "no space for {len} bytes: the cache is taken up by objects that are being read or written; retry, or enlarge the cache"
     )]
     NoSpace {
-        /// Bytes that were asked for.
+        /// The number of bytes that could not be reserved.
         len: u64,
     },
     /// The body ended early or ran over its announced length.
@@ -54,14 +54,14 @@ pub enum CacheError {
         /// The actual length in bytes.
         actual: u64,
     },
-    /// The body's source failed half way.
+    /// The stream that supplies the body failed before its end. Nothing was stored.
     #[error("the body of {key:?} broke off after {received} bytes; nothing was stored")]
     Body {
         /// The object's key.
         key: String,
         /// Bytes received before the failure.
         received: u64,
-        /// The source's own error.
+        /// The error returned by the body stream.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
@@ -79,10 +79,10 @@ pub enum CacheError {
         /// The object's key.
         key: String,
     },
-    /// A range outside the object.
+    /// The requested byte range is outside the object's body.
     #[error("the range {start}..{end} is outside an object of {len} bytes")]
     Range {
-        /// First byte.
+        /// The offset of the first requested byte.
         start: u64,
         /// One past the last byte.
         end: u64,
@@ -112,7 +112,7 @@ pub enum CacheError {
     #[doc(hidden)]
     #[error("kept content is at stake: {reason}")]
     KeepsAtStake {
-        /// A description of the problem, and how to go on.
+        /// A description of the problem and its remedy.
         reason: String,
     },
     /// The file was written by a newer version.
@@ -144,7 +144,7 @@ pub enum CacheError {
     DiskFull {
         /// The cache file.
         path: PathBuf,
-        /// Bytes that were asked for.
+        /// The number of bytes that could not be preallocated.
         size: u64,
     },
     /// The requested I/O backend is not available on this system.
@@ -177,31 +177,32 @@ pub enum CacheError {
         "too many purges are still being swept (at most {limit}, fewer if they are long); retry, or purge a shorter prefix"
     )]
     TooManyPurges {
-        /// Purges that may be in force at a time.
+        /// Maximum number of purges that may be pending at the same time.
         limit: usize,
     },
-    /// The keeps would take more than three quarters of the cache. Nothing has changed.
+    /// Kept (unevictable) objects would take more than three quarters of the cache. Nothing has changed.
     #[doc(hidden)]
     #[error(
         "the keeps would take {needed} bytes, and this cache can keep {allowed}; release one, or raise --size to {size}"
     )]
     KeepTooLarge {
-        /// The total bytes that all keeps would reserve, including the new keep.
+        /// The total bytes that kept (unevictable) objects would reserve if the request were accepted.
         needed: u64,
-        /// The limit on the bytes of all keeps.
+        /// Maximum number of bytes that kept (unevictable) objects may reserve.
         allowed: u64,
-        /// The size to which the file would have to grow.
+        /// The cache size in bytes that would be needed to accept the request.
         size: u64,
     },
-    /// The keeps would exceed a limit other than their total size, such as the number of index entries. Nothing has changed.
+    /// Kept (unevictable) objects would exceed a limit other than their total size, such as the number of index entries. Nothing has
+    /// changed.
     #[doc(hidden)]
     #[error("this would take {needed} {what}, and the limit for keeps is {allowed}; keep less")]
     KeepOverLimit {
-        /// The things that are counted, such as "entries of the index".
+        /// The name of the limited resource, such as "entries of the index".
         what: &'static str,
-        /// The count that the new keep would lead to.
+        /// The amount of the limited resource (such as index entries) that would be needed to accept the request.
         needed: u64,
-        /// The limit on that count.
+        /// The maximum amount of the limited resource (such as index entries) that kept objects may use.
         allowed: u64,
     },
     /// The disk has not finished a read or a write in time.

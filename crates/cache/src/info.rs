@@ -17,13 +17,13 @@ pub struct CacheInfo {
     pub region_size: u64,
     /// Number of regions.
     pub regions: u32,
-    /// Objects that the index can hold.
+    /// Maximum number of entries in the index.
     pub index_slots: u64,
     /// Memory that the index took when the cache was opened, in bytes.
     pub index_bytes: u64,
     /// Memory that the index may take, in bytes.
     pub index_limit: u64,
-    /// Largest object in bytes.
+    /// The maximum object size, in bytes.
     pub max_object: u64,
     /// Objects found when the cache was opened.
     pub recovered_objects: u64,
@@ -53,8 +53,8 @@ pub enum SegmentKind {
     SmallNew,
     /// Newly stored large objects, which have not survived an eviction round yet.
     LargeNew,
-    /// Small objects that were used, and were therefore copied here instead of being evicted.
+    /// Small objects that are favoured over new objects, because they were reused or are exempt from eviction.
     SmallKept,
-    /// Large objects that were used, and were therefore copied here instead of being evicted.
+    /// Large objects that are favoured over new objects, because they were reused or are exempt from eviction.
     LargeKept,
 }

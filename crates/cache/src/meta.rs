@@ -1,7 +1,7 @@
 //! The names, limits and versions of stored objects.
 use crate::error::CacheError;
 
-/// Longest key, in bytes.
+/// Maximum length of a key, in bytes.
 pub const MAX_KEY_BYTES: usize = 2048;
 
 /// The version of an object. It changes with every store of the key, and when the object is moved on disk.

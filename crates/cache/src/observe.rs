@@ -10,21 +10,22 @@ use crate::scope::Purge;
 pub enum Removal {
     /// A client removed the object.
     Removed,
-    /// The object's lifetime ended, and a reader found it expired.
+    /// The object was found expired, for example by a lookup or during eviction.
     Expired,
-    /// The object's space was needed.
+    /// The object was evicted to make space.
     Evicted,
     /// The object's bytes no longer match their checksum.
     Corrupt,
 }
 
-/// A listener that is notified of every change to the set of objects.
+/// A listener that is notified when objects are stored, removed or purged. The eviction of a small object is reported only if its metadata
+/// is cached in memory.
 ///
 /// Called from the cache's own threads, after the change is visible: an implementation must not block.
 pub trait Observer: fmt::Debug + Send + Sync + 'static {
-    /// An object was stored, or replaced one of the same key.
+    /// Called after an object was stored, including when it replaced an object with the same key.
     fn stored(&self, key: &str, meta: &ObjectMeta);
-    /// An object is gone.
+    /// Called after an object has left the cache, with the reason in `why`.
     fn removed(&self, key: &str, why: Removal);
     /// Called once per purge, not once per purged object.
     fn purged(&self, what: &Purge);

@@ -60,7 +60,7 @@ pub(crate) struct UnstartedCache {
     pub(crate) scrub_rate: u64,
 }
 
-/// Threads for reads and writes that block.
+/// The number of threads for blocking disk I/O.
 const IO_THREADS: usize = 8;
 
 /// Opens a cache. Tests use `device` to wrap the file for fault injection. Blocks.
@@ -95,7 +95,7 @@ pub(crate) fn open(
     assemble(builder, backend, memory, &superblock, recovered, started)
 }
 
-/// Opens the cache on a device that is no file. Blocks.
+/// Opens a cache on a simulated `device` instead of a file, for tests. Blocks.
 #[cfg(all(test, not(loom)))]
 pub(crate) fn open_on(
     builder: CacheBuilder,
@@ -119,7 +119,7 @@ pub(crate) fn open_on(
     assemble(builder, backend, memory, &superblock, recovered, started)
 }
 
-/// The device of a cache, and the means to use it.
+/// A cache's storage device, with the I/O engine and thread pool that access it.
 struct Backend {
     device: Arc<dyn Device>,
     io: Arc<dyn IoEngine>,
@@ -231,7 +231,8 @@ fn geometry(error: &FormatError) -> CacheError {
     }
 }
 
-/// The superblock from an undamaged copy, and whether the other copy differs. `None`: the file must be formatted.
+/// Reads both copies of the superblock. Returns the newest valid copy, and `true` if the second copy needs repair. Returns `None` if the
+/// file must be formatted.
 fn read_superblock(
     file: &dyn Device,
     builder: &CacheBuilder,
@@ -294,7 +295,7 @@ fn read_superblock(
     }
 }
 
-/// Whether the first MiB is zero, which tells a preallocated file from a foreign one.
+/// Whether the file's first MiB is all zeros. This distinguishes a blank preallocated file from a file with another program's data.
 fn is_all_zero(file: &dyn Device) -> io::Result<bool> {
     let mut chunk = vec![0; usize::try_from(file.len().min(1 << 20)).unwrap_or(0)];
     file.read_at(&mut chunk, 0)?;
@@ -320,8 +321,8 @@ fn matching(found: Superblock, builder: &CacheBuilder) -> Result<Superblock, Cac
     Ok(found)
 }
 
-/// Enlarges a cache by free regions at its end. After a crash, the file may be longer than its superblock says, which
-/// is harmless.
+/// Grows the cache file to `size` bytes by appending free regions. A crash may leave the file longer than its superblock says, which is
+/// harmless.
 fn grow(
     file: &mut CacheFile,
     superblock: &mut Superblock,
@@ -394,7 +395,7 @@ pub(crate) fn write_superblock(
     Ok(())
 }
 
-/// Tests which operations are safe on this file, and disables the others.
+/// Tests whether direct I/O and `sendfile` work safely on this file, and disables each that does not.
 fn probe(
     file: &mut CacheFile,
     buffers: &LargeBufferPool,

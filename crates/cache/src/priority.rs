@@ -2,7 +2,7 @@
 use std::io;
 use std::time::Duration;
 
-/// The shortest time slice that Linux has. A thread that asks for it is served sooner when it wakes.
+/// The minimum scheduler time slice on Linux. A thread that requests it is scheduled sooner after waking.
 const SHORT: Duration = Duration::from_micros(100);
 
 /// The time slice for background threads. It exceeds [`SHORT`] because Linux lets a waking thread preempt immediately only if its slice is
@@ -26,7 +26,8 @@ pub fn run_promptly() -> io::Result<()> {
     crate::sys::schedule::set_share(SHORT, 0)
 }
 
-/// Undoes an inherited [`run_promptly`], so that request handlers can preempt the calling thread.
+/// Gives the calling thread a longer scheduler time slice, so that request handlers can preempt it. Undoes a [`run_promptly`] inherited
+/// from the parent thread.
 #[doc(hidden)]
 pub fn run_in_long_slices() {
     if let Err(error) = crate::sys::schedule::set_share(LONGER, 0) {

@@ -1,4 +1,4 @@
-//! The memory of the program itself: keeps its code there, and its heap out of huge pages.
+//! Locks the program's code in memory, and disables transparent huge pages for its heap.
 use std::io;
 use std::ops::Range;
 
@@ -10,8 +10,8 @@ const MOST_BYTES: usize = 64 << 20;
 /// Locks the code and constants of the calling program and its libraries in memory, and reads missing pages. Returns
 /// their size in bytes, which is 22 MiB for the node.
 ///
-/// When memory is short, the system drops these pages of files like those of the cache. A thread that needs a dropped
-/// page waits for the disk, behind all reads of cold objects, and its connections wait too.
+/// Under memory pressure, the OS would otherwise evict code pages like any other file pages. A thread that faults on such a page waits in
+/// the disk queue with the reads of cold objects, which stalls all its connections.
 ///
 /// # Errors
 /// Nothing is locked if the system does not allow it. The limit of locked memory (`RLIMIT_MEMLOCK`) must be larger than
@@ -33,7 +33,7 @@ pub fn lock_program() -> io::Result<usize> {
     Ok(len)
 }
 
-/// Keeps the memory of this process out of transparent huge pages, except for the cache's long buffers and the large folios of its file.
+/// Disables transparent huge pages for this process, except where the cache requests them: for large body buffers and for its file mapping.
 ///
 /// # Errors
 /// Nothing has changed if the system refuses.
@@ -42,7 +42,7 @@ pub fn limit_huge_pages() -> io::Result<()> {
     crate::sys::huge_pages::only_where_advised()
 }
 
-/// The addresses of the program's code and constants and of its libraries, from the text of `/proc/self/maps`.
+/// Parses the text of `/proc/self/maps`, and yields the address ranges that hold code and constants of the program and its libraries.
 fn program(maps: &str) -> impl Iterator<Item = Range<usize>> + '_ {
     maps.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();

@@ -24,7 +24,7 @@ struct Queue<T> {
 
 struct State<T> {
     items: VecDeque<T>,
-    /// Whether [`Receiver::gather`] has to return at once.
+    /// Whether [`Receiver::gather`] must return immediately instead of waiting for a larger batch.
     urgent: bool,
     /// Whether a receiver waits in [`Receiver::gather`] for more items.
     gathering: bool,
@@ -34,7 +34,7 @@ struct State<T> {
 /// The number of queued items at which [`Receiver::gather`] stops waiting.
 const ENOUGH: usize = 64;
 
-/// A queue of at most `limit` items.
+/// Creates a queue that holds at most `limit` items.
 pub(crate) fn bounded<T>(limit: usize) -> (Sender<T>, Receiver<T>) {
     let state = Mutex::new(State {
         items: VecDeque::new(),
@@ -71,12 +71,13 @@ impl<T> Queue<T> {
 }
 
 impl<T> Sender<T> {
-    /// Adds an item, and waits for room if there is none. `Err`: the queue is closed.
+    /// Enqueues `item`, blocking while the queue is full. Returns the item as an error if the queue is closed.
     pub(crate) fn send(&self, item: T) -> Result<(), T> {
         self.send_as(item, true)
     }
 
-    /// Like [`Self::send`], but unless `is_urgent`, the receiver may keep waiting in [`Receiver::gather`] to batch the item with others.
+    /// Enqueues `item`, blocking while the queue is full. If `is_urgent`, the receiver stops waiting for a larger batch in
+    /// [`Receiver::gather`]. Returns the item as an error if the queue is closed.
     pub(crate) fn send_as(&self, item: T, is_urgent: bool) -> Result<(), T> {
         let mut state = self.0.state.lock();
         while state.items.len() >= self.0.limit && !state.closed {
@@ -85,7 +86,7 @@ impl<T> Sender<T> {
         self.0.add(state, item, is_urgent)
     }
 
-    /// As [`Self::send`] for several items, which a receiver finds together. If the queue is closed, they are dropped.
+    /// Enqueues `items`, as one batch if they fit. Blocks while the queue is full, and drops the remaining items if the queue is closed.
     pub(crate) fn send_all(&self, items: Vec<T>) {
         let mut state = self.0.state.lock();
         for item in items {
@@ -103,12 +104,12 @@ impl<T> Sender<T> {
         self.0.filled.notify_one();
     }
 
-    /// Adds an item. `Err`: there is no room, or the queue is closed.
+    /// Enqueues `item` without blocking. Returns the item as an error if the queue is full or closed.
     pub(crate) fn try_send(&self, item: T) -> Result<(), T> {
         self.0.add(self.0.state.lock(), item, true)
     }
 
-    /// Ends the current or the next wait in [`Receiver::gather`].
+    /// Makes the current or next [`Receiver::gather`] call return immediately instead of waiting for a larger batch.
     pub(crate) fn hurry(&self) {
         let mut state = self.0.state.lock();
         state.urgent = true;
@@ -117,7 +118,7 @@ impl<T> Sender<T> {
         }
     }
 
-    /// Takes no more items. Those in the queue are still received.
+    /// Closes the queue, so that further sends fail. Items already queued can still be received.
     pub(crate) fn close(&self) {
         drop(self.0.close());
     }
@@ -129,7 +130,7 @@ impl<T> Sender<T> {
 }
 
 impl<T> Receiver<T> {
-    /// Takes the next item, and sleeps until there is one. `None`: the queue is closed and empty.
+    /// Dequeues the next item, blocking while the queue is empty. Returns `None` once the queue is closed and empty.
     pub(crate) fn recv(&self) -> Option<T> {
         let mut state = self.0.state.lock();
         while state.items.is_empty() && !state.closed {

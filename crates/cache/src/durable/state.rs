@@ -1,4 +1,4 @@
-//! [`DurableState`], what the committer and the checkpoints work on.
+//! [`DurableState`], the state shared by the threads that persist index changes.
 use std::sync::Arc;
 
 use parking_lot::Mutex;

@@ -30,7 +30,7 @@ struct Copied {
     from: Location,
     to: Location,
     held: HeldSpace,
-    /// The hash of the object that the extent belongs to. `None`: the extent holds the cache's own data.
+    /// The key hash of the object that the copied data belongs to, or `None` for the cache's internal data.
     object: Option<u64>,
 }
 
@@ -162,7 +162,8 @@ impl<'a> Evacuator<'a> {
     }
 }
 
-/// Copies a large extent in pieces, and puts the new segment's number into its header.
+/// Copies a large extent (header and body) from file offset `from` into the reserved space `held`. Updates the segment sequence number in
+/// the copy's header.
 fn copy_large(
     eviction: &EvictionContext,
     from: u64,

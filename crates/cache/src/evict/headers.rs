@@ -8,7 +8,7 @@ use crate::meta::Version;
 use crate::segment::space::Segment;
 use crate::state::description::Description;
 
-/// Bytes of small objects that are read at once.
+/// The read size in bytes for scanning the headers in a segment of small objects.
 const WINDOW_BYTES: u64 = 256 * 1024;
 
 /// A buffered reader for the object headers of a segment that is being evicted. Expects ascending file offsets.

@@ -20,15 +20,15 @@ const SET_ASIDE_PART: u64 = 16;
 /// The segments that are set aside, which eviction skips because they are nearly full of kept objects.
 pub(super) struct KeptSegments<'a> {
     catalog: &'a Catalog,
-    /// The keeps as of the last [`Self::follow_keeps`]. `None`: there were none.
+    /// The keeps (eviction exemptions) as of the last [`Self::follow_keeps`] call, or `None` if there were no keeps.
     table: Option<Arc<KeepTable>>,
     by_leader: HashMap<u32, KeptContent>,
-    /// The space used under each kept key prefix in the skipped segments, by the prefix's hash. Measured by [`Self::weight`].
+    /// Maps the hash of each kept key prefix to the space ([`Self::weight`]) that its objects use in segments excluded from eviction.
     weights: HashMap<u64, u64>,
     /// The total space that kept key prefixes use beyond their allowances: the sum of [`Self::excess_of`].
     excess: u64,
-    /// The total space that kept key prefixes use above their declared sizes, but within the margin that [`Self::excess_of`] allows. Zero
-    /// until the cache runs out of space.
+    /// The total space by which kept key prefixes exceed their declared sizes, counting only the tolerated margin (about 25 %) of each.
+    /// Zero until [`Self::shed_excess`] computes it because the cache is out of space.
     used_margins: u64,
 }
 
@@ -54,7 +54,7 @@ impl<'a> KeptSegments<'a> {
         }
     }
 
-    /// Reads the current keeps. Segments whose objects may no longer be kept become candidates for eviction again.
+    /// Reloads the table of keeps (eviction exemptions). Segments whose objects may have lost their exemption become evictable again.
     pub(super) fn follow_keeps(&mut self) {
         let table = self.catalog.keep_table();
         if table.as_ref().map(Arc::as_ptr) == self.table.as_ref().map(Arc::as_ptr) {
@@ -74,8 +74,8 @@ impl<'a> KeptSegments<'a> {
         self.forget_doubtful(&released);
     }
 
-    /// Tightens the limit on keeps that use far more space than they declared, so that their segments can be evicted again. The limit drops
-    /// by the space that keeps use within their allowed margins. Called when a writer is waiting and no space can be freed.
+    /// Lowers the tolerance for kept key prefixes that use far more space than they declared, so that their segments can be evicted again.
+    /// Called when a writer is waiting and no space can be freed. Does nothing unless kept objects nearly fill the file.
     pub(super) fn shed_excess(&mut self) {
         // Readers that pin all other segments are no reason to give up an object.
         if self.excess > self.catalog.keeps.limits.bytes / 16 && self.fill_file() {

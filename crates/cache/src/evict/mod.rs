@@ -25,7 +25,7 @@ use crate::read::ReadSide;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 
-/// The parts of the cache that the eviction threads use. They store no object, so they never wait for space themselves.
+/// The cache components that the eviction threads use. These threads store no new objects, so they never wait for free space.
 #[derive(Debug)]
 pub(crate) struct EvictionContext {
     pub(crate) disk: Arc<Disk>,

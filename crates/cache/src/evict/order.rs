@@ -24,11 +24,11 @@ pub(super) enum ReclaimChoice {
     Dead(Vec<u32>),
     /// A segment with much dead space. It is compacted, so no object is evicted.
     Sparse(u32),
-    /// The oldest segment of a queue.
+    /// The oldest segment of an eviction queue.
     Oldest(u32),
 }
 
-/// The limits within which the next segments to free are chosen.
+/// The parameters for choosing which segments to free next.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ChoiceLimits {
     /// Maximum number of dead segments (without live objects) to choose at once.
@@ -40,7 +40,7 @@ pub(super) struct ChoiceLimits {
     pub(super) probation_percent: u64,
 }
 
-/// All closed segments, in the order in which they are freed. Each is named by its leader, which is its first region.
+/// The eviction and compaction order of all segments that are no longer being written. A segment is identified by its first region.
 #[derive(Debug, Default)]
 pub(super) struct ReclaimOrder {
     standings: HashMap<u32, SegmentStanding>,
@@ -54,8 +54,8 @@ pub(super) struct ReclaimOrder {
 
 /// A segment is worth compacting if that frees at least this many thousandths of it. At most three bytes are then copied per byte freed.
 const SPARSE_PERMILLE: u64 = 250;
-/// Replaces [`SPARSE_PERMILLE`] for segments full of kept objects. It is lower because such segments are never evicted, so only compaction
-/// recovers their dead space.
+/// A segment full of kept objects is worth compacting if that frees at least this many thousandths of it. The threshold is lower than
+/// [`SPARSE_PERMILLE`], because such a segment is never evicted, so only compaction recovers its dead space.
 const SPARSE_KEPT_PERMILLE: u64 = 125;
 /// Maximum number of compaction candidates examined in search of one whose live objects fit into the free space.
 const SPARSE_TRIED: usize = 64;

@@ -42,7 +42,8 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
     }
 }
 
-/// Removes the remaining orphans when the cache is closed. This needs no journal, because the last checkpoint follows.
+/// Removes the queued orphans (body parts without an object) from the index at shutdown. The removals are not journaled, because the final
+/// checkpoint persists them.
 pub(crate) fn settle(eviction: &EvictionContext) {
     let waiting = eviction.catalog.orphans.take_all();
     for (body, parts) in waiting.into_iter().filter_map(|orphan| eviction.body_of(&orphan)) {

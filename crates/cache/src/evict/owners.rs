@@ -48,8 +48,8 @@ impl VictimObject {
         IndexChange::Remove { hash: self.record.hash, current, why }
     }
 
-    /// Builds the index changes that remove the body parts. Background cleanup would remove them too late: their space must count as dead
-    /// when eviction chooses the next segment.
+    /// Builds the index changes that remove the object's body parts. This is not left to background cleanup, because eviction must already
+    /// see their space as dead when it chooses the next segment.
     pub(super) fn removals_of_parts(&self) -> Vec<IndexChange> {
         let parts = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Part);
         let hashes: Vec<u64> = parts.map(|(hash, _)| *hash).collect();
@@ -68,7 +68,8 @@ impl EvictionContext {
         (body == body_of(&part.meta.key)).then_some(record)
     }
 
-    /// Groups parts of the segment `seq` by their objects. Parts without an object are left out.
+    /// Groups body `parts` by the object that owns them, omitting parts whose object cannot be found. `seq` is the sequence number of the
+    /// segment that holds the parts.
     pub(super) fn owners(
         &self,
         seq: u64,
@@ -104,7 +105,8 @@ impl EvictionContext {
         }
     }
 
-    /// Prepares the eviction of an object with all its parts. `None`: it is gone already.
+    /// Collects the index entries of a large object's header and body parts, for eviction. Returns `None` if the object has already been
+    /// removed or replaced.
     pub(super) fn loser(&self, owner: &PartOwner) -> Option<VictimObject> {
         let record = self.current(&owner.record)?;
         let mut extents: Vec<IndexEntry> = self.parts_of(&record).collect();

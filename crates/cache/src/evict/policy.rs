@@ -4,7 +4,7 @@
 //! by the rules in `docs/internals/eviction.md`.
 use std::ops::Range;
 
-/// A segment, as the policy sees it.
+/// The properties of a segment that the eviction policy uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "four independent facts")]
 pub struct SegmentView {
@@ -55,8 +55,8 @@ pub enum Reason {
 /// freed.
 const SPARSE_SHARE: (u64, u64) = (1, 4);
 
-/// The segments to free next: at most `count`, all for the same reason. Dead segments come first, then a sparse one,
-/// then the oldest. `room`: free bytes for copies of the live objects of a sparse segment.
+/// Chooses up to `count` segments to free. Prefers segments without live objects, then one segment worth compacting, then the oldest
+/// segments. A segment is compacted only if its live objects fit into `room` bytes.
 #[doc(hidden)]
 pub fn victims(
     segments: &[SegmentView],

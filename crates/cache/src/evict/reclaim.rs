@@ -25,11 +25,11 @@ use crate::segment::space::Segment;
 use crate::state::catalog::Catalog;
 use crate::state::ghosts::EvictedObject;
 
-/// If eviction yields no space for a waiting writer for this long, readers that have held their pins too long are revoked.
+/// How long eviction may fail to make space for a waiting writer before long-running readers are asked to release their segments.
 const IN_VAIN: Duration = Duration::from_secs(1);
-/// The number of unsuccessful eviction attempts that must also be exceeded before the [`IN_VAIN`] timeout applies.
+/// Eviction counts as stuck once more than this many consecutive attempts have gained no space and [`IN_VAIN`] has elapsed.
 const IN_VAIN_TURNS: u32 = 8;
-/// The pause between eviction attempts after the [`IN_VAIN`] timeout, because each attempt costs copies and a flush.
+/// The delay between eviction attempts while they keep failing to gain space. Each attempt costs copies and a flush.
 const IN_VAIN_PAUSE: Duration = Duration::from_millis(20);
 
 /// Maximum number of failed attempts to empty a segment in one call of [`Reclaimer::free_some`].
@@ -39,16 +39,16 @@ const MOST_AT_ONCE: u32 = 8;
 /// Maximum number of consecutive segments that get a second chance because their objects are in use. The next segment is evicted
 /// regardless, so that a writer never waits for a scan of a large cache.
 const MOST_SPARED: u32 = 256;
-/// After skipping this many segments full of kept objects, eviction switches to the other of its two queues. Each skip reads the segment's
-/// headers, and a large keep can put thousands of such segments at the front of a queue.
+/// After skipping this many segments full of kept objects in one eviction queue (probation or main), eviction switches queues. Each skip
+/// reads the segment's headers, and thousands of such segments can be at the front of a queue.
 const MOST_SET_ASIDE: u32 = 8;
 /// Maximum number of segments that one call of [`Reclaimer::check_maybe_kept`] scans for kept objects.
 const CHECKED_AT_ONCE: u32 = 4;
-/// The minimum size of the probation queue (new objects), as a percentage of the used space. The main queue may grow up to this bound while
-/// its oldest segments are still in use.
+/// The minimum size of the probation queue (new objects), as a percentage of the used space. Eviction shrinks the queue this far while the
+/// oldest segments of the main queue are still in use.
 const LEAST_PROBATION_PERCENT: u64 = 5;
 
-/// The reclaimer's thread: returns after [`SpaceDemand::stop`](crate::segment::reserve::SpaceDemand::stop).
+/// Runs the eviction thread until [`SpaceDemand::stop`](crate::segment::reserve::SpaceDemand::stop) is called.
 pub(crate) fn run(eviction: &Arc<EvictionContext>) {
     let evacuation = match Evacuator::new(eviction) {
         Ok(evacuation) => evacuation,
@@ -83,19 +83,19 @@ struct Reclaimer<'a> {
     eviction: &'a Arc<EvictionContext>,
     catalog: &'a Catalog,
     segments: &'a Arc<SegmentAllocator>,
-    /// Emptied segments that readers still hold.
+    /// The segments that have been emptied, but cannot be reused until their last reader finishes.
     draining: Vec<u32>,
     evacuation: Evacuator<'a>,
     survey: SegmentSurvey<'a>,
     allowance: CopyAllowance,
-    /// Whether it was logged that the index is full.
+    /// Whether the warning about a full index has been logged.
     was_crowded: bool,
     /// When eviction first failed to make space for the waiting writers, and the number of attempts since. `None` while eviction succeeds.
     in_vain_since: Option<(Instant, u32)>,
 }
 
 impl<'a> Reclaimer<'a> {
-    /// Reserves space for the writer that has waited longest. Frees segments first if there is none.
+    /// Reserves `len` bytes for the writer that has waited longest, evicting segments first if there is no free space.
     fn serve(&mut self, len: u64) {
         let in_vain_since = self.in_vain_since.take();
         if self.segments.hand_over() {
@@ -240,8 +240,8 @@ impl<'a> Reclaimer<'a> {
         false
     }
 
-    /// Scans a few segments early, and takes those full of kept objects out of the eviction queues. They would otherwise count towards the
-    /// main queue, and stay in it after their keep is released.
+    /// Scans a few segments ahead of eviction, and removes those full of kept objects from the eviction queues. Otherwise such segments
+    /// would inflate the main queue (reused objects), and stay there once their objects are no longer kept.
     fn check_maybe_kept(&mut self) {
         for _ in 0..CHECKED_AT_ONCE {
             let Some(leader) = self.survey.next_maybe_kept() else { return };
@@ -340,7 +340,8 @@ impl<'a> Reclaimer<'a> {
         any
     }
 
-    /// Copies the chosen objects out of a segment. `false`: the segment has to stay.
+    /// Copies the surviving objects out of a segment. Returns `false`, and cancels the eviction, if data that must survive may remain in
+    /// the segment.
     fn evacuate(&mut self, turn: &SegmentTurn<'_>) -> bool {
         let segments = self.segments;
         // Copies that take the last free regions and do not empty the segment would leave no room for those of any other.

@@ -1,4 +1,4 @@
-//! The reclaimer's view of the segments. It follows the changes of the map, and keeps the [`ReclaimOrder`] up to date.
+//! Tracks changes to the segments, and keeps their eviction order ([`ReclaimOrder`]) up to date.
 use std::collections::{BTreeSet, HashMap};
 
 use crate::evict::kept::KeptSegments;
@@ -22,15 +22,15 @@ pub(super) struct SegmentSurvey<'a> {
     histories: HashMap<u32, History>,
 }
 
-/// The effects of the reclaimer's earlier work on a segment.
+/// Records how earlier evictions affected a segment, to decide whether it is worth compacting.
 #[derive(Debug, Default)]
 struct History {
     seq: u64,
-    /// The bytes in this segment that belong to evicted objects. They do not count in favour of compaction, because the remaining objects
-    /// are probably just as old and unused.
+    /// The bytes in this segment that belong to evicted objects. They are left out of the estimated gain from compaction, because the
+    /// segment's remaining objects are probably cold too, and not worth copying.
     evicted_bytes: u64,
-    /// The segment's live bytes when an attempt to empty it failed. Compaction is not retried until the live bytes fall below this value,
-    /// because each failed attempt evicts the oldest objects instead.
+    /// The segment's live bytes when an attempt to empty it last failed, if any. Compaction is not retried until the live bytes fall below
+    /// this value, because a failed compaction falls back to evicting live objects.
     stuck_at: Option<u64>,
 }
 
@@ -59,7 +59,7 @@ impl<'a> SegmentSurvey<'a> {
         self.maybe_kept.pop_first()
     }
 
-    /// Chooses the segments to free next. If there are none, closes the open segments without a writer and chooses again.
+    /// Chooses the segments to free next. If no segment qualifies, closes the partly filled segments that are not in use, and tries again.
     pub(super) fn choose(&mut self, wish: ChoiceLimits) -> Option<ReclaimChoice> {
         self.choose_closed(wish).or_else(|| {
             self.close_idle();

@@ -14,24 +14,25 @@ use crate::state::keeps::Footprint;
 
 /// A segment gets a second chance instead of being evicted if recently used objects fill at least this percentage of it.
 const SPARE_PERCENT: u64 = 50;
-/// Replaces [`SPARE_PERCENT`] for segments of small objects, where each byte serves more requests.
+/// A segment of small objects gets a second chance instead of being evicted if recently used objects fill at least this percentage of it.
+/// Lower than [`SPARE_PERCENT`], because small objects serve more requests per byte.
 const SPARE_SMALL_PERCENT: u64 = 40;
 
-/// A segment that the reclaimer is emptying, with the decision about each of its extents.
+/// The state of one segment's eviction or compaction, including which objects are to be copied out.
 pub(super) struct SegmentTurn<'a> {
     eviction: &'a EvictionContext,
     pub(super) segment: Segment,
-    /// The extents in the segment that the index points to, in the order of the file.
+    /// The index entries that point into the segment, sorted by file offset.
     pub(super) extents: Vec<IndexEntry>,
     /// The extents that must be copied before the segment is freed.
     required: Vec<IndexEntry>,
     /// The key hashes of the extents that are protected from eviction. They are copied to dedicated segments for kept objects.
     pub(super) kept: HashSet<u64>,
-    /// The bytes of the extents in `kept`.
+    /// The total size in bytes of the segment's data that is protected from eviction.
     pub(super) kept_bytes: u64,
     /// The extents to copy out of the segment. Each location carries the use count for the copy.
     pub(super) copies: Vec<IndexEntry>,
-    /// Whether all live extents are copied, to win back the dead space between them.
+    /// Whether the segment is being compacted (all live data is copied out) rather than evicted.
     pub(super) is_compaction: bool,
     /// The objects known to have parts in the segment, by the hashes of their keys.
     owners: HashMap<u64, PartOwner>,
@@ -40,7 +41,8 @@ pub(super) struct SegmentTurn<'a> {
     /// The cache's `inconclusive_reads` counter when this eviction began. An increase means that a read has failed since, so a kept object
     /// may have been missed.
     inconclusive_reads: u64,
-    /// Whether a failed read may have hidden a kept object.
+    /// Whether a disk read failed while the segment was scanned, so that a kept object may have been missed. If so, the segment is not
+    /// freed.
     pub(super) may_hide_kept: bool,
 }
 
@@ -134,7 +136,8 @@ impl<'a> SegmentTurn<'a> {
         self.with_copies(copies)
     }
 
-    /// Refreshes the use counts of body parts whose count is 0 from their objects' headers, because reads update only the header's count.
+    /// Updates the use counts of the segment's body parts. Reads count only on a large object's header, so when a part's count is 0, the
+    /// header's count is moved to the object's parts.
     pub(super) fn gather_marks(mut self) -> Self {
         self.find_owners(|at| at.freq() == 0);
         for owner in self.owners.values() {
@@ -202,7 +205,7 @@ impl<'a> SegmentTurn<'a> {
         self.with_copies(copies)
     }
 
-    /// Sets the extents to copy. Kept objects come first, so that the others do not take their room.
+    /// Sets the extents to copy out of the segment. Kept objects are copied first, because free space may run out.
     fn with_copies(self, mut copies: Vec<IndexEntry>) -> Self {
         copies.sort_unstable_by_key(|(hash, at)| (!self.kept.contains(hash), at.unit()));
         copies.dedup_by_key(|(hash, _)| *hash);

@@ -10,8 +10,8 @@ use crate::format::units::UNIT_BYTES;
 use crate::state::claim::{BodyClaim, NewPart, PinnedRun, TOGETHER};
 
 impl EvictionContext {
-    /// Unpins segments held by unfinished uploads, so that eviction can free them. The remaining pins may block up to an eighth of the
-    /// space that the uploads do not occupy. If `is_pressed` (no segment could be freed), unpins every segment that is worth compacting.
+    /// Unpins segments held by unfinished uploads, so that eviction can free them. Some waste is normally tolerated: pins may block an
+    /// eighth of the space not taken by uploads or kept objects. If `is_pressed` (eviction is stuck), no waste is tolerated.
     pub(crate) fn unpin_unfinished(&self, is_pressed: bool) {
         let shared = self.catalog.claims.all();
         // A claim that its writer has locked is left for the next time.

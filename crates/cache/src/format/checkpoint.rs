@@ -29,7 +29,8 @@ pub(crate) struct CheckpointHeader {
     pub(crate) generation: u64,
     /// The number of blocks that hold purge rules.
     pub(crate) rule_pages: u32,
-    /// The sorted key index's count of stores when the checkpoint was written. Zero in format version 2.
+    /// The key index's stored-object counter when the checkpoint was written. Used at startup to check that the key index is complete. Zero
+    /// in format version 2.
     pub(crate) stored: u64,
     /// Whether the next startup must search for body parts that belong to no object. `false` only after a clean shutdown that left no such
     /// parts.
@@ -81,7 +82,7 @@ impl CheckpointHeader {
         })
     }
 
-    /// The number of blocks that hold segments. They follow the header.
+    /// The number of checkpoint blocks that hold the segment list. These blocks follow the header.
     pub(crate) fn segment_pages(&self) -> u64 {
         u64::from(self.segments).div_ceil(SEGMENTS_PER_PAGE)
     }
@@ -121,10 +122,10 @@ pub(crate) fn encode_segments(
     })
 }
 
-/// Bytes of rules that fit into a page.
+/// Maximum total size in bytes of the encoded purge rules in one checkpoint page.
 const RULES_PER_PAGE_BYTES: usize = BLOCK_BYTES - 8 - 8 - 8 - 4 - 4;
 
-/// Splits rules into runs that fit into a page each.
+/// Splits `rules` into consecutive groups that each fit into one checkpoint page.
 pub(crate) fn rule_runs(rules: &[PurgeRule]) -> Vec<&[PurgeRule]> {
     let mut runs = Vec::new();
     let mut rest = rules;
@@ -141,7 +142,7 @@ pub(crate) fn rule_runs(rules: &[PurgeRule]) -> Vec<&[PurgeRule]> {
     runs
 }
 
-/// Encodes page `page` of checkpoint `number` from a run of rules.
+/// Encodes `rules` as page `page` of checkpoint `number`. The rules must fit into one page.
 pub(crate) fn encode_rules(number: u64, page: u64, rules: &[PurgeRule]) -> [u8; BLOCK_BYTES] {
     encode_page(number, page, rules, |w, rule| rule.encode(w))
 }

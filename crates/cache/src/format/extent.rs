@@ -35,7 +35,7 @@ pub(crate) const MAX_TAGS_AND_ATTRIBUTES_BYTES: usize = MAX_ATTRIBUTES_BYTES + 1
 const MAGIC: [u8; 4] = *b"SwEx";
 const WHAT: &str = "an extent header";
 const FLAG_DIGEST: u16 = 1;
-/// Since version 3: attributes follow the tags.
+/// Header flag (since format 3): the header ends with caller-supplied attributes.
 const FLAG_ATTRIBUTES: u16 = 2;
 /// Header flag (since format 3): the body is stored in separate parts. The body ID and the part size follow the tags.
 const FLAG_DIVIDED: u16 = 4;
@@ -48,7 +48,7 @@ pub(crate) const STAMP_BYTES: usize = 4;
 /// Bytes of the header's fixed fields, which precede the key.
 const FIXED_BYTES: usize = 4 + 2 + 2 + 8 * 6 + 8 * 3 + 4 + 32 + 2 + 2 + 2;
 const SEQ_AT: usize = 8;
-/// The longest header, in whole blocks.
+/// Maximum length of an extent header in bytes, rounded up to whole blocks.
 pub(crate) const MAX_HEADER_BYTES: usize = 5 * 4096;
 const LARGE_HEADER: u32 = 4096;
 const LARGE_HEADER_BYTES: u64 = LARGE_HEADER as u64;
@@ -78,13 +78,13 @@ pub(crate) struct HeaderAnnex {
 /// sequence number, which changes when the object is moved.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ChecksumStamp {
-    /// The keyed hash of the key.
+    /// The hash of the object's key.
     pub(crate) hash: u64,
     pub(crate) stored_ms: u64,
 }
 
 impl ChecksumStamp {
-    /// The encoded stamp, which is stored after `checksums`.
+    /// Computes the stamp to store after a body's `checksums`: a CRC-32C over the key hash, the store time and the CRC of `checksums`.
     pub(crate) fn after(self, checksums: &[u8]) -> [u8; STAMP_BYTES] {
         let mut fields = [0; 20];
         let mut w = FieldWriter::new(&mut fields);
@@ -105,7 +105,8 @@ pub(crate) struct ExtentShape {
 }
 
 impl<'a> ExtentHeader<'a> {
-    /// Creates the header of an object. `generation`: the generation of purges ([`crate::purge`]) to which the object belongs.
+    /// Creates the header of an object. `generation` is the purge counter when the write began, so that only later purges affect the
+    /// object.
     pub(crate) fn new(
         meta: &'a ObjectMeta,
         hash: u64,
@@ -251,7 +252,7 @@ impl<'a> ExtentHeader<'a> {
         view.with_texts(flags)
     }
 
-    /// The length of the header that begins here, which [`Self::parse`] needs. `None`: no header begins here.
+    /// Reads the length field of the header at the start of `bytes`. Returns `None` if `bytes` is too short or lacks the magic number.
     pub(crate) fn len_of(bytes: &[u8]) -> Option<usize> {
         let fixed = bytes.get(..6).filter(|fixed| fixed[..4] == MAGIC)?;
         Some(usize::from(u16::from_le_bytes([fixed[4], fixed[5]])))
@@ -409,7 +410,7 @@ impl<'a> ExtentView<'a> {
     pub(crate) fn body_len(&self) -> u64 {
         self.body_len
     }
-    /// Bytes of the body that lie in this extent.
+    /// The number of body bytes stored directly after this header. Zero if the body is stored in separate parts.
     pub(crate) fn inline_len(&self) -> u64 {
         if self.divided.is_some() { 0 } else { self.body_len }
     }
@@ -438,7 +439,7 @@ impl<'a> ExtentView<'a> {
     }
 }
 
-/// Puts the segment's number into a header that is copied to another segment.
+/// Sets the segment sequence number in an encoded header, and updates the header's checksum. Used when an object moves to another segment.
 pub(crate) fn rewrite_seq(bytes: &mut [u8], seq: u64) -> Result<(), FormatError> {
     let (_, header_len) = checked_header(bytes)?;
     let header = &mut bytes[..header_len];
@@ -448,7 +449,7 @@ pub(crate) fn rewrite_seq(bytes: &mut [u8], seq: u64) -> Result<(), FormatError>
     Ok(())
 }
 
-/// Writes a small body and its checksum into the space of its extent.
+/// Writes a small `body`, its checksum and `stamp` into the extent buffer `room`, at the offset given by `shape`.
 pub(crate) fn put_body(room: &mut [u8], shape: &ExtentShape, body: &[u8], stamp: ChecksumStamp) {
     let start = shape.body_offset as usize;
     room[start..start + body.len()].copy_from_slice(body);

@@ -20,15 +20,15 @@ pub(crate) enum JournalRecord {
     Move { hash: u64, from: Location, to: Location, extent_units: u64 },
     /// A key is removed.
     Remove { hash: u64 },
-    /// A segment was opened, or has more regions than before.
+    /// A segment was opened for writing, or was extended by more regions.
     SegmentOpen { seq: u64, first_region: u32, regions: u32, class: u8 },
-    /// A segment is freed. Entries that point into it are void.
+    /// A segment was freed, which invalidates all index entries that point into it.
     SegmentFree { seq: u64, first_region: u32 },
     /// Purges the previously stored objects that match a key prefix or a tag.
     Purge(PurgeRule),
 }
 
-/// A block being filled.
+/// A builder that packs records into one journal block.
 #[derive(Debug)]
 pub(crate) struct BlockBuilder {
     block: Box<[u8; BLOCK]>,
@@ -43,7 +43,7 @@ impl BlockBuilder {
         Self { block: Box::new([0; BLOCK]), at: HEAD_BYTES, count: 0, head: [epoch, seq, synced] }
     }
 
-    /// Adds a record; `false`: it does not fit.
+    /// Appends `record` to the block. Returns `false` if the record does not fit.
     pub(crate) fn push(&mut self, record: &JournalRecord) -> bool {
         if let JournalRecord::Purge(rule) = record {
             return self.push_rule(rule);

@@ -8,7 +8,7 @@ const MAGIC: [u8; 8] = *b"SwKeeper";
 const WHAT: &str = "the record of a keep";
 /// Bytes at the start of a record, which hold the magic number and the record's length.
 pub(crate) const START_BYTES: usize = 16;
-/// Limit on the length of a record.
+/// Maximum length of an encoded [`Keep`], in bytes.
 pub(crate) const MAX_RECORD_BYTES: u64 = 128 << 20;
 /// Maximum number of keeps in a cache file. Small files allow fewer (see [`slots`]).
 const MAX_KEEPS: u64 = 262_144;
@@ -57,7 +57,7 @@ impl Keep {
         (START_BYTES + 8 + 8 + 4 + self.name.len() + 4 + self.note.len() + stems) as u64
     }
 
-    /// Encodes the keep as a record. Of two records with the same name, the one with the higher `sequence` counts.
+    /// Encodes the keep for storage. If two stored records have the same name, the record with the higher `sequence` wins.
     pub(crate) fn encode(&self, sequence: u64) -> Vec<u8> {
         fn put_counted(record: &mut Vec<u8>, bytes: &[u8]) {
             record.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
@@ -92,7 +92,7 @@ impl Keep {
     }
 }
 
-/// The length of the record that begins with these bytes.
+/// Reads the total length of an encoded [`Keep`] from its first [`START_BYTES`] bytes.
 pub(crate) fn record_len(start: &[u8]) -> Result<usize, FormatError> {
     let mut r = FieldReader::new(start, WHAT);
     if r.array()? != MAGIC {

@@ -20,7 +20,7 @@ pub(crate) struct FileLayout {
     pub(crate) journal_blocks: u32,
     pub(crate) checkpoint: [u64; 2],
     pub(crate) checkpoint_blocks: u32,
-    /// The blocks of each checkpoint that purge rules may take.
+    /// The number of blocks reserved for purge rules in each checkpoint.
     pub(crate) rule_blocks: u32,
     pub(crate) data_offset: u64,
 }
@@ -39,8 +39,8 @@ pub(crate) const SEGMENTS_PER_PAGE: u64 = 96;
 /// The mean object size assumed if none is configured. A checkpoint then has room for `file size / SMALLEST_MEAN_BYTES` index entries, up
 /// to [`EASY_ENTRIES`].
 const SMALLEST_MEAN_BYTES: u64 = 660;
-/// The cap on the index capacity derived from [`SMALLEST_MEAN_BYTES`]. A large file gets `file size / USUAL_MEAN_BYTES` entries if that is
-/// more.
+/// A cap in the formula for a file's default index capacity: `min(size / SMALLEST_MEAN_BYTES, EASY_ENTRIES)` entries. A large file gets
+/// `1.25 * size / USUAL_MEAN_BYTES` entries if that is more.
 const EASY_ENTRIES: u64 = 4 << 20;
 const USUAL_MEAN_BYTES: u64 = 8 * 1024;
 
@@ -82,8 +82,8 @@ impl FileLayout {
         Self::with_sizes(size, block_size, entries, Sizes::of(size)).map(Self::aligned_to_folios)
     }
 
-    /// Aligns the data area to [`FOLIO_BYTES`], so that no large page of the page cache spans two regions. Does nothing if the last region
-    /// would no longer fit.
+    /// Aligns the data area to [`FOLIO_BYTES`], so that no huge page of the page cache spans two regions. Does nothing if regions are
+    /// smaller than a huge page, or if the last region would no longer fit.
     fn aligned_to_folios(self) -> Self {
         let data_offset = self.data_offset.next_multiple_of(FOLIO_BYTES);
         let fits = self.region_size >= FOLIO_BYTES && data_offset + self.capacity() <= self.size;
@@ -160,7 +160,7 @@ impl FileLayout {
         })
     }
 
-    /// The layout of the same file with `size` bytes: new regions at its end, and everything else where it is.
+    /// Returns the layout after growing the file to `size` bytes. Regions are appended, and no existing area moves.
     pub(crate) fn grown(&self, size: u64) -> Result<Self, FormatError> {
         let refuse = |reason| Err(FormatError::Field { what: "cache size", value: size, reason });
         if size > MAX_FILE_BYTES {
@@ -179,8 +179,8 @@ impl FileLayout {
         Ok(grown)
     }
 
-    /// The maximum size to which the file can grow. The checkpoint area is fixed, and its segment list may use at most a quarter of it
-    /// while leaving at least one page for index entries.
+    /// The maximum size to which the file can grow. A larger file has more segments to list in its checkpoints, whose size is fixed. That
+    /// list may use at most a quarter of a checkpoint, and must leave a page for index entries.
     pub(crate) fn max_size(&self) -> u64 {
         let blocks = u64::from(self.checkpoint_blocks);
         let pages = (blocks / 4).min(blocks.saturating_sub(u64::from(self.rule_blocks) + 2));
@@ -217,7 +217,7 @@ impl FileLayout {
             && self.max_entries() > 0
     }
 
-    /// Index entries that a checkpoint has room for.
+    /// Maximum number of index entries that fit into a checkpoint.
     pub(crate) fn max_entries(&self) -> u64 {
         let segments = u64::from(self.regions).div_ceil(SEGMENTS_PER_PAGE);
         let others = segments + u64::from(self.rule_blocks) + 1;

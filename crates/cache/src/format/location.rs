@@ -30,13 +30,13 @@ pub(crate) enum ExtentRole {
     Object,
     /// The header of a large object whose body is stored separately, in [`Self::Part`] extents.
     Divided,
-    /// One part of a divided body.
+    /// One part of a large body that is stored in several parts.
     Part,
-    /// Data that the cache keeps for itself: never evicted.
+    /// The cache's internal data, which is never evicted.
     Internal,
 }
 
-/// The largest file that units of 64 bytes can address.
+/// Maximum size of a cache file (16 TiB), limited by the width of the offset in a [`Location`].
 pub(crate) const MAX_FILE_BYTES: u64 = 64 << UNIT_BITS;
 
 impl Location {
@@ -67,7 +67,7 @@ impl Location {
         self.get() >> SEQ_SHIFT & ((1 << SEQ_LOW_BITS) - 1)
     }
 
-    /// The value of [`Self::seq_bits`] for the segment `seq`.
+    /// Truncates the segment sequence number `seq` to the low bits that a location stores.
     pub(crate) fn seq_low(seq: u64) -> u64 {
         seq & ((1 << SEQ_LOW_BITS) - 1)
     }
@@ -87,7 +87,7 @@ impl Location {
         Self(NonZeroU64::MIN.saturating_add(raw - 1))
     }
 
-    /// The role of the extent.
+    /// The kind of data stored at this location.
     pub(crate) fn role(self) -> ExtentRole {
         match self.get() & ROLE_MASK {
             0 => ExtentRole::Object,
@@ -113,9 +113,8 @@ impl Location {
     }
 }
 
-/// Encodes a length in units as a size class. Lengths below 16 units have a class each. Above that, each power of two
-/// has eight classes, so a length is rounded up by at most an eighth. The last class stands for about 1 TiB and more,
-/// so the count of live bytes is only an estimate for such objects.
+/// Encodes a length in 64-byte units as an 8-bit size class. Lengths below 16 units are exact. Above that, each power of two has eight
+/// classes, so a length is rounded up by at most an eighth. Lengths of about 1 TiB and more share the last class.
 fn size_class(units: u64) -> u64 {
     if units < 16 {
         return units;

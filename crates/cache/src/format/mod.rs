@@ -44,7 +44,7 @@ pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
     u32::try_from(sum).unwrap_or(u32::MAX)
 }
 
-/// Puts fixed-width little-endian fields one after the other.
+/// Writes consecutive little-endian fields into a byte slice.
 pub(crate) struct FieldWriter<'a> {
     bytes: &'a mut [u8],
     at: usize,
@@ -59,7 +59,7 @@ impl<'a> FieldWriter<'a> {
         self.at
     }
 
-    /// Appends a field. The callers check sizes, so a field always fits; otherwise it is cut off.
+    /// Appends `field`, truncating it if the buffer is full. Callers must check sizes beforehand.
     pub(crate) fn put(&mut self, field: &[u8]) {
         let room = self.bytes.get_mut(self.at..).unwrap_or_default();
         let len = field.len().min(room.len());
@@ -84,7 +84,7 @@ impl<'a> FieldWriter<'a> {
     }
 }
 
-/// Takes fixed-width little-endian fields one after the other.
+/// Reads consecutive little-endian fields from a byte slice.
 #[derive(Debug, Clone)]
 pub(crate) struct FieldReader<'a> {
     bytes: &'a [u8],

@@ -55,7 +55,7 @@ impl DividedBody {
     }
 }
 
-/// Length of [`key`].
+/// The length in bytes of a body part's internal [`key`].
 const KEY_BYTES: usize = 1 + 16 + 8;
 
 /// Builds the internal key for part number `part` of the body with ID `body`. It begins with NUL, so it cannot collide with a client's key.
@@ -92,8 +92,8 @@ pub(crate) fn bytes(region_size: u64) -> u32 {
     u32::try_from(chunks * CHUNK).unwrap_or(u32::MAX)
 }
 
-/// The number of body bytes that fit into one region, after part headers and padding. At least 3/4 of `region_size`, because very small
-/// regions are combined.
+/// Estimates how many body bytes fit into one region, excluding part headers and padding. The result is at least 3/4 of `region_size`,
+/// because a segment spans several regions if they are too small for a part.
 pub(crate) fn bytes_in_region(region_size: u64) -> u64 {
     let part = u64::from(bytes(region_size));
     (region_size / large_extent_len(part) * part).max(region_size / 4 * 3)

@@ -6,7 +6,7 @@
 //! The empty prefix covers all objects.
 use crate::format::{FieldReader, FieldWriter, FormatError};
 
-/// The keys or tags that a rule covers.
+/// The key prefix or tag that a purge rule matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RuleScope {
     Prefix(Box<str>),
@@ -68,7 +68,7 @@ impl PurgeRule {
         Ok(Self { generation, scope })
     }
 
-    /// Whether the rule covers an object.
+    /// Whether this rule purges an object: the object's `generation` (purge counter) predates the rule, and its key or a tag matches.
     pub(crate) fn covers(
         &self,
         generation: u64,

@@ -3,10 +3,10 @@
 use crate::format::layout::FileLayout;
 use crate::format::{BLOCK_BYTES, FieldWriter, FormatError, seal, unseal};
 
-/// The format that this program writes.
+/// The version of the file format that this program writes.
 ///
-/// 2: extents and checkpoints know of purges. 3: headers may have attributes, bodies may lie in parts, and the superblock
-/// says where things are.
+/// Version 2 added purge data to extents and checkpoints. Version 3 added header attributes and multi-part bodies, and stores the file
+/// layout in the superblock.
 pub(crate) const VERSION: u32 = 3;
 /// The oldest format that this program reads.
 const OLDEST: u32 = 2;
@@ -19,14 +19,14 @@ const WHAT: &str = "the superblock";
 /// A cache file's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Superblock {
-    /// A number that changes when the index has to start empty. The journal and the checkpoints of an older epoch are void.
+    /// A number that changes whenever the index is reset to empty. Journal blocks and checkpoints from an earlier epoch are ignored.
     pub(crate) epoch: u64,
     pub(crate) secret: [u8; 16],
     pub(crate) created_ms: u64,
-    /// The expected mean object size in bytes. Zero: not given.
+    /// The expected mean object size in bytes, or zero if it was not configured.
     pub(crate) average_object: u64,
     pub(crate) layout: FileLayout,
-    /// The version that was read. The newest version is always written.
+    /// The format version found on disk. Encoding ignores this field, and always writes [`VERSION`].
     pub(crate) version: u32,
     /// The encoded list of the disks that form a multi-disk cache with this disk. Empty if this disk has always been used alone.
     pub(crate) roster: Vec<u8>,

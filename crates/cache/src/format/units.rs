@@ -6,11 +6,11 @@ pub(crate) const UNIT_BYTES: u64 = 64;
 pub(crate) const BLOCK_BYTES: u64 = BLOCK as u64;
 /// [`BLOCK_BYTES`] as a `usize`, for lengths in memory.
 pub(crate) const BLOCK: usize = super::BLOCK_BYTES;
-/// Large bodies are read into the page cache in aligned pieces of this many bytes: a huge page, where pages have 4 KiB.
+/// The size of the aligned pieces in which large bodies are read into the page cache. Equals one huge page on systems with 4 KiB pages.
 pub(crate) const FOLIO_BYTES: u64 = 2 << 20;
 /// A checksum covers this many bytes of body.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
-/// Bytes in each buffer of a long body.
+/// The size in bytes of each I/O buffer used for a large body.
 pub(crate) const LONG_BUFFER_BYTES: usize = 4 * CHUNK_BYTES;
 
 /// The length of the trailer after a body: a 4-byte checksum per 64 KiB, plus 4 bytes that tie the checksums to the header if `is_stamped`.
@@ -19,7 +19,7 @@ pub(crate) fn trailer_len(body_len: u64, is_stamped: bool) -> u64 {
     4 * (body_len.div_ceil(CHUNK_BYTES as u64) + u64::from(is_stamped && body_len > 0))
 }
 
-/// Bytes that a large extent takes for a body: a block for the header, the body and its checksums.
+/// Returns the disk space needed for a large body of `body_len` bytes, including its header block, checksums and padding.
 pub(crate) fn large_extent_len(body_len: u64) -> u64 {
     BLOCK_BYTES
         .saturating_add(body_len)

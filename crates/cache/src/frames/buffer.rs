@@ -6,8 +6,8 @@ use super::{FRAME_WINDOW, FrameCache, WindowKey, WindowSource};
 use crate::format::units::{CHUNK_BYTES, LONG_BUFFER_BYTES};
 use crate::sys::arena::{FRAME_BYTES, FrameBytes, FrameSpace};
 
-/// An aligned buffer for the next bytes of a body, with the methods of an [`AppendBuffer`]. It has at most 256 KiB, so that its bytes
-/// are still in the processor's cache when their checksums are made.
+/// An aligned buffer that receives the next bytes of a body, like an [`AppendBuffer`]. It holds at most 256 KiB, so that the bytes are
+/// still in the CPU cache when they are checksummed.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct BodyBuffer(Memory);
@@ -26,7 +26,7 @@ impl From<PooledBuffer> for BodyBuffer {
 }
 
 impl BodyBuffer {
-    /// The number of filled bytes, as [`AppendBuffer::len`].
+    /// Returns the number of filled bytes.
     #[expect(clippy::len_without_is_empty, reason = "no caller asks that")]
     pub fn len(&self) -> usize {
         match &self.0 {
@@ -35,7 +35,7 @@ impl BodyBuffer {
         }
     }
 
-    /// The memory after the filled bytes, as [`AppendBuffer::unfilled`].
+    /// Returns the unfilled part of the buffer. Call [`Self::advance`] after writing to it.
     pub fn unfilled(&mut self) -> &mut [u8] {
         match &mut self.0 {
             Memory::Pooled(buffer) => buffer.unfilled(),
@@ -48,7 +48,7 @@ impl BodyBuffer {
         }
     }
 
-    /// Counts `len` more bytes as filled, as [`AppendBuffer::advance`].
+    /// Marks `len` more bytes as filled. Fails if that exceeds the buffer's capacity.
     pub fn advance(&mut self, len: usize) -> Result<(), BufferError> {
         let capacity = self.unfilled().len();
         match &mut self.0 {
@@ -59,7 +59,7 @@ impl BodyBuffer {
         Ok(())
     }
 
-    /// The filled bytes, as [`AppendBuffer::filled`].
+    /// Returns the filled bytes without copying them.
     pub fn filled(&self) -> Bytes {
         match &self.0 {
             Memory::Pooled(buffer) => buffer.filled(),
@@ -99,7 +99,7 @@ impl FrameCache {
 pub(crate) struct WindowKeeper {
     body: u64,
     written: u64,
-    /// The bytes received so far of the body's current 2 MiB piece. `None`: this piece is not being cached.
+    /// The bytes received so far of the body's current 2 MiB piece, or `None` if this piece is not being cached.
     window: Option<FrameBytes>,
 }
 
@@ -108,7 +108,8 @@ impl WindowKeeper {
         Self { body, written: 0, window: None }
     }
 
-    /// Appends the body's next `chunk`, which must be the same memory that was checksummed.
+    /// Adds the body's next `chunk` to the in-memory cache, if possible. Cached bytes count as verified, so `chunk` must be the very buffer
+    /// that was checksummed.
     pub(crate) fn add(&mut self, frames: &FrameCache, chunk: &Bytes, is_last: bool) {
         if self.written.is_multiple_of(FRAME_WINDOW) {
             self.window = frames.arena().and_then(|arena| arena.adopt(chunk));

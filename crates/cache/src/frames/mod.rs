@@ -45,8 +45,8 @@ use crate::sys::arena::{Arena, FRAME_BYTES, Frame, FrameBytes, FrameSpace};
 
 /// The size of a *window*, in bytes. Large bodies are cached in memory in pieces of this size, and each full piece fills one frame.
 pub(crate) const FRAME_WINDOW: u64 = FRAME_BYTES as u64;
-/// Limit on the evictions that are tried to get one new frame. An evicted frame is not free at once if it is being
-/// read, and another thread may take it.
+/// Maximum number of evictions attempted to allocate one frame (2 MiB of cache memory). One may not be enough, because the evicted frame
+/// may still have readers, or another thread may take it first.
 const EVICTIONS: usize = 8;
 /// Maximum read-ahead per reader, in windows (2 MiB pieces of a body).
 const MOST_AHEAD: usize = 4;
@@ -159,7 +159,7 @@ impl FrameCache {
         self.frame_limit() > 0
     }
 
-    /// The limit on the memory of frames, in bytes.
+    /// The current memory limit of this cache, in bytes.
     pub(crate) fn limit(&self) -> u64 {
         bytes_in(self.frame_limit())
     }
@@ -169,12 +169,12 @@ impl FrameCache {
         bytes_in(self.arena().map_or(0, |arena| arena.resident()))
     }
 
-    /// Bytes of the frames that readers or writers hold.
+    /// The bytes of cache memory that readers or writers currently hold, and that therefore cannot be evicted.
     pub(crate) fn lent(&self) -> u64 {
         bytes_in(self.arena().map_or(0, |arena| arena.lent()))
     }
 
-    /// Whether a slice lies in a frame. Compares addresses only.
+    /// Whether `slice` points into this cache's memory. Compares addresses only.
     pub(crate) fn contains(&self, slice: &[u8]) -> bool {
         self.arena().is_some_and(|arena| arena.contains(slice))
     }

@@ -20,7 +20,7 @@ pub(crate) struct MemoryPools {
     /// Buffers for large bodies that bypass the in-memory body cache. Separate from `short`, because idle buffers of one size would crowd
     /// out the other size.
     pub(crate) long: BufferPool,
-    /// Buffers for long bodies, used while a few slow bodies hold all buffers of `long`.
+    /// Fallback buffers for large bodies, used when slow transfers have exhausted the `long` pool.
     pub(crate) spare: BufferPool,
 }
 

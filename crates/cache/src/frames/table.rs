@@ -13,8 +13,8 @@ use crate::sys::arena::{FRAME_BYTES, Frame, FrameBytes, FrameSpace};
 
 /// Maximum number of partly filled 2 MiB frames that stay available for short body pieces. A higher number packs the frames more tightly.
 const SHARED_FRAMES: usize = 16;
-/// How many frames of the protected queue are sampled per eviction. The least used sample competes with the oldest frame of the probation
-/// queue.
+/// The number of protected (hot) frames sampled per eviction. The victim is either the least used sample or the oldest frame in the
+/// probation queue (new frames).
 const SAMPLES: usize = 4;
 /// The [`FrameTable::worth`] score of a full frame that was read once, plus a margin for rounding.
 const READ_ONCE: u64 = FRAME_BYTES as u64 * ONE_READ as u64 / 4 * 5;
@@ -47,7 +47,7 @@ struct Resident {
     frame: Arc<Frame>,
     windows: Vec<WindowKey>,
     queue: Queue,
-    /// The frame's key in its queue. Smaller is older.
+    /// The sequence number that orders the frame in its eviction queue. Smaller is older.
     turn: u64,
     /// The number of frames that were admitted before this one.
     number: usize,

@@ -30,8 +30,7 @@ pub enum IoMode {
     Portable,
 }
 
-/// Starts reads and writes. The operation owns its buffers until it is complete, even if the caller stops waiting for
-/// it.
+/// An asynchronous disk I/O backend. Each operation owns its buffers until it completes, even if the caller stops waiting.
 pub(crate) trait IoEngine: Send + Sync + 'static {
     /// The backend's name, as `--io` spells it.
     fn name(&self) -> &'static str;
@@ -44,14 +43,14 @@ pub(crate) trait IoEngine: Send + Sync + 'static {
     fn read(&self, buffer: PooledBuffer, offset: u64, len: usize) -> Completion<PooledBuffer>;
 }
 
-/// A value that is kept until an operation is complete.
+/// A guard that is kept alive until an I/O operation completes.
 pub(crate) type IoGuard = Arc<dyn Send + Sync>;
 
-/// An operation under way. Dropping it does not stop the operation.
+/// A future for the result of an I/O operation. Dropping it does not cancel the operation.
 #[derive(Debug)]
 pub(crate) struct Completion<T>(oneshot::Receiver<io::Result<T>>);
 
-/// The other end of a [`Completion`].
+/// Sends the result of an I/O operation to its [`Completion`] future.
 pub(crate) type CompletionSender<T> = oneshot::Sender<io::Result<T>>;
 
 impl<T> Completion<T> {

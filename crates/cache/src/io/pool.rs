@@ -12,7 +12,7 @@ use crate::queue::{self, Receiver, Sender};
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A pool of threads for jobs that block. Dropping it waits for the running jobs.
+/// A thread pool for blocking jobs. Dropping the pool waits for all running and queued jobs.
 #[derive(Debug)]
 pub(crate) struct BlockingPool {
     sender: Option<Sender<Job>>,
@@ -21,7 +21,7 @@ pub(crate) struct BlockingPool {
 
 /// Maximum number of queued jobs. The queue stays far shorter in practice, because each writer and reader limits its own concurrent jobs.
 const MAX_QUEUED: usize = 64 * 1024;
-/// Hints (prefetching) are dropped when this many jobs wait already.
+/// Optional jobs, such as prefetches, are dropped if this many jobs are already queued.
 const MAX_QUEUED_FOR_HINTS: usize = 64;
 
 impl BlockingPool {
@@ -46,7 +46,8 @@ impl BlockingPool {
         Ok(Self { sender: Some(sender), threads: Mutex::new(threads?) })
     }
 
-    /// Runs a job; `None` when the queue is full, the pool has stopped or the job panicked.
+    /// Runs `job` on the pool. The future yields the job's result, or `None` if the queue is full, the pool has stopped or the job
+    /// panicked.
     pub(crate) fn run<R, J>(&self, job: J) -> impl Future<Output = Option<R>> + Send + use<R, J>
     where
         R: Send + 'static,

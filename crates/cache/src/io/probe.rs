@@ -1,4 +1,4 @@
-//! Tests at the start which operations are safe on the cache file.
+//! Startup tests that determine which I/O methods are safe on the cache file.
 use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! One thread that waits for room in any number of sockets.
+//! A thread that waits for any number of sockets to become writable.
 //!
 //! The reactor of the caller's runtime cannot do this. The runtime may have none, and its reactor refuses a socket that tokio has
 //! registered already, so each transfer would need a second descriptor.
@@ -31,7 +31,7 @@ pub(crate) struct Reactor {
 
 #[derive(Debug)]
 struct Shared {
-    /// One entry for each unfinished [`Reactor::writable`]. `None`: the thread has ended.
+    /// The wake-up channel of each pending [`Reactor::writable`] call. Holds `None` once the reactor thread has exited.
     waiting: Mutex<Option<HashMap<Token, oneshot::Sender<()>>>>,
     stop: Waker,
 }
@@ -95,7 +95,7 @@ impl Drop for Reactor {
 }
 
 impl Shared {
-    /// Notifies the waiting transfers until [`STOP`] arrives.
+    /// Runs the event loop, which wakes each task whose socket has become writable. Returns on the [`STOP`] event.
     fn dispatch(&self, mut poll: Poll) -> io::Result<()> {
         let mut events = Events::with_capacity(MOST_EVENTS);
         loop {

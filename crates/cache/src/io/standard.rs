@@ -9,7 +9,7 @@ use crate::device::Device;
 use crate::io::pool::BlockingPool;
 use crate::io::{Completion, IoEngine, IoGuard};
 
-/// The backend that works everywhere.
+/// The portable I/O backend, which runs blocking reads and writes on a thread pool.
 pub(crate) struct StandardEngine {
     name: &'static str,
     device: Arc<dyn Device>,

@@ -42,7 +42,7 @@ const DEPTH: u32 = 128;
 const MAX_WAITING: usize = 64 * 1024;
 
 impl UringEngine {
-    /// Starts the ring's thread, or says why the kernel refuses.
+    /// Sets up io_uring and starts the thread that drives it. Fails if the kernel does not support or allow io_uring.
     pub(crate) fn start(device: Arc<CacheFile>) -> io::Result<Self> {
         let wake = Arc::new(EventFd::new()?);
         let mut ring = Ring::new(DEPTH)?;
@@ -102,7 +102,7 @@ impl Drop for UringEngine {
 }
 
 const WAKE: u64 = 0;
-/// Pause after the kernel has refused to wait for completions.
+/// The delay before retrying after a failed wait for io_uring completions.
 const RETRY_PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
 
 /// The ring's thread. Submits requests while there is room, waits for completions, and answers the callers. Ends when

@@ -1,23 +1,23 @@
-//! The interface that the keys need from the engine: storage for blobs, and lookups of objects.
+//! The interfaces that the key index needs from the cache: blob storage and object lookups.
 use std::io;
 
 /// Longest blob in bytes.
 pub(crate) const MAX_BLOB_BYTES: usize = 1 << 20;
 
-/// Numbered blobs of at most [`MAX_BLOB_BYTES`] that stay until they are removed.
+/// Persistent storage for the key index. Blobs are identified by number, hold at most [`MAX_BLOB_BYTES`], and are never evicted.
 pub(crate) trait BlobStore: Sync {
     /// Stores a blob, or replaces the one with the same number. After an error or a crash, the earlier blob is
     /// unchanged. When this returns, the blob survives a crash.
     fn write(&self, number: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Fills `buffer` from `offset` on. A blob that does not exist is [`io::ErrorKind::NotFound`].
+    /// Fills `buffer` from blob `number`, starting at `offset`. Fails with [`io::ErrorKind::NotFound`] if the blob does not exist.
     fn read(&self, number: u64, offset: usize, buffer: &mut [u8]) -> io::Result<()>;
 
-    /// Removes a blob; `false`: there is none.
+    /// Removes a blob. Returns `false` if the blob did not exist.
     fn remove(&self, number: u64) -> io::Result<bool>;
 }
 
-/// The objects that exist, by the keyed hash of their keys.
+/// Lets the key index check, by key hash, which objects still exist in the cache.
 pub(crate) trait ObjectLookup: Sync {
     fn hash(&self, key: &str) -> u64;
 
@@ -27,8 +27,8 @@ pub(crate) trait ObjectLookup: Sync {
     /// The approximate number of objects.
     fn count(&self) -> u64;
 
-    /// Flushes the removals of the objects for which [`Self::exists`] returned `false`. Their keys are dropped
-    /// afterwards, so no crash may bring the objects back.
+    /// Makes all object removals so far durable. Called before the key index drops the keys of removed objects, because a crash could
+    /// otherwise restore an object that the key index lacks.
     fn settle(&self) -> io::Result<()>;
 }
 

@@ -37,17 +37,17 @@ pub(super) struct NameBlocks {
 }
 
 impl NameBlocks {
-    /// The number of blocks, the one that is being filled included.
+    /// The number of blocks, including the partly filled last block.
     pub(super) fn count(&self) -> usize {
         self.bytes.len().div_ceil(BLOCK)
     }
 
-    /// The last name.
+    /// The most recently appended entry.
     pub(super) fn last(&self) -> &[u8] {
         &self.last
     }
 
-    /// Whether the name fits into the block that is being filled.
+    /// Whether the entry `name` fits into the current block.
     pub(super) fn has_room_for(&self, name: &[u8]) -> bool {
         let Some(used) = self.bytes.len().checked_sub(1).map(|last| last % BLOCK + 1) else {
             return false;
@@ -57,7 +57,7 @@ impl NameBlocks {
         used + varint_len(shared) + varint_len(rest) + rest <= BLOCK
     }
 
-    /// Appends a name that is greater than the last one; it begins another block if there is no room for it.
+    /// Appends the entry `name`, which must sort after the previous entry. Starts a new block if the current block is full.
     pub(super) fn push(&mut self, name: &[u8]) {
         let shared = if self.has_room_for(name) {
             shared_len(&self.last, name)
@@ -102,14 +102,14 @@ impl NameBlocks {
         &self.bytes
     }
 
-    /// Forgets all names, but keeps the memory.
+    /// Removes all entries, but keeps the allocated memory.
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.last.clear();
     }
 }
 
-/// The numbers of data blocks and table blocks in one part of a run.
+/// The numbers of data blocks and lookup table blocks in one blob of the on-disk key index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct BlockCounts {
     pub(super) data: usize,
@@ -151,7 +151,7 @@ fn parse_head(block: &[u8], place: u64) -> Result<(BlockCounts, usize), FormatEr
     Ok((counts, used))
 }
 
-/// A reader of a block's names.
+/// Decodes the prefix-compressed entries of one key index block.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct NameReader {
     at: usize,
@@ -159,7 +159,8 @@ pub(super) struct NameReader {
 }
 
 impl NameReader {
-    /// Replaces `name`, which must be the previous name, by the next one. `false`: the block has no more names.
+    /// Decodes the block's next entry into `name`, or returns `false` at the end. `name` must hold the previous entry, because entries are
+    /// prefix-compressed.
     pub(super) fn next(&mut self, block: &[u8], name: &mut Vec<u8>) -> io::Result<bool> {
         if self.at >= self.end {
             return Ok(false);

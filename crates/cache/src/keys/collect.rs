@@ -1,4 +1,4 @@
-//! Adds the names of objects that were stored earlier. Needed after a crash, after damage, or in a cache without runs.
+//! Rebuilds missing key index entries. Needed after a crash, after corruption, or if the cache has no stored key index.
 use parking_lot::MutexGuard;
 
 use super::fresh::MissingSince;

@@ -1,4 +1,4 @@
-//! Reads a run name by name.
+//! A cursor over one sorted run of the key index.
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::run::{SortedRun, blob_of};
 /// Maximum number of blocks that a cursor fetches in one read. The first read fetches one block.
 const MAX_READ_BLOCKS: usize = 16;
 
-/// A position in a run.
+/// A cursor over the entries of one [`SortedRun`], an immutable on-disk table of the key index.
 pub(super) struct RunCursor<'a> {
     blobs: &'a dyn BlobStore,
     run: Arc<SortedRun>,
@@ -20,7 +20,7 @@ pub(super) struct RunCursor<'a> {
     buffer: Vec<u8>,
     /// The numbers of the blocks in `buffer`, relative to the current part of the run.
     read: Range<usize>,
-    /// Where the current block lies in the buffer.
+    /// The byte offset of the current block in `buffer`.
     start: usize,
     names: NameReader,
     name: Vec<u8>,
@@ -28,7 +28,7 @@ pub(super) struct RunCursor<'a> {
 }
 
 impl<'a> RunCursor<'a> {
-    /// Creates a cursor positioned at the first name `>= from`.
+    /// Creates a cursor positioned at the first entry `>= from`.
     pub(super) fn new(
         blobs: &'a dyn BlobStore,
         run: Arc<SortedRun>,
@@ -54,7 +54,7 @@ impl<'a> RunCursor<'a> {
         Ok(cursor)
     }
 
-    /// The run that the cursor reads.
+    /// The sorted run (on-disk table of keys) that this cursor reads.
     pub(super) fn run(&self) -> &Arc<SortedRun> {
         &self.run
     }

@@ -1,15 +1,15 @@
-//! The newest names, in memory and in order.
+//! The key index's memtable: a sorted set of the entries that are not on disk yet.
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Number of names in a cursor's first batch. It is small, because most searches need no more.
+/// Number of key index entries that a cursor copies in its first batch. It is small, because most searches need no more.
 const FIRST_COPIED_NAMES: usize = 2;
-/// Maximum number of names that a cursor copies in one batch. Copying holds a lock that blocks commits.
+/// Maximum number of key index entries that a cursor copies in one batch. Copying holds a lock that blocks commits.
 const MAX_COPIED_NAMES: usize = 128;
-/// Estimated memory overhead per name: the allocator's bookkeeping and the entry in the set.
+/// Estimated memory overhead per key index entry, for the allocator's and the B-tree's bookkeeping.
 const NAME_OVERHEAD_BYTES: usize = 48;
 
 /// The first object that may be missing from the key index. Objects are numbered in store order
@@ -46,7 +46,8 @@ impl FreshNames {
         self.names.lock().since
     }
 
-    /// Inserts the names of an object whose sequence number is `since` or higher. Returns the set's new length and its size in bytes.
+    /// Inserts an object's key index entries. `since` is a lower bound on the object's sequence number. Returns the set's new length and
+    /// its size in bytes.
     pub(super) fn add(
         &self,
         added: impl Iterator<Item = Box<[u8]>>,
@@ -67,25 +68,26 @@ impl FreshNames {
         self.names.lock().set.is_empty()
     }
 
-    /// Copies up to `count` names in order, starting at `from`.
+    /// Copies up to `count` entries in sorted order, starting at `from`.
     fn copy(&self, from: Bound<&[u8]>, count: usize) -> VecDeque<Box<[u8]>> {
         let names = self.names.lock();
         names.set.range::<[u8], _>((from, Bound::Unbounded)).take(count).cloned().collect()
     }
 }
 
-/// A cursor over a [`FreshNames`] set. It copies names in batches, so it also sees names that are inserted after its current batch.
+/// A cursor over the key index's memtable. It copies entries in batches, so it sees a concurrent insertion only if the new entry sorts
+/// after the current batch.
 #[derive(Debug)]
 pub(super) struct FreshCursor {
     fresh: Arc<FreshNames>,
-    /// The current name, and some of those after it.
+    /// The rest of the current batch of entries, starting with the entry under the cursor.
     names: VecDeque<Box<[u8]>>,
-    /// The number of names that the cursor last asked the set for.
+    /// The number of entries requested for the last batch. Each batch is four times larger, up to a limit.
     copied: usize,
 }
 
 impl FreshCursor {
-    /// Creates a cursor positioned at the first name `>= from`.
+    /// Creates a cursor positioned at the first entry `>= from`.
     pub(super) fn new(fresh: Arc<FreshNames>, from: &[u8]) -> Self {
         let names = fresh.copy(Bound::Included(from), FIRST_COPIED_NAMES);
         Self { fresh, names, copied: FIRST_COPIED_NAMES }

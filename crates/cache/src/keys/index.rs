@@ -24,16 +24,16 @@ pub(crate) struct KeyIndex {
     pub(super) state: Mutex<KeyIndexState>,
     pub(super) changed: Condvar,
     pub(super) stored_at_start: u64,
-    /// The number of names at which a set in memory is full.
+    /// The number of entries at which the memtable is full, and is queued to be written to disk.
     max_fresh_names: usize,
     changes: AtomicU64,
 }
 
 impl KeyIndex {
-    /// Creates an empty key index. `stored`: the value of [`Self::stored`] when the cache was closed, or `None` after a crash.
+    /// Creates an empty key index. `stored` is the stored-object counter ([`Self::stored`]) at the last shutdown, or `None` after a crash.
     ///
-    /// The stored runs are complete only if their list has the same count. So after a crash the count goes on from a
-    /// random number, which no earlier list has, however many crashes there were.
+    /// The on-disk key index counts as complete only if it was saved with the same counter value. After a crash the counter restarts at a
+    /// random value, so that the values differ and the index is rebuilt.
     pub(crate) fn new(stored: Option<u64>) -> Self {
         let random = || FIRST_COUNT + RandomState::new().hash_one(()) % FIRST_COUNT;
         let stored = stored.filter(|stored| *stored >= FIRST_COUNT).unwrap_or_else(random);
@@ -51,7 +51,8 @@ impl KeyIndex {
         }
     }
 
-    /// Adds a stored object. Call it after the object is in the index, and before observers are notified. Does no I/O.
+    /// Adds a stored object's key and tags. Call it after the object is in the cache's hash index, and before observers are notified. Does
+    /// no I/O.
     pub(crate) fn add<'t>(&self, key: &str, tags: impl Iterator<Item = &'t str>, hash: u64) {
         if name::is_internal(key) {
             return;
@@ -96,7 +97,7 @@ impl KeyIndex {
         self.state.lock().stored
     }
 
-    /// Asks the worker thread to write the newest names soon. Called by checkpoints, so that few names are missing after a crash.
+    /// Asks the worker thread to flush the in-memory entries to disk, unless a flush is already pending. Called by checkpoints.
     pub(crate) fn write_soon(&self) {
         self.change(|state| {
             if !state.newest.is_empty() && state.full.is_empty() {
@@ -105,7 +106,7 @@ impl KeyIndex {
         });
     }
 
-    /// Drops all names without recording that they are missing.
+    /// Drops all entries without marking the key index as incomplete.
     #[cfg(test)]
     pub(crate) fn forget_all(&self) {
         loop {

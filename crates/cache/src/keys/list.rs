@@ -23,7 +23,7 @@ pub(super) const MAX_RETIRED: usize = 2 * MAX_RUNS;
 const _: () =
     assert!(HEAD_BYTES + MAX_RUNS * RUN_BYTES + MAX_RETIRED * RETIRED_BYTES + 4 <= BLOCK_BYTES);
 
-/// A run in the list.
+/// The manifest entry for one sorted run (an on-disk table of the key index).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ListedRun {
     pub(super) number: u32,
@@ -31,15 +31,15 @@ pub(super) struct ListedRun {
     pub(super) size: RunSize,
 }
 
-/// The stored list of runs, from which a restart loads the key index.
+/// The key index's manifest: the stored list of its sorted runs (on-disk tables), which is loaded at startup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RunList {
-    /// The sequence number of the first object that the listed runs may be missing.
+    /// The sequence number of the first object whose key may be missing from the on-disk key index.
     pub(super) since: MissingSince,
-    /// The number of the next run. All listed runs have lower ones.
+    /// The ID for the next sorted run. All runs in this list have lower IDs.
     pub(super) next_run: u32,
     pub(super) runs: Vec<ListedRun>,
-    /// Runs whose blobs are still to be removed: their numbers and parts.
+    /// The obsolete sorted runs that have yet to be deleted, as `(run ID, number of blobs)`.
     pub(super) retired: Vec<(u32, u32)>,
 }
 
@@ -50,7 +50,7 @@ impl RunList {
         (0..2).try_for_each(|copy| blobs.write(blob_of(0, copy), &block))
     }
 
-    /// Reads the first undamaged copy. `None`: there is no list.
+    /// Reads the list from the first undamaged of its two copies. Returns `None` if neither copy exists.
     pub(super) fn read(blobs: &dyn BlobStore) -> io::Result<Option<Self>> {
         let mut result = Ok(None);
         for copy in 0..2 {

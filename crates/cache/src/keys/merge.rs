@@ -1,4 +1,4 @@
-//! Names of several runs and sets in one order, each name once.
+//! Merges the key index's sorted runs and memtables into one sorted sequence without duplicates.
 use std::io;
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use super::cursor::RunCursor;
 use super::fresh::{FreshCursor, FreshNames};
 use super::run::SortedRun;
 
-/// A run that could not be read.
+/// A read error, with the sorted run (on-disk table of keys) in which it occurred.
 #[derive(Debug)]
 pub(super) struct UnreadableRun {
     pub(super) run: Arc<SortedRun>,
@@ -40,13 +40,13 @@ impl Source<'_> {
     }
 }
 
-/// Walks over the names of several sources in order.
+/// A cursor that merges on-disk and in-memory key index entries in sorted order, without duplicates.
 pub(super) struct MergeCursor<'a> {
     sources: Vec<Source<'a>>,
 }
 
 impl<'a> MergeCursor<'a> {
-    /// Creates a cursor positioned at the first name `>= from`.
+    /// Creates a cursor over the on-disk `runs` and the memtables `fresh`, positioned at the first entry `>= from`.
     pub(super) fn new(
         blobs: &'a dyn BlobStore,
         runs: &[Arc<SortedRun>],
@@ -65,7 +65,7 @@ impl<'a> MergeCursor<'a> {
         Ok(Self { sources })
     }
 
-    /// Copies the next name into `name`. Returns `false` if no names are left.
+    /// Copies the next key index entry into `name`. Returns `false` if no entries are left.
     pub(super) fn next(&mut self, name: &mut Vec<u8>) -> Result<bool, UnreadableRun> {
         // There are about ten sources. To compare all of them is as fast as to keep them sorted.
         let Some(least) = self.sources.iter().filter_map(Source::name).min() else {

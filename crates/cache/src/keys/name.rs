@@ -13,13 +13,13 @@ const NUL: u8 = 0;
 const HASH_BYTES: usize = 8;
 /// The lower bound of all key entries in the key index. Tag entries start with NUL, so they sort before this bound.
 pub(super) const FIRST_KEY: &[u8] = &[NUL + 1];
-/// Longest name in bytes.
+/// Maximum length of a key index entry (a key or an encoded tag), in bytes.
 pub(super) const MAX_NAME_BYTES: usize = {
     let longest_tag = 1 + MAX_TAG_BYTES + 1 + HASH_BYTES;
     if longest_tag > MAX_KEY_BYTES { longest_tag } else { MAX_KEY_BYTES }
 };
 
-/// Whether the key is that of an internal object.
+/// Whether `key` belongs to the cache's internal data. Such keys begin with NUL.
 pub(super) fn is_internal(key: &str) -> bool {
     key.as_bytes().first() == Some(&NUL)
 }
@@ -43,7 +43,7 @@ pub(super) fn of_tag(tag: &str, hash: u64) -> Option<Vec<u8>> {
     Some(name)
 }
 
-/// A name, parsed as a key or as a tag entry.
+/// A parsed key index entry: either an object's key or a tag entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ParsedName<'a> {
     Key(&'a str),
@@ -52,7 +52,7 @@ pub(super) enum ParsedName<'a> {
 }
 
 impl<'a> ParsedName<'a> {
-    /// Parses a name. `None`: the bytes are not a valid name.
+    /// Parses a key index entry. Returns `None` if the bytes are malformed.
     pub(super) fn parse(name: &'a [u8]) -> Option<Self> {
         if name.first()? == &NUL {
             let hash = name.last_chunk::<HASH_BYTES>()?;

@@ -3,7 +3,7 @@ use super::run::RunSize;
 
 /// Maximum number of names (keys and tag entries) held in memory before they are written to disk as a sorted run.
 pub(super) const MAX_FRESH_NAMES: usize = 1 << 16;
-/// Runs of similar size that are merged into one.
+/// The merge fan-in: this many sorted runs of similar size are merged into one.
 const MERGED_RUNS: usize = 8;
 /// Maximum number of sorted runs. Merging keeps the count far lower: about seven runs per size class.
 pub(super) const MAX_RUNS: usize = 96;
@@ -12,8 +12,10 @@ const TOLERATED_NAMES: u64 = 4 * MAX_FRESH_NAMES as u64;
 /// Maximum number of key index entries per object: one for the key and one per tag.
 const NAMES_PER_OBJECT: u64 = 1 + crate::format::extent::MAX_TAGS as u64;
 
-/// Chooses the runs to merge next, as indices into `sizes`. Returns `None` if no merge is due. If the last full merge removed almost
-/// nothing, `fruitless` is the number of entries it left (otherwise 0), and the next full merge waits for 50% more.
+/// Chooses the sorted runs to merge next, as indices into `sizes`. Returns `None` if no merge is due.
+///
+/// All runs are merged if most keys are obsolete and there are more than `1.5 * fruitless` entries. To avoid repeating a useless merge,
+/// `fruitless` is the output size of the last full merge if that removed less than a quarter, and otherwise 0.
 pub(super) fn next_merge(sizes: &[RunSize], objects: u64, fruitless: u64) -> Option<Vec<usize>> {
     let (keys, names) =
         sizes.iter().fold((0, 0), |(keys, names), size| (keys + size.keys, names + size.names()));
@@ -29,7 +31,7 @@ pub(super) fn next_merge(sizes: &[RunSize], objects: u64, fruitless: u64) -> Opt
     })
 }
 
-/// Returns a run's size class. Each class spans a factor of eight, and a newly written full set falls in the middle of a class.
+/// Returns the size tier of a sorted run. Each tier holds runs eight times larger than the tier below.
 fn class(size: RunSize) -> u32 {
     let smallest = MAX_FRESH_NAMES as u64 / 2;
     (size.names() / smallest).checked_ilog(MERGED_RUNS as u64).map_or(0, |class| class + 1)

@@ -13,8 +13,8 @@ const MAX_READS: usize = 8;
 /// Maximum size of a read that is cached.
 const MAX_READ_BYTES: usize = 4 * BLOCK;
 
-/// A small cache of the blocks that searches have read from a run. Commands search for thousands of neighbouring keys,
-/// one at a time. Each search would otherwise read every run twice.
+/// A small LRU cache of blocks read from one sorted run of the key index. Some commands look up thousands of neighbouring keys one by one,
+/// and each lookup would otherwise cost two reads per run.
 #[derive(Debug, Default)]
 pub(super) struct RecentReads(Mutex<VecDeque<Read>>);
 
@@ -26,7 +26,8 @@ struct Read {
 }
 
 impl RecentReads {
-    /// As [`BlobStore::read`], for blobs that never change.
+    /// Fills `buffer` from `blob` at `offset`, using a cached read if possible. The blob must be immutable, because this cache is never
+    /// invalidated.
     pub(super) fn read(
         &self,
         blobs: &dyn BlobStore,
@@ -47,7 +48,7 @@ impl RecentReads {
         Ok(())
     }
 
-    /// Returns the bytes of a remembered read, and makes that read the newest one.
+    /// Returns the cached bytes for exactly this range of `blob`, and marks them as most recently used.
     fn find(&self, blob: u64, offset: usize, len: usize) -> Option<Arc<[u8]>> {
         let mut reads = self.0.lock();
         let is_wanted =

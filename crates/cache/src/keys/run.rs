@@ -22,7 +22,7 @@ pub(super) fn blob_of(run: u32, part: usize) -> u64 {
     (u64::from(run) << 24) | part as u64
 }
 
-/// The size of a run.
+/// The numbers of key entries and tag entries in a sorted run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct RunSize {
     pub(super) keys: u64,
@@ -35,10 +35,10 @@ impl RunSize {
     }
 }
 
-/// A sequence of sorted names on the disk, which never changes.
+/// An immutable on-disk table of sorted key index entries, like an SSTable in an LSM tree.
 #[derive(Debug)]
 pub(super) struct SortedRun {
-    /// Unique number, from 1 on.
+    /// The run's unique ID, starting at 1.
     pub(super) number: u32,
     pub(super) parts: Vec<RunPart>,
     pub(super) size: RunSize,
@@ -53,7 +53,7 @@ pub(super) struct RunPart {
 }
 
 impl SortedRun {
-    /// Opens a run that was written earlier. Fails if a part is missing, or damaged at its beginning.
+    /// Opens a stored run by reading the first block of each of its `parts` blobs. Fails if such a block is missing or corrupt.
     pub(super) fn find(
         blobs: &dyn BlobStore,
         number: u32,
@@ -97,7 +97,7 @@ impl SortedRun {
     }
 }
 
-/// Writes a run from names in order.
+/// Writes key index entries, given in ascending order, to a new [`SortedRun`] on disk.
 #[derive(Debug)]
 pub(super) struct RunWriter {
     run: SortedRun,
@@ -117,7 +117,7 @@ impl RunWriter {
         Self { run, first: Vec::new(), data: NameBlocks::default(), table: NameBlocks::default() }
     }
 
-    /// Appends a name that is greater than the last one.
+    /// Appends the entry `name`, which must sort after the previous entry.
     pub(super) fn push(&mut self, blobs: &dyn BlobStore, name: &[u8]) -> io::Result<()> {
         if !self.data.has_room_for(name) {
             // One block for the name, and perhaps one for its entry in the table.
@@ -153,7 +153,7 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Writes the buffered names and returns the finished run, or `None` if the run is empty.
+    /// Writes the buffered entries and returns the finished run, or `None` if the run is empty.
     pub(super) fn finish(&mut self, blobs: &dyn BlobStore) -> io::Result<Option<SortedRun>> {
         if self.data.count() > 0 {
             self.write_part(blobs)?;
@@ -162,7 +162,7 @@ impl RunWriter {
         Ok((!run.parts.is_empty()).then_some(run))
     }
 
-    /// Gives up the run, and returns the parts written so far for their removal.
+    /// Stops writing, and returns the run as written so far, so that the caller can delete its blobs.
     pub(super) fn abandon(&mut self) -> SortedRun {
         SortedRun {
             parts: std::mem::take(&mut self.run.parts),

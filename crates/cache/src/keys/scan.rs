@@ -1,4 +1,4 @@
-//! Scans the names with a common beginning.
+//! Scans the key index by key prefix or by tag.
 use std::io;
 
 use super::blobs::BlobStore;
@@ -79,7 +79,7 @@ impl NameScan<'_> {
 
 /// An ordered scan of the keys with a given prefix. It may yield keys of removed objects, so the caller must look up each key.
 ///
-/// An error means that keys are missing; the thread that collects keys has been notified.
+/// An error means that the scan is incomplete. A rebuild of the key index has then been scheduled.
 pub(crate) struct KeyScan<'a>(NameScan<'a>);
 
 impl<'a> KeyScan<'a> {
@@ -100,10 +100,9 @@ impl Iterator for KeyScan<'_> {
     }
 }
 
-/// The hashes of the keys of the objects with a tag, in no useful order. An object may have been removed, or replaced by one without the
-/// tag.
+/// An iterator over the key hashes of the objects with a given tag. It may yield objects that were removed or no longer have the tag.
 ///
-/// An error means the same as for [`KeyScan`].
+/// An error means that the scan is incomplete. A rebuild of the key index has then been scheduled.
 pub(crate) struct TagScan<'a>(NameScan<'a>);
 
 impl<'a> TagScan<'a> {

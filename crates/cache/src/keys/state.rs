@@ -1,5 +1,4 @@
-//! The state that the committer, the scans and the thread of the keys share: the sets in memory, the runs, and the
-//! missing names.
+//! The key index's shared state: its memtables, its sorted runs on disk, and whether entries are missing.
 use std::collections::VecDeque;
 use std::io;
 use std::mem;
@@ -10,24 +9,24 @@ use super::fresh::{FreshNames, MissingSince};
 use super::list::{ListedRun, MAX_RETIRED, RunList};
 use super::run::{SortedRun, blob_of};
 
-/// Maximum number of full in-memory sets waiting to be written. Further full sets are dropped, and their entries are rebuilt later from the
+/// Maximum number of full memtables waiting to be written. Further memtables are dropped, and their entries are rebuilt later from the
 /// object headers.
 const MAX_FULL: usize = 2;
-/// Upper bound on the runs that may be on disk without being in the stored run list: one from a merge, plus one per in-memory set written
-/// at shutdown.
+/// How many run IDs beyond the key index's manifest are checked at startup for leftovers of a crash. A sorted run is written before the
+/// manifest lists it, so a merge and each memtable flushed at shutdown can leave one.
 const UNLISTED_RUNS: u32 = 8;
 
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "four independent facts")]
 pub(super) struct KeyIndexState {
-    /// Objects stored so far.
+    /// A counter that increases with each stored object. Its initial value is random.
     pub(super) stored: u64,
     pub(super) newest: Arc<FreshNames>,
-    /// The full sets that wait to be written, the oldest first.
+    /// The full memtables that are waiting to be written to disk, oldest first.
     pub(super) full: VecDeque<Arc<FreshNames>>,
     pub(super) runs: Vec<Arc<SortedRun>>,
     pub(super) retired: Vec<RetiredRun>,
-    /// The run that a merge is writing. It is listed as retired, because after a crash it is of no use.
+    /// The output of the merge in progress, if any. The manifest lists it as obsolete, so that it is deleted after a crash.
     pub(super) merging: Option<RetiredRun>,
     next_run: u32,
     /// The first object that may be missing from both the on-disk runs and the in-memory sets. `None` if the key index is complete.
@@ -38,12 +37,12 @@ pub(super) struct KeyIndexState {
     pub(super) is_unlisted: bool,
     /// Whether the run list has been loaded from disk since startup.
     pub(super) is_loaded: bool,
-    /// Whether there is work for the thread.
+    /// Whether the key index's worker thread has new work.
     pub(super) is_pending: bool,
     pub(super) is_stopped: bool,
 }
 
-/// A run that is no longer used; its blobs are removed after its last reader.
+/// An obsolete sorted run of the key index. Its blobs are deleted once its last reader has finished.
 #[derive(Debug)]
 pub(super) struct RetiredRun {
     pub(super) number: u32,
@@ -70,8 +69,8 @@ impl KeyIndexState {
         }
     }
 
-    /// Installs the runs loaded at startup. Marks the index as incomplete unless the runs cover exactly `stored` objects, the count at
-    /// startup.
+    /// Installs the sorted runs loaded at startup. Marks the key index as incomplete unless the runs were saved when the stored-object
+    /// counter was `stored`, its value at startup.
     pub(super) fn load(&mut self, loaded: LoadedRuns, stored: u64) {
         if loaded.since != MissingSince::Stored(stored) {
             // Counts from before a crash cannot be compared with those after it.
@@ -90,7 +89,8 @@ impl KeyIndexState {
         number
     }
 
-    /// Queues the newest set to be written, and begins another one.
+    /// Queues the current memtable for writing, and starts an empty memtable. If the queue is full, drops the entries and schedules a
+    /// rebuild instead, except at shutdown.
     pub(super) fn set_newest_aside(&mut self) {
         let next = FreshNames::new(MissingSince::Stored(self.stored));
         let full = mem::replace(&mut self.newest, next);
@@ -110,7 +110,7 @@ impl KeyIndexState {
         self.is_pending = true;
     }
 
-    /// Removes a run from use. `false`: it was not in use.
+    /// Marks the sorted run with ID `number` as obsolete, to be deleted later. Returns `false` if no active run has that ID.
     pub(super) fn retire(&mut self, number: u32) -> bool {
         let Some(at) = self.runs.iter().position(|run| run.number == number) else { return false };
         let run = self.runs.remove(at);
@@ -119,7 +119,7 @@ impl KeyIndexState {
         true
     }
 
-    /// The list of runs that a restart at this moment would need.
+    /// Builds the manifest of the current sorted runs, from which the key index is loaded after a restart.
     pub(super) fn list(&self) -> RunList {
         let sets = self.full.iter().chain([&self.newest]).map(|set| set.since());
         let since = sets.chain(self.missing).min().unwrap_or(MissingSince::Ever);

@@ -15,17 +15,17 @@ use super::plan::{MAX_RUNS, has_stale_tags, next_merge};
 use super::run::{RunWriter, SortedRun};
 use super::state::{LoadedRuns, RetiredRun};
 
-/// Number of names that a merge reads in a step.
+/// Number of key index entries that a merge processes before the worker checks for more urgent work.
 const NAMES_PER_STEP: usize = 1 << 14;
 
 /// Delay before a failed write is tried again.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Delay before retired runs with readers are checked again.
+/// Delay before retrying to delete obsolete sorted runs that still have readers.
 const READERS_PAUSE: Duration = Duration::from_secs(1);
 
 impl KeyIndex {
-    /// The thread that writes and merges runs: returns after [`Self::stop`], when all names are written.
+    /// Runs the worker thread, which flushes and merges the key index. After [`Self::stop`], flushes the remaining entries and returns.
     pub(crate) fn run(&self, blobs: &dyn BlobStore, objects: &dyn ObjectLookup) {
         let mut worker = KeyIndexWorker::start(self, blobs, objects);
         loop {
@@ -47,30 +47,31 @@ impl KeyIndex {
     }
 }
 
-/// The result of a step.
+/// Whether a call of [`KeyIndexWorker::step`] found work to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StepOutcome {
     Worked,
-    /// There is nothing to do, except to remove retired runs once their readers have left.
+    /// No work is due. `has_retired` is true if obsolete sorted runs still have readers, and must be deleted later.
     Idle {
         has_retired: bool,
     },
 }
 
-/// The state of the thread that writes and merges runs.
+/// The state of the thread that flushes the key index to disk and merges its sorted runs.
 pub(super) struct KeyIndexWorker<'a> {
     keys: &'a KeyIndex,
     blobs: &'a dyn BlobStore,
     objects: &'a dyn ObjectLookup,
     merging: Option<Merging<'a>>,
-    /// Whether a merge dropped the names of removed objects. Those removals must be made durable before the next list is written,
-    /// because a crash could otherwise bring back an object that no run names.
+    /// Whether a merge has dropped the keys of removed objects. If so, the removals must be made durable before the manifest is written,
+    /// because a crash could otherwise restore an object that the key index lacks.
     is_unsettled: bool,
-    /// Number of entries left by the last full merge, if that merge removed almost nothing; otherwise 0. See [`next_merge`].
+    /// Number of entries left by the last merge of all sorted runs, if it removed less than a quarter; otherwise 0. [`next_merge`] uses it
+    /// to avoid repeating a useless merge.
     fruitless: u64,
 }
 
-/// A merge under way.
+/// The state of an unfinished merge of sorted runs.
 struct Merging<'a> {
     inputs: Vec<Arc<SortedRun>>,
     merge: MergeCursor<'a>,
@@ -91,7 +92,8 @@ impl<'a> KeyIndexWorker<'a> {
         Self { keys, blobs, objects, merging: None, is_unsettled: false, fruitless: 0 }
     }
 
-    /// Does the most urgent work. After an error, the next step tries it again.
+    /// Does one unit of work. In order of priority: writes the manifest, flushes a memtable, or deletes obsolete runs and advances a merge.
+    /// Failed work is retried by the next call.
     pub(super) fn step(&mut self) -> io::Result<StepOutcome> {
         // The list first: the next start finds only a few runs that were begun after it.
         if self.write_list()? || self.write_full_set()? {
@@ -106,7 +108,7 @@ impl<'a> KeyIndexWorker<'a> {
         Ok(StepOutcome::Worked)
     }
 
-    /// Writes the remaining names, so that the next start finds all of them.
+    /// Cancels any merge and flushes the in-memory entries, so that the key index needs no rebuild after a restart.
     pub(super) fn finish(mut self) -> io::Result<()> {
         if let Some(mut merging) = self.merging.take() {
             self.abandon(&mut merging.writer);
@@ -139,8 +141,8 @@ impl<'a> KeyIndexWorker<'a> {
         Ok(true)
     }
 
-    /// Writes a set of names as a run. `None`: the set is empty. Does not filter out dead names, because most objects
-    /// of a set were stored just now and still exist.
+    /// Writes the memtable `set` to disk as a sorted run. Returns `None` if `set` is empty. Keys of removed objects are not filtered out,
+    /// because few recently stored objects have been removed.
     fn write_run(
         &self,
         writer: &mut RunWriter,
@@ -172,7 +174,7 @@ impl<'a> KeyIndexWorker<'a> {
         Ok(true)
     }
 
-    /// Removes the blobs of retired runs without readers. Returns whether retired runs are left.
+    /// Deletes the obsolete sorted runs that have no readers. Returns `true` if any obsolete runs remain.
     fn remove_retired(&self) -> io::Result<bool> {
         loop {
             let next = self.keys.change(|state| {
@@ -272,8 +274,8 @@ impl<'a> KeyIndexWorker<'a> {
         Ok(())
     }
 
-    /// Removes the parts of a run that is not finished, because the next attempt may need their space. Any part that cannot be removed now
-    /// is removed later.
+    /// Deletes the blobs of a partly written sorted run, because a retry may need their space. If that fails, queues the run for later
+    /// deletion.
     fn abandon(&self, writer: &mut RunWriter) {
         let unfinished = RetiredRun::new(&Arc::new(writer.abandon()));
         let is_left = unfinished.remove(self.blobs).is_err();

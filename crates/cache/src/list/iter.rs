@@ -13,22 +13,22 @@ use crate::read::pin::PinGuard;
 
 /// An iterator over the stored objects. Objects stored or removed during the iteration may or may not be returned.
 ///
-/// The order is that of the keys' hashes, so a walk continues after changes to the index and after a restart.
+/// Objects are ordered by key hash. This order is stable, so an iteration can be resumed after the cache has changed or restarted.
 #[derive(Debug)]
 pub struct ObjectIter {
     reads: Arc<ReadSide>,
-    /// The first hash that was not visited yet. `None`: the end was reached.
+    /// The key hash at which the iteration continues, or `None` at the end.
     from: Option<u64>,
     /// The unvisited entries of the current index shard, in descending hash order, so that the next entry is last.
     entries: Vec<(u64, Location)>,
-    /// Whether `entries` has all remaining objects, and not only those of a shard.
+    /// Whether `entries` was filled with all matches up front. If `false`, it is refilled from one index shard at a time.
     listed: bool,
-    /// The last hash whose description was read ahead.
+    /// The key hash up to which object headers have been prefetched.
     read_to: Option<u64>,
 }
 
-/// Number of low hash bits that a cursor omits: `cursor = hash >> CURSOR_SHIFT`. The remaining 53 bits fit in a double, so any client can
-/// pass a cursor on. The chance that two keys of a cache share these 53 bits is one in billions.
+/// Number of low hash bits that a cursor omits: `cursor = hash >> CURSOR_SHIFT`. The remaining 53 bits fit in a double, so clients that
+/// parse numbers as doubles do not corrupt a cursor. Two keys are very unlikely to share these 53 bits.
 const CURSOR_SHIFT: u32 = 11;
 /// Maximum number of matching objects to collect up front from the key index. With more matches, the iterator scans all objects instead.
 const MOST_LISTED: u64 = 50_000;
@@ -79,7 +79,7 @@ impl ObjectIter {
         None
     }
 
-    /// The hash of the next entry.
+    /// Returns the key hash of the next index entry without advancing, or `None` at the end.
     pub(crate) fn next_hash(&mut self) -> Option<u64> {
         self.peek().map(|(hash, _)| hash)
     }
@@ -112,7 +112,7 @@ impl ObjectIter {
         (listed.transpose(), true)
     }
 
-    /// The position of this walk, for [`crate::RawDiskCache::iter_from`].
+    /// Returns the iterator's position. Pass it to [`crate::RawDiskCache::iter_from`] to resume the iteration.
     pub fn cursor(&self) -> u64 {
         match self.from {
             // Rounded up, so that no object is returned twice.

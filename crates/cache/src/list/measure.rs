@@ -1,4 +1,4 @@
-//! The space that objects take, from the sorted keys and the index. Headers are read only where those two do not know enough.
+//! Measures the disk space that objects use. Reads an object's header only if the key index and the hash index are not sufficient.
 use std::sync::Arc;
 
 use crate::format::location::{ExtentRole, Location};
@@ -10,7 +10,8 @@ use crate::list::walk::{VisitedHeader, walk, walk_over};
 /// Maximum number of headers read in one pass over the file. The index entries for one pass take 8 MiB.
 const READ_TOGETHER: usize = 512 * 1024;
 
-/// Visits the objects under some prefixes with their sizes, for [`crate::RawDiskCache::measure`].
+/// Calls `visit` with the key, disk usage and attributes of each object under `prefixes`. The attributes may be empty unless
+/// `needs_attributes(key)` is true. Returns `false` if the scan was incomplete.
 pub(crate) fn measure(
     listing: &Arc<ListContext>,
     prefixes: &[String],
@@ -25,7 +26,7 @@ pub(crate) fn measure(
     )
 }
 
-/// Visits the keys under some prefixes, for [`crate::RawDiskCache::each_key`].
+/// Calls `visit` with each key that starts with one of `prefixes`. Returns `false` if the scan was incomplete.
 pub(crate) fn each_key(
     listing: &Arc<ListContext>,
     prefixes: &[String],

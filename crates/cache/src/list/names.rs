@@ -1,5 +1,4 @@
-//! Connects the sorted keys ([`crate::keys`]) and the engine. The engine stores the runs and finds missing names. The
-//! keys find the objects for a prefix or a tag.
+//! Connects the key index ([`crate::keys`]) to the cache, which stores and rebuilds the index and queries it by prefix or tag.
 use std::io;
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A walk over the headers of all objects. It relies on nothing but the index, so it finds what the sorted keys lack.
+//! Scans the headers of all objects. Uses only the hash index, so it also works while the sorted key index is incomplete.
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use crate::state::disk::Disk;
 const SORTED_TOGETHER: usize = 2 << 20;
 /// Number of index entries whose headers are prefetched together.
 const AHEAD: usize = 64;
-/// If headers lie closer together than this on average, the bytes between them are read too.
+/// If object headers are less than this many bytes apart on average, a scan uses large sequential reads instead of one read per header.
 const DENSE_BYTES: u64 = 16 * 1024;
-/// Bytes that are read at a time where headers lie close together.
+/// The size of each sequential read when scanning closely spaced object headers.
 const DENSE_READ_BYTES: usize = 256 * 1024;
 
 /// Maximum number of consecutive unreadable headers. Each one drops its object, so at this limit the scan assumes a failing disk and stops.
@@ -38,8 +38,8 @@ pub(crate) struct VisitedHeader<'a> {
     pub(crate) divided: Option<DividedBody>,
 }
 
-/// Visits every object that is in the index from the walk's beginning to its end, even if it is moved meanwhile.
-/// `false`: some were not visited, because `visit` returned `false` or they could not be read. Blocks.
+/// Calls `visit` with the header of every object that exists throughout the scan, even if the object moves on disk. Returns `false` if the
+/// scan stopped early, because `visit` returned `false` or reads failed. Blocks.
 pub(crate) fn walk(
     reads: &Arc<ReadSide>,
     mut visit: impl FnMut(&VisitedHeader<'_>) -> bool,
@@ -61,7 +61,8 @@ pub(crate) fn walk(
     true
 }
 
-/// As [`walk`], for some entries of the index. Sorts them by their place in the file.
+/// Sorts `entries` by file offset, and calls `visit` with each object's header. Returns `false` if the scan stopped early, because `visit`
+/// returned `false` or reads failed. Blocks.
 pub(crate) fn walk_over(
     reads: &Arc<ReadSide>,
     entries: &mut [(u64, Location)],
@@ -118,7 +119,7 @@ fn visit_pinned(
     })
 }
 
-/// The bytes of the file that were read last.
+/// A read buffer for scanning object headers. Holds the most recently read range of the cache file.
 struct Window<'a> {
     disk: &'a Disk,
     buffer: PooledBuffer,

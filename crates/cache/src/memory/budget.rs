@@ -13,11 +13,11 @@ use super::decide::{self, LONGEST_PAUSE};
 use super::hidden::{BALLAST_PAUSE, HiddenLimit};
 use super::system::{MemoryReading, SystemMemory};
 
-/// The monitoring thread may sleep indefinitely only if frames (the RAM cache) may use at least this many bytes. With a lower limit, no
-/// frame might ever be requested, so nothing would wake the thread to raise the limit.
+/// While the RAM cache is idle, the thread that monitors memory stops polling, unless memory pressure holds the cache's limit below this
+/// size. Such a small cache might never allocate, so nothing would wake the thread to raise the limit.
 const USEFUL_BYTES: u64 = 64 << 20;
-/// Available memory is measured again after frames (the RAM cache) have grown by this many bytes. The regular interval only accounts for
-/// growth of other processes.
+/// Available memory is measured again whenever the RAM cache has allocated this many bytes, because the polling interval allows only for
+/// the growth of other processes.
 const GROWTH_STEP_BYTES: u64 = 32 << 20;
 /// Delay before retrying a failed measurement of the available memory.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -25,8 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// and frames (the RAM cache).
 const SMALL_READ_WEIGHT: u64 = 32;
 
-/// Decides how much memory frames (the RAM cache) may use. The frame cache asks before it allocates, and a monitoring thread updates the
-/// limit.
+/// Decides how much memory the RAM cache may use. The RAM cache asks before each allocation, and a monitoring thread updates the limit.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBudget {
     system: OnceLock<SystemMemory>,
@@ -46,12 +45,12 @@ struct State {
     estimate: Option<Estimate>,
     /// Bytes allocated for frames (the RAM cache) since available memory was last measured.
     claimed: u64,
-    /// The guard against a cgroup limit that the process cannot read. `None`: all limits can be read.
+    /// The detector for a cgroup memory limit that the process cannot read, or `None` if all limits are readable.
     hidden: Option<HiddenLimit>,
-    /// The last [`MemoryReading::is_at_limit`].
+    /// Whether a visible cgroup was at its memory limit in the last measurement.
     is_at_limit: bool,
-    /// Whether frames (the RAM cache) were unused at the last memory measurement and have not been requested since. The memory limit is not
-    /// updated while this is true.
+    /// Whether the RAM cache was empty at the last memory measurement, and has not requested memory since. If so, polling may stop, so the
+    /// next request measures again.
     is_idle: bool,
     is_woken: bool,
     is_stopped: bool,
@@ -68,14 +67,14 @@ struct Estimate {
 /// The memory limit for frames (the RAM cache), derived from one measurement of available memory.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FrameAllowance {
-    /// The limit of the frames, in bytes.
+    /// The RAM cache's memory limit, in bytes.
     pub(crate) limit: u64,
-    /// Delay until the next memory measurement. `None` means to wait until a frame is requested.
+    /// Delay until the next memory measurement. `None` means to wait until the RAM cache next requests memory.
     pub(crate) pause: Option<Duration>,
 }
 
 impl MemoryBudget {
-    /// Changes the configured limit on the memory of frames.
+    /// Sets the configured memory limit of the RAM cache, and wakes the monitoring thread to apply it.
     pub(crate) fn set(&self, bytes: u64) {
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.setting, bytes) != bytes {
@@ -114,8 +113,8 @@ impl MemoryBudget {
         FrameAllowance { limit, pause }
     }
 
-    /// Requests `bytes` more memory for frames (the RAM cache), which currently use `resident` bytes. Returns the limit on their total
-    /// size, or `None` if memory is too low even to replace a frame. Usually makes no system call, or one if a cgroup limit is unreadable.
+    /// Requests `bytes` more memory for the RAM cache, whose current size is `resident` bytes. Returns the size to which available memory
+    /// lets the cache grow, or `None` if the request is denied. Usually makes no system call, or one if a cgroup limit is unreadable.
     pub(crate) fn claim(&self, resident: u64, bytes: u64) -> Option<u64> {
         let mut state = self.state.lock();
         let is_full = |state: &State| state.hidden.as_ref().is_some_and(HiddenLimit::is_full);
@@ -146,7 +145,7 @@ impl MemoryBudget {
         Some(state.ceiling())
     }
 
-    /// Notes that this many bytes of a small object had to be read into the page cache.
+    /// Records a page cache miss of `bytes` bytes for a small object. Such misses shift memory from the RAM cache to the page cache.
     pub(crate) fn note_small_miss(&self, bytes: u64) {
         self.for_page_cache.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -161,7 +160,7 @@ impl MemoryBudget {
         }
     }
 
-    /// Updates the estimate from a reading of the memory. Returns the time until the next reading.
+    /// Recomputes the memory available to the RAM cache from the measurement `reading`. Returns the delay until the next measurement.
     fn note_reading(
         &self,
         state: &mut State,

@@ -1,4 +1,4 @@
-//! The decisions about the memory of frames, without I/O.
+//! Pure functions that compute the RAM cache's memory limit.
 use std::time::Duration;
 
 use super::system::MemoryRoom;
@@ -21,8 +21,8 @@ pub(crate) fn default_setting(size: u64, machine: u64, group_limit: Option<u64>)
     if size > SMALL_CACHE_BYTES { size.min(max_bytes) } else { 0 }
 }
 
-/// Returns the maximum size of frames (the RAM cache) that leaves the machine and each cgroup their free headroom. `resident` is the
-/// current size in bytes.
+/// Returns the size to which the RAM cache can grow while the machine and each cgroup keep a reserve of free memory. `resident` is the
+/// cache's current size in bytes.
 pub(super) fn ceiling(resident: u64, rooms: &[MemoryRoom]) -> u64 {
     let of = |room| resident.saturating_add(available(room)).saturating_sub(headroom(room.limit));
     rooms.iter().map(of).min().unwrap_or(u64::MAX)

@@ -16,11 +16,13 @@ const BALLAST_BYTES: usize = 64 << 20;
 pub(super) const BALLAST_PAUSE: Duration = Duration::from_millis(100);
 /// Minimum useful size of frames (the RAM cache), in bytes. A smaller size is not worth the cost of probing for the memory limit.
 const LEAST_BYTES: u64 = 16 << 20;
-/// After a cutback, the limit on frames (the RAM cache) grows at a rate that would go from zero to their peak size in this many seconds.
+/// The time in which the RAM cache's limit would grow from zero back to its peak. Sets the rate of recovery after a full cgroup has forced
+/// the limit down.
 const REGROWTH_SECONDS: u64 = 256;
 const LEAST_GROWTH_BYTES_PER_SECOND: u64 = 2 << 20;
 
-/// Detects an unreadable cgroup limit by a ballast, which is memory that the kernel takes back when the group is full.
+/// Detects a cgroup memory limit that the process cannot read. It holds a *ballast*: probe memory that the kernel reclaims when the cgroup
+/// is full.
 #[derive(Debug, Default)]
 pub(super) struct HiddenLimit {
     ballast: Option<Ballast>,
@@ -58,7 +60,8 @@ impl HiddenLimit {
         self.cutback.map_or(u64::MAX, |cutback| cutback.ceiling(Instant::now()))
     }
 
-    /// Whether the group was found full a moment ago, or has no room for any frames.
+    /// Whether the RAM cache must not allocate, because the cgroup was found full within the last [`BALLAST_PAUSE`] or the cache's limit
+    /// has dropped to zero.
     pub(super) fn is_full(&self) -> bool {
         self.cutback.is_some_and(|cutback| cutback.at.elapsed() < BALLAST_PAUSE)
             || self.ceiling() == 0

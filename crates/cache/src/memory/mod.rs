@@ -1,4 +1,4 @@
-//! How much memory the process may use, and how much of it the frames get.
+//! Determines how much memory the process may use, and how much of it the RAM cache gets.
 pub(crate) mod budget;
 mod decide;
 mod hidden;

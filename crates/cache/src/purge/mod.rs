@@ -44,11 +44,11 @@ pub(crate) struct PurgeContext {
 pub struct Purged {
     /// Objects found and removed so far.
     pub objects: u64,
-    /// Whether `objects` counts all purged objects. If not, the others are purged too, but not counted yet.
+    /// Whether `objects` is the final count. If `false`, the purge is in full effect, but its objects are still being counted.
     pub complete: bool,
 }
 
-/// How long a purge waits for the sweep to count the objects.
+/// How long a purge waits for background cleanup to count the purged objects, before it returns a partial count.
 const COUNT_WAIT: Duration = Duration::from_secs(5);
 /// How long a purge waits for a free slot when the table of purge rules is full.
 const ROOM_WAIT: Duration = Duration::from_secs(10);
@@ -70,7 +70,7 @@ pub(crate) async fn purge(purging: &Arc<PurgeContext>, what: Purge) -> Result<Pu
     Ok(Purged { objects: tally.objects.load(Ordering::Acquire), complete })
 }
 
-/// As [`purge`], without waiting for the number of objects.
+/// Purges the objects that match `what`. Returns once the purge is in effect, without waiting for the objects to be counted.
 pub(crate) async fn start(purging: &Arc<PurgeContext>, what: Purge) -> Result<(), CacheError> {
     match what {
         Purge::Key(key) => remove::purge_key(purging, key).await.map(drop),

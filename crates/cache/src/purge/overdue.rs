@@ -1,4 +1,4 @@
-//! Turns a removal or a purge that fails into an overdue one ([`crate::state::overdue`]), and waits for the overdue ones.
+//! Records failed or cancelled removals and purges as *overdue* ([`crate::state::overdue`]), and retries them.
 use super::PurgeContext;
 use crate::durable::change::IndexChange;
 use crate::error::CacheError;

@@ -1,4 +1,4 @@
-//! Many rules, arranged so that the time to judge an object does not grow with their number.
+//! An index of purge rules, for matching an object without checking each rule.
 use std::collections::{BTreeSet, HashMap};
 
 use crate::format::rule::{PurgeRule, RuleScope};
@@ -27,7 +27,7 @@ impl<'a> ScopeIndex<'a> {
         scopes
     }
 
-    /// Whether any of the rules [covers](PurgeRule::covers) an object.
+    /// Whether any rule purges an object: the object's `generation` (purge counter) predates the rule, and its key or a tag matches.
     pub(super) fn cover(&self, generation: u64, key: &str, tags: &[&str]) -> bool {
         let prefixes = self.prefix_lens.range(..=key.len()).filter_map(|len| key.get(..*len));
         let by_prefix = prefixes.filter_map(|prefix| self.prefixes.get(prefix));

@@ -15,12 +15,12 @@ use crate::purge::scopes::ScopeIndex;
 use crate::read::Object;
 use crate::state::rules::{LiveRule, PurgeRules};
 
-/// Removals that are handed to the committer together.
+/// The number of purged objects whose removals are committed in one batch.
 const SWEEP_BATCH: usize = 256;
 /// Throttles full scans for purged objects: the pause after a scan is its duration times this factor, unless the rule table is filling up.
 const REST_FACTOR: u32 = 100;
 
-/// The sweep's thread: returns after [`PurgeRules::stop`].
+/// Runs the background thread that removes purged objects from the index, until [`PurgeRules::stop`] is called.
 pub(crate) fn run(purging: &Arc<PurgeContext>) {
     let rules = &purging.catalog.rules;
     let mut rested = Instant::now();
@@ -65,7 +65,8 @@ fn count_by_names(purging: &Arc<PurgeContext>) -> bool {
     is_counted
 }
 
-/// Scans all objects and removes those that match a purge rule. Then marks as finished the rules that no running upload predates.
+/// Scans all objects and removes those that match a purge rule. After a complete scan, marks each rule as finished, unless an upload that
+/// began before the purge could still add a matching object.
 fn remove_by_walk(purging: &Arc<PurgeContext>) {
     let rules = &purging.catalog.rules;
     let provable = rules.provable();
@@ -97,7 +98,7 @@ fn remove_by_walk(purging: &Arc<PurgeContext>) {
 struct RemovalBatch<'a> {
     purging: &'a Arc<PurgeContext>,
     found: Vec<Covered>,
-    /// Whether an object may have been left in the index.
+    /// Whether a read or commit failed, so that a purged object may remain in the index.
     failed: bool,
 }
 

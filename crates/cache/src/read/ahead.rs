@@ -15,7 +15,8 @@ impl Object {
     /// Starts prefetching the beginning of `rest`, the body range that the caller has yet to send. Does not wait. Returns the offset at
     /// which the prefetch ends; pass that as `until` to the next call, and 0 to the first.
     ///
-    /// Runs that were verified before are skipped unless `is_cold`, because asking for their pages takes a system call.
+    /// Ranges that were already verified are skipped unless `is_cold`, because checking whether they are still in memory costs a system
+    /// call.
     #[doc(hidden)]
     pub fn read_ahead(&self, rest: &Range<u64>, until: u64, is_cold: bool) -> u64 {
         let mut until = if (rest.start..=rest.end).contains(&until) { until } else { rest.start };

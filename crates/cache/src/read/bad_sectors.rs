@@ -1,6 +1,6 @@
 //! [`BadSectors`]: limits the kept objects that failed reads may drop.
 
-/// Maximum number of read errors per period that are treated as bad sectors. More errors suggest a wider disk failure, which may be
+/// Maximum number of read errors per hour that are treated as bad sectors. More errors suggest a wider disk failure, which may be
 /// temporary.
 const MAX_BAD_SECTORS: u32 = 16;
 const PERIOD_MS: u64 = 3_600_000;
@@ -13,7 +13,7 @@ pub(super) struct BadSectors {
 }
 
 impl BadSectors {
-    /// Counts a bad sector, and returns whether it is within the limit.
+    /// Counts a bad sector. Returns `false` if the current hour's count now exceeds [`MAX_BAD_SECTORS`].
     pub(super) fn admit(&mut self, now_ms: u64) -> bool {
         if now_ms >= self.period_end_ms {
             *self = Self { count: 0, period_end_ms: now_ms.saturating_add(PERIOD_MS) };

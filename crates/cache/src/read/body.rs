@@ -12,16 +12,15 @@ use crate::state::description::WINDOW_BYTES;
 use crate::zero_copy::FileRange;
 
 impl Object {
-    /// The whole body as a slice of the mapping, without a copy and with one small allocation. `None`: there is no
-    /// mapping.
+    /// Returns the whole body as a zero-copy slice of the memory-mapped file, with one small allocation. Returns `None` if the file is not
+    /// mapped.
     ///
-    /// Reading the slice's bytes reads the file: if another process truncates it, that is a SIGBUS. Passing the slice
-    /// to a system call is safe, because the call fails with EFAULT instead. If the system has dropped the pages
-    /// from memory, both wait for the disk and get bytes that are not verified. So check [`Self::is_in_memory`] first.
+    /// If another process truncates the file, reading the slice raises SIGBUS, whereas passing it to a system call only fails with EFAULT.
+    /// If the OS has evicted the pages, any access waits for the disk and gets unverified bytes, so check [`Self::is_in_memory`] first.
     ///
-    /// A body of more than about 1 MiB lies in parts. In a cache below 1 GiB, shorter ones do too. The first call maps them side by
-    /// side, with a system call for each. [`Self::slice`] is cheaper for a range of the body. On Windows, and where parts do not
-    /// begin at a page, the result for such a body is `None`.
+    /// Bodies above about 1 MiB (less in a cache below 1 GiB) are stored in several parts. The first call maps the parts contiguously, with
+    /// one system call per part, so [`Self::slice`] is cheaper for a range. Such a body gives `None` on Windows, or if its parts are not
+    /// page-aligned.
     pub fn bytes(&self) -> Option<Bytes> {
         self.lend();
         if let Some(divided) = self.divided() {
@@ -39,8 +38,8 @@ impl Object {
         Some(self.pinning(slice))
     }
 
-    /// The range of the body from `at` on that is contiguous in the file and verified together, at most about 1 MiB.
-    /// Empty at the end of the body.
+    /// Returns the body range from offset `at` to the end of its *window*: a piece of up to about 1 MiB that is contiguous in the file and
+    /// is verified as a unit. The range is empty at the end of the body.
     pub fn window_at(&self, at: u64) -> Range<u64> {
         let len = self.len();
         let end = match self.divided() {
@@ -65,8 +64,8 @@ impl Object {
         Some(Slices { object: self.clone(), file: self.pinning(file) })
     }
 
-    /// Whether this range is verified and in memory, so that sending it now neither blocks nor risks wrong bytes. Where the
-    /// system does not tell which pages it has dropped, no range of the mapping is ready: use [`Self::read`] then.
+    /// Whether `range` is verified and in memory, so that sending it now neither blocks nor risks corrupt bytes. If the OS does not report
+    /// page evictions, memory-mapped ranges are never ready, so use [`Self::read`] instead.
     pub fn is_ready(&self, range: Range<u64>) -> bool {
         self.check(&range).is_ok()
             && match self.divided() {
@@ -79,8 +78,8 @@ impl Object {
             }
     }
 
-    /// Whether this range was verified since the cache was opened. It need not be in memory any more, and the disk may have damaged
-    /// it since. Only [`Self::is_ready`] allows sending it.
+    /// Whether the checksums of `range` have been verified since the cache was opened. The bytes may since have left memory and been
+    /// corrupted on disk, so check [`Self::is_ready`] before sending them.
     pub fn is_verified(&self, range: Range<u64>) -> bool {
         if let Some(divided) = self.divided() {
             return self.are_parts_verified(divided, &range);
@@ -88,10 +87,10 @@ impl Object {
         self.0.has_passed(&range)
     }
 
-    /// Whether this part of the cache file is in memory, in the very pages that were verified. Sending it then neither waits for the
-    /// disk nor risks wrong bytes. Check right before sending, because the system may drop pages at any time. Takes a system call.
+    /// Whether the file range `part` has stayed in memory since it was verified, so that sending it neither blocks nor risks corrupt bytes.
+    /// Check right before sending, because the OS may evict pages at any time. Makes a system call.
     ///
-    /// Where the system does not tell which pages it has dropped, this says only that the part is in memory.
+    /// If the OS does not report page evictions, this checks only that the range is in memory now.
     pub fn is_in_memory(&self, part: FileRange) -> bool {
         let reads = self.reads();
         match reads.disk.mapped_file().filter(|_| !reads.tracks_pages()) {
@@ -133,7 +132,8 @@ impl Object {
         }
     }
 
-    /// Verifies the body as opening the object does, if it is [short enough](crate::CacheBuilder::verify_ahead).
+    /// Verifies the body's checksums if its length is within the [`verify_ahead`](crate::CacheBuilder::verify_ahead) limit. Does nothing
+    /// for a longer body.
     ///
     /// # Errors
     /// As for [`Self::prepare`].
@@ -152,11 +152,11 @@ impl Object {
         }
     }
 
-    /// Copies the range into a pooled buffer, and counts the copy under `reason`. Above 64 KiB, the buffer is allocated
-    /// for this call. The copy is verified. Pages that are not in memory are read on a
-    /// thread that may block.
+    /// Returns a verified copy of `range`, and records the copy in the statistics under `reason`. Uses a pooled buffer up to 64 KiB, and
+    /// allocates above that. Disk reads run on a blocking thread.
     ///
-    /// With [frames](crate::RawDiskCache::set_memory), a range for [`Reason::Encrypt`] may be a slice of one instead of a copy.
+    /// If the [RAM cache](crate::RawDiskCache::set_memory) is enabled, a read for [`Reason::Encrypt`] may return a slice of that cache
+    /// instead of a copy.
     pub async fn read(&self, range: Range<u64>, reason: Reason) -> Result<Bytes, CacheError> {
         match self.divided() {
             Some(divided) if self.is_framed() => self.read_framed(divided, range, reason).await,
@@ -165,7 +165,7 @@ impl Object {
         }
     }
 
-    /// As [`Self::read`], for threads that may block.
+    /// Returns a verified copy of `range` of the body. Blocks.
     pub(crate) fn read_blocking(&self, range: &Range<u64>) -> Result<Bytes, CacheError> {
         let mut buffer = self.buffer_for(range)?;
         self.fill_blocking(&mut buffer, range)?;
@@ -184,7 +184,7 @@ impl Object {
         }
     }
 
-    /// Starts to read a range that will be needed soon, and returns at once.
+    /// Starts reading `range` into memory in the background. Does not wait, and may do nothing if the I/O threads are busy.
     pub fn prefetch(&self, range: Range<u64>) {
         if let Some(divided) = self.framed() {
             self.read_windows_ahead(divided, &range, range.start);
@@ -197,7 +197,7 @@ impl Object {
         self.0.reads.disk.blocking.try_run(move || drop(object.prepare_blocking(&range)));
     }
 
-    /// As [`Self::prepare`], for threads that may block.
+    /// Reads `range` of the body into memory, and verifies its checksums. Blocks.
     pub(crate) fn prepare_blocking(&self, range: &Range<u64>) -> Result<(), CacheError> {
         match self.divided() {
             Some(divided) => self.prepare_parts_blocking(divided, range),
@@ -205,7 +205,7 @@ impl Object {
         }
     }
 
-    /// Reads and verifies a range of the file that this object [owns](Self::owns), on a thread that may block.
+    /// Reads the file range `part` into memory, and verifies its checksums. The range must be within this object's body. Blocks.
     pub(crate) fn page_in_blocking(&self, part: FileRange) -> Result<(), CacheError> {
         let of_part = self.part_with(part)?;
         let pinned = of_part.as_ref().map_or(&self.0, |part| &part.0);
@@ -220,7 +220,7 @@ impl Object {
         read
     }
 
-    /// Copies a range of the file that this object [owns](Self::owns), on a thread that may block.
+    /// Returns a verified copy of the file range `place`, which must be within this object's body. Blocks.
     pub(crate) fn copy_place(&self, place: FileRange) -> Result<Bytes, CacheError> {
         let part = self.part_with(place)?;
         let extent = part.as_ref().unwrap_or(self);

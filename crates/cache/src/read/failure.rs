@@ -11,10 +11,11 @@ use crate::read::side::ReadSide;
 const READING_BAD_SECTOR: &str = "reading a bad sector";
 
 impl ReadSide {
-    /// Runs a read, and repeats it after a failure unless the disk fails as a whole. Blocks.
+    /// Calls `read`, and retries once on failure, unless a test read shows that the whole disk is failing. Blocks.
     ///
     /// # Errors
-    /// In a cache with keeps, only an error of [`READING_BAD_SECTOR`] says something about the object.
+    /// Returns [`CacheError::Io`]. If the cache has kept objects, a permanent loss is marked as [`READING_BAD_SECTOR`], and any other
+    /// failure may be temporary.
     pub(super) fn read_with_retry<T>(
         &self,
         what: &'static str,
@@ -52,20 +53,20 @@ impl ReadSide {
         }
     }
 
-    /// Whether a read error means a bad sector. The disk must have [read its superblock](Self::reads_superblock) before
-    /// that read. Blocks.
+    /// Whether `error` indicates a bad sector: its kind is not transient, and the disk can still read its superblock. To rule out a brief
+    /// outage, the caller must also have [read the superblock](Self::reads_superblock) before the failed read. Blocks.
     pub(crate) fn is_bad_sector(&self, error: &io::Error) -> bool {
         use io::ErrorKind::{Interrupted, InvalidInput, OutOfMemory, TimedOut, WouldBlock};
         !matches!(error.kind(), Interrupted | InvalidInput | OutOfMemory | TimedOut | WouldBlock)
             && self.reads_superblock()
     }
 
-    /// Whether the disk can read its superblock, which tells a bad sector from a disk that fails as a whole. Blocks.
+    /// Whether the superblock is readable. Used to distinguish a bad sector from a failure of the whole disk. Blocks.
     pub(crate) fn reads_superblock(&self) -> bool {
         self.probe_disk().is_ok()
     }
 
-    /// Reads the superblock past the page cache. Blocks.
+    /// Tests the disk by reading the superblock, bypassing the page cache. Blocks.
     pub(crate) fn probe_disk(&self) -> io::Result<()> {
         let mut block = self.disk.aligned(BLOCK)?;
         block.set_len(BLOCK).map_err(io::Error::other)?;

@@ -30,8 +30,8 @@ impl Object {
         }
     }
 
-    /// Converts a corruption or I/O error into a miss (`Ok(None)`) if the object is small enough to be verified when opened, where the same
-    /// error would also be a miss.
+    /// Converts a corruption or I/O error into a miss (`Ok(None)`) if the body is within the `verify_ahead` size limit. Opening such an
+    /// object verifies it and reports damage as a miss, so reads behave consistently.
     pub(crate) fn or_miss<T>(&self, read: Result<T, CacheError>) -> Result<Option<T>, CacheError> {
         match read {
             Err(CacheError::Corrupt { .. } | CacheError::Io { .. })
@@ -134,7 +134,7 @@ impl ReadSide {
         Ok(Some(guard.into_object(description, location, hold)))
     }
 
-    /// The description of a key's live object. Counts neither as a lookup nor as a use.
+    /// Returns the metadata of the unexpired object for `key`, without affecting the statistics or the eviction order.
     pub(crate) async fn peek(
         self: &Arc<Self>,
         key: &str,
@@ -156,7 +156,8 @@ impl ReadSide {
         self.serve(found).await
     }
 
-    /// As [`Self::open`], for an object that may have expired.
+    /// Opens the object for `key`, including an expired object stored with `keep_when_expired`. If `is_use`, also counts the lookup, marks
+    /// the object as used, and verifies a small body.
     pub(crate) async fn open_expired(
         self: &Arc<Self>,
         key: &str,
@@ -166,7 +167,8 @@ impl ReadSide {
         if is_use { self.serve(found).await } else { Ok(found) }
     }
 
-    /// Opens one slice of a large body, for [`RawDiskCache::open_slice`](crate::RawDiskCache::open_slice).
+    /// Opens the object for `key`, which holds one slice of a body of `whole_len` bytes and may have expired. Verifies the slice up front
+    /// only if `whole_len` is within the `verify_ahead` limit.
     pub(crate) async fn open_slice(
         self: &Arc<Self>,
         key: &str,

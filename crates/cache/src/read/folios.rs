@@ -11,13 +11,13 @@ use crate::zero_copy::FileRange;
 
 /// Minimum body length for reading in whole folios (2 MiB page cache units), even though that also reads neighbouring objects.
 pub(super) const LONG_BODY_BYTES: u64 = FOLIO_BYTES / 4;
-/// A short body is read in whole folios (2 MiB page cache units) if the previous disk read was within this distance. Clients that read in
-/// store order will want the neighbours too, and concurrent clients follow that order only roughly.
+/// A short body is read in whole folios (2 MiB page cache units) if it is within this many bytes of the previous disk read. Nearby reads
+/// suggest a roughly sequential scan, which will need the neighbouring objects too.
 const NEAR_BYTES: u64 = 4 * FOLIO_BYTES;
 
 impl ReadSide {
     /// Prefetches a body part as folios (2 MiB page cache units) if the body is long or close to the previous disk read. Call this before
-    /// reading the part's header, because one cached small page prevents a folio there. Blocks.
+    /// reading the part's header, because the kernel cannot create a folio over an already cached 4 KiB page. Blocks.
     pub(super) fn read_folios_of_part(&self, extent: FileRange, body_len: u64) {
         let previous = self.last_cold_part.swap(extent.offset, Ordering::Relaxed);
         let is_near = (1..=NEAR_BYTES).contains(&previous.abs_diff(extent.offset));

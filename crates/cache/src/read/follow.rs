@@ -27,7 +27,7 @@ pub struct Following {
     progress: Arc<WriteProgress>,
 }
 
-/// Pins on the segments of a [`Following`]. Its bytes stay readable, even if the object is removed or never stored.
+/// A guard that keeps the written parts of an unfinished body ([`Following`]) readable, even if the object is removed or never committed.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct PinnedParts {
@@ -74,8 +74,9 @@ impl Following {
         }
     }
 
-    /// Like [`Self::read`], but returns at most `max_len` bytes, and never memory-mapped ones. Use it when the process itself reads the
-    /// bytes (for example, to encrypt them), or when a socket write must not wait for the disk.
+    /// Waits for the body's bytes at offset `at`, and returns up to `max_len` of them, or `None` at the end of the body. Unlike
+    /// [`Self::read`], never returns a slice of the mapped file. Use it when the process itself reads the bytes (for example, to encrypt
+    /// them), or when a socket write must not wait for the disk.
     ///
     /// # Errors
     /// As for [`Self::read`].
@@ -111,7 +112,7 @@ impl Following {
         })
     }
 
-    /// Pins the parts that are written so far.
+    /// Pins the body parts written so far, so that their disk space is not reused until the returned guard is dropped.
     #[doc(hidden)]
     pub fn pin_parts(&self) -> PinnedParts {
         let mut leaders = Vec::new();
@@ -138,7 +139,8 @@ impl Following {
         Ok(pin.into_object(description, location, None))
     }
 
-    /// Pins a part where it was written, or where it has been moved since. Also returns the number of its segment.
+    /// Pins a body part, following it if eviction has moved it. Returns its location, its segment's sequence number and the pin, or `None`
+    /// if the part is gone.
     fn pin(&self, part: WrittenPart) -> Option<(Location, u64, PinGuard<'_>)> {
         if let Some((leader, seq)) = self.reads.catalog.try_pin(part.location) {
             let pin = PinGuard::new(&self.reads, leader);

@@ -1,4 +1,4 @@
-//! Reads a body in parts through [frames](crate::frames).
+//! Reads large bodies through the [RAM cache](crate::frames).
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
@@ -28,7 +28,7 @@ impl BodyWindow {
         index(self.range.end - self.range.start)
     }
 
-    /// Returns the start of the body range `range`, up to the end of this window. `bytes` is the window's content.
+    /// Slices `bytes`, this window's content, to the body range `range`. The slice is truncated at the end of the window.
     fn part_of(&self, bytes: &FrameBytes, range: &Range<u64>) -> Option<FrameBytes> {
         let end = range.end.min(self.range.end);
         bytes.slice(index(range.start - self.range.start)..index(end - self.range.start))
@@ -50,8 +50,8 @@ impl Object {
         self.lend_frame(&window, &window.part_of(&self.frames().peek(window.key)?, range)?)
     }
 
-    /// Like [`Self::next_bytes_now`], but does not count as a use. Use it to check newly stored bytes without displacing data that clients
-    /// have read from the RAM cache.
+    /// Returns a prefix of `range` if the RAM cache can supply it without waiting. Does not affect the eviction order, so checking newly
+    /// stored bytes does not displace data that clients read.
     #[doc(hidden)]
     pub fn peek_bytes(&self, range: &Range<u64>) -> Option<Bytes> {
         self.check(range).ok().filter(|()| !range.is_empty())?;
@@ -122,7 +122,8 @@ impl Object {
         Ok(copy.map_or_else(Bytes::new, |copy| self.hand_out(copy)))
     }
 
-    /// Implements [`Self::read_ahead`] for bodies that are read through the RAM cache.
+    /// Starts loading the beginning of the body range `rest` into the RAM cache, skipping the bytes before offset `until`. Returns the
+    /// offset at which the prefetch ends.
     pub(super) fn read_windows_ahead(
         &self,
         divided: DividedBody,

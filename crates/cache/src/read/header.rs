@@ -1,4 +1,4 @@
-//! Descriptions of objects from the headers of their extents.
+//! Reads object metadata from the on-disk headers.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,7 +14,8 @@ use crate::read::side::ReadSide;
 use crate::state::description::Description;
 
 impl ReadSide {
-    /// Parses an extent's header, and checks that it belongs to `version`.
+    /// Parses the object header in `buffer`. Returns `None` if the header is invalid, or was not written for the segment that `version`
+    /// identifies.
     pub(crate) fn parse_header(&self, buffer: &[u8], version: Version) -> Option<Arc<Description>> {
         let view = ExtentHeader::parse(buffer).ok()?;
         let offset = version.unit * UNIT_BYTES;
@@ -25,8 +26,8 @@ impl ReadSide {
         (inside && genuine).then(|| Arc::new(Description::from_view(&view, offset, version.unit)))
     }
 
-    /// Reads `len` bytes at `offset` if they are in the page cache, which is much cheaper than waking an I/O thread. Returns `None`
-    /// otherwise, and also on an I/O error, which the caller's fallback read then reports.
+    /// Reads `len` bytes at `offset` if they are in the page cache, which is much cheaper than waking an I/O thread. Returns `None` if they
+    /// are not, if memory is short, or on an I/O error. The caller then falls back to a normal read.
     pub(super) fn read_if_in_memory(
         &self,
         offset: u64,
@@ -91,7 +92,8 @@ impl ReadSide {
         }
     }
 
-    /// As [`Self::load`], on a thread that may block. A description read here is not kept in memory.
+    /// Reads and parses the object header at the location given by `version`, without caching the result. Fails with
+    /// [`CacheError::Corrupt`] if the header is invalid. Blocks.
     pub(crate) fn load_blocking(&self, version: Version) -> Result<Arc<Description>, CacheError> {
         let offset = version.unit * UNIT_BYTES;
         let buffer = self.read_with_retry("reading a header", || self.disk.read_header(offset))?;

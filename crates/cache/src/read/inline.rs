@@ -13,8 +13,8 @@ use crate::state::description::{Description, WINDOW_BYTES};
 use crate::zero_copy::ReadPath;
 
 impl Object {
-    /// Whether to read the body by [`Self::read`] and not by [`Self::slices`]. True for small objects while memory is
-    /// short, because the system then drops pages of the mapping that are in use.
+    /// Whether to copy the body with [`Self::read`] rather than map it with [`Self::slices`]. True for small objects under memory pressure,
+    /// when the OS may evict mapped pages while they are in use.
     pub fn is_better_copied(&self) -> bool {
         let reads = &self.0.reads;
         let len = self.len();
@@ -25,9 +25,9 @@ impl Object {
 
     /// Chooses the [`ReadPath`] for sending `len` bytes of the body. `_local` is ignored.
     ///
-    /// As [`ZeroCopyManager::choose`](crate::ZeroCopyManager::choose), except that measured costs do not count while memory is
-    /// short. The system may drop a page at any time while `writev` copies from the mapping, and the sender then waits for the disk.
-    /// `sendfile` only takes references to the pages, which leaves much less time for that.
+    /// Uses the rules of [`ZeroCopyManager::choose`](crate::ZeroCopyManager::choose), but ignores measured costs under memory pressure.
+    /// They could favour `writev`, which blocks on the disk if the OS evicts a page during the copy. `sendfile` only takes page references,
+    /// so its risk is much lower.
     pub fn way_to_send(&self, len: u64, _local: bool) -> ReadPath {
         let zero_copy = &self.0.reads.zero_copy;
         let mut config = zero_copy.config();
@@ -118,7 +118,7 @@ impl Object {
         Some(bytes)
     }
 
-    /// Brings the range into memory and verifies it, on a thread that may block.
+    /// Reads `range` of a contiguously stored body into memory, and verifies its checksums. Blocks.
     pub(crate) fn prepare_inline_blocking(&self, range: &Range<u64>) -> Result<(), CacheError> {
         self.0.warm(range)
     }
@@ -138,8 +138,8 @@ impl Object {
         self.fill_from_disk(buffer, range)
     }
 
-    /// Like [`Self::fill_inline_blocking`], for a short isolated read. Verifies only the 64 KiB chunks that `range` touches, instead of the
-    /// surrounding 1 MiB.
+    /// Copies `range` of the body into `buffer`, for a short random read. Verifies only the 64 KiB chunks that `range` touches, instead of
+    /// the surrounding 1 MiB. Blocks.
     pub(crate) fn fill_sparsely_blocking(
         &self,
         buffer: &mut [u8],

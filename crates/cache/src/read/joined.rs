@@ -1,4 +1,4 @@
-//! One slice for a body in parts.
+//! Maps the parts of a large body contiguously, so that the body can be returned as one slice.
 //!
 //! Mapping the parts side by side costs a system call and an entry in the process's table of mappings each (Linux allows 65,530 by
 //! default). So the newest joined mappings are kept for the next reader, and their number is bounded.
@@ -11,8 +11,8 @@ use parking_lot::{Mutex, RwLock};
 use crate::sys::joined::JoinedMapping;
 use crate::zero_copy::FileRange;
 
-/// Tags a [`FileRange`] as a memory range: `offset = BEYOND_FILES + address`. Used for joined mappings (contiguous views of multi-part
-/// bodies). No real file offset is this large.
+/// Marks a [`FileRange`] as holding a memory address instead of a file offset: `offset = BEYOND_FILES + address`. Needed for multi-part
+/// bodies, which can be contiguous in memory but not in the file. No real file offset is this large.
 const BEYOND_FILES: u64 = 1 << 62;
 
 /// Maximum total number of parts in the joined mappings (contiguous views of multi-part bodies) that are cached for later readers.
@@ -30,7 +30,7 @@ pub(crate) struct JoinedMaps {
 }
 
 impl JoinedMaps {
-    /// Whether this many more parts may be mapped.
+    /// Whether `parts` more body parts can be memory-mapped without exceeding [`MAX_PARTS`].
     pub(crate) fn has_room(&self, parts: usize) -> bool {
         let maps = self.by_address.read();
         let used = maps.values().filter_map(Weak::upgrade).map(|joined| joined.parts());

@@ -11,14 +11,15 @@ use crate::state::description::Description;
 pub struct Known(pub(crate) Arc<Description>);
 
 impl Object {
-    /// A handle for [`RawDiskCache::open_known`](crate::RawDiskCache::open_known).
+    /// Returns a handle with which [`RawDiskCache::open_known`](crate::RawDiskCache::open_known) can reopen this object quickly.
     pub fn known(&self) -> Known {
         Known(self.description().clone())
     }
 }
 
 impl ReadSide {
-    /// Opens an object again from its description, for [`RawDiskCache::open_known`](crate::RawDiskCache::open_known).
+    /// Reopens an object from its cached metadata, without I/O. Returns `None` if a full lookup is needed, for example because the object
+    /// has been replaced, moved or purged.
     pub(crate) fn open_known(self: &Arc<Self>, description: &Arc<Description>) -> Option<Object> {
         if self.catalog.rules.is_purged(description) {
             return None;

@@ -1,4 +1,4 @@
-//! Lets a send rely on the check of its pages that its thread has just made.
+//! Caches each thread's last check that a range is in memory, so that the following send need not repeat it.
 //!
 //! A server checks the pages of a body before it writes the head, and the send would check them again a few microseconds later. Each
 //! check is a system call. The system can drop a page between any check and its send, and this adds no more to that time than one call.
@@ -12,7 +12,7 @@ const MAX_AGE: Duration = Duration::from_micros(10);
 
 #[derive(Clone, Copy)]
 struct PassedCheck {
-    /// The address of the cache's [`ReadSide`].
+    /// Identifies the cache for which the check was made, by the address of its [`ReadSide`].
     cache: usize,
     range: FileRange,
     ended: Instant,
@@ -29,7 +29,8 @@ impl ReadSide {
         LAST.set(Some(PassedCheck { cache, range, ended: Instant::now() }));
     }
 
-    /// Like [`Self::is_sendable`], but reuses this thread's result if it has just checked the same range. Call it right before sending.
+    /// Whether `range` is verified and still in memory. Call it right before sending. Saves a system call if this thread has just checked
+    /// the same range, unless memory is short.
     pub(crate) fn may_send(&self, range: FileRange) -> bool {
         let is_this = |check: PassedCheck| {
             (check.cache, check.range) == (std::ptr::from_ref(self).addr(), range)

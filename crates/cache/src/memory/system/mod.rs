@@ -9,31 +9,31 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// A cgroup that is this near to its limit has reached it.
+/// A cgroup counts as full when its memory usage is within this many bytes of its limit.
 const NEAR_BYTES: u64 = 32 << 20;
 /// How long the cgroup limits are cached. They can change, but looking them up costs more than the rest of a memory measurement.
 const LIMITS_LAST: Duration = Duration::from_millis(250);
 
-/// The memory of the machine or of a cgroup with a limit, in bytes.
+/// The total and the available memory of the machine or of one cgroup, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MemoryRoom {
     pub(super) limit: u64,
-    /// The part that is free, or that the kernel can take from the page cache.
+    /// The bytes that are free or reclaimable from the page cache.
     pub(super) available: u64,
 }
 
 /// A snapshot of the memory limits and the available memory.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MemoryReading {
-    /// The memory of the machine, and then that of each cgroup. Empty where the system does not say.
+    /// The total and available memory of the machine, followed by an entry for each cgroup with a limit. Empty if the OS reports neither.
     pub(super) rooms: Vec<MemoryRoom>,
-    /// Whether the process is in a cgroup, or below one, whose files it cannot see.
+    /// Whether the process's cgroup or an ancestor is not visible in the file system, so that an unknown memory limit may apply.
     pub(super) is_hidden: bool,
     /// Whether a visible cgroup's usage, page cache included, has reached its limit. If so, no unreadable cgroup can have a tighter limit.
     pub(super) is_at_limit: bool,
 }
 
-/// Reads the figures about memory from `/proc` and the cgroup file systems.
+/// Reads memory limits and usage from `/proc` and the cgroup file systems.
 #[derive(Debug)]
 pub(super) struct SystemMemory {
     proc: PathBuf,
@@ -55,7 +55,7 @@ enum CgroupVersion {
     Two,
 }
 
-/// A mounted hierarchy that may have the memory controller.
+/// A mounted cgroup hierarchy that may have the memory controller.
 #[derive(Debug)]
 struct Mount {
     version: CgroupVersion,
@@ -64,7 +64,8 @@ struct Mount {
     folder: PathBuf,
 }
 
-/// The memory of the machine or the lowest limit of this process's cgroups, in bytes. `None`: the system does not say.
+/// Returns the machine's total memory or the process's lowest cgroup limit, whichever is smaller, in bytes. Returns `None` if neither is
+/// known.
 pub(crate) fn usable_memory() -> Option<u64> {
     SystemMemory::new().read().ok()?.rooms.iter().map(|room| room.limit).min()
 }
@@ -87,7 +88,7 @@ impl SystemMemory {
         Self { proc, mounts, limits: Mutex::default() }
     }
 
-    /// Reads the memory of the machine and of the cgroups. Fails if the process cannot open files just now.
+    /// Measures the total and available memory of the machine and the cgroups. Fails if the process is out of file descriptors or memory.
     pub(super) fn read(&self) -> io::Result<MemoryReading> {
         let machine = machine(&text(&self.proc, "meminfo")?);
         let mut known = self.limits.lock();
@@ -132,7 +133,7 @@ impl SystemMemory {
 }
 
 impl Mount {
-    /// Reads a line of `proc_pid_mountinfo(5)`.
+    /// Parses a line of `/proc/self/mountinfo`. Returns `None` unless it describes a cgroup v2 mount or the v1 memory controller.
     fn parse(root: &Path, line: &str) -> Option<Self> {
         let (place, kind) = line.split_once(" - ")?;
         let mut kind = kind.split(' ');
