@@ -1,4 +1,5 @@
-//! Which other repositories a model needs: the base of an adapter, and remote code. It decides for `warm`, `export` and `prune`, and does no I/O.
+//! Finds the repositories that a model depends on: an adapter's base model, and remote code. Shared by `warm`, `export` and `prune`. It
+//! does no I/O.
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
@@ -47,7 +48,7 @@ impl ModelDependency {
     }
 }
 
-/// Whether this file of an artifact, in whichever folder, may name other repositories.
+/// Whether `file` is a model configuration file, such as `config.json`, that may refer to other repositories. The file's folder is ignored.
 pub(crate) fn is_configuration(artifact: &ArtifactName, file: &str) -> bool {
     let name = file_name(file);
     artifact.kind.is_hub()
@@ -56,7 +57,7 @@ pub(crate) fn is_configuration(artifact: &ArtifactName, file: &str) -> bool {
         && (matches!(name, "config.json" | "modules.json") || name.ends_with("_config.json"))
 }
 
-/// Whether `file` is an adapter configuration, which names a base model. No other configuration can pin a revision.
+/// Whether `file` is an `adapter_config.json`, which names an adapter's base model and optionally its revision.
 pub(crate) fn names_base(file: &str) -> bool {
     file_name(file) == "adapter_config.json"
 }
@@ -94,7 +95,7 @@ impl<'a> ModelNeeds<'a> {
         self.by_reference.into_values().collect()
     }
 
-    /// Adds the repositories that have the code of these classes. A class in another repository is written `REPOSITORY--MODULE.CLASS`.
+    /// Adds a dependency for each of `classes` that is defined in another repository. Such a class is written `REPOSITORY--MODULE.CLASS`.
     fn add_code(&mut self, file: &str, classes: BTreeSet<&str>) {
         for (repository, _) in classes.into_iter().filter_map(|class| class.rsplit_once("--")) {
             // Clients take the code of the model's repository from the model's revision.
@@ -146,7 +147,7 @@ fn strict_json(bytes: &[u8]) -> String {
     json
 }
 
-/// All strings in a JSON value. The parser has limited the depth.
+/// Collects all string values in `value` recursively. The JSON parser's depth limit bounds the recursion.
 fn strings_in(value: &Value) -> BTreeSet<&str> {
     match value {
         Value::Array(values) => values.iter().flat_map(strings_in).collect(),

@@ -9,8 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::KeepError;
 
-/// How long listing keys waits for the key index to be rebuilt after a crash. `COLLECTION_CHECK` is the polling interval.
+/// How long a key listing waits for the key index to be rebuilt after a crash.
 const COLLECTION_TIMEOUT: Duration = Duration::from_mins(1);
+/// The polling interval while waiting for the key index to be rebuilt.
 const COLLECTION_CHECK: Duration = Duration::from_millis(100);
 
 /// The cache of a node.
@@ -18,11 +19,11 @@ const COLLECTION_CHECK: Duration = Duration::from_millis(100);
 pub struct KeepStorage {
     /// The cache's files and devices.
     pub disks: Disks,
-    /// Notices that one of the disks has stopped answering.
+    /// Detects unresponsive disks.
     pub watch: DiskWatch,
     /// The timeout for an operation on an unresponsive disk.
     pub timeout: Duration,
-    /// The responses on the disks.
+    /// The store of cached HTTP responses.
     pub responses: ResponseStore,
     /// The file that records when each kept object was last verified on disk.
     pub checks_file: PathBuf,
@@ -41,8 +42,8 @@ impl KeepStorage {
         self.watch.limit(self.timeout, || self.disks.amend(keep)).await
     }
 
-    /// Reads a keep (durable entry) from the cache at startup. The cache has already excluded damaged keeps, so an error here must abort
-    /// startup.
+    /// Reads the durable cache entry `name` at startup. Damaged entries were already excluded when the cache opened, so an error indicates
+    /// a disk problem and must abort startup.
     pub(crate) async fn read_keep(&self, name: &str) -> Result<Option<Keep>, KeepError> {
         self.disks.read_keep(name).await.map_err(|error| {
             KeepError::MemberAway(format!(
@@ -51,7 +52,8 @@ impl KeepStorage {
         })
     }
 
-    /// Lists keys with a prefix, in order. Waits while the keys are being collected after a crash.
+    /// Returns up to `at_most` keys that start with `prefix` and sort after `after`, in order. Waits if the key index is being rebuilt
+    /// after a crash.
     pub(crate) async fn sorted_keys(
         &self,
         prefix: &str,

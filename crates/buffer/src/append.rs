@@ -31,7 +31,7 @@ use crate::write::fixed_write;
 #[derive(Debug)]
 pub struct AppendBuffer {
     block: AppendBlock<BlockStore>,
-    /// Offset of the first filled byte in the block: the headroom of the original [`PooledBuffer`].
+    /// The offset in `block` at which the data starts. The preceding bytes are the unused headroom of the original [`PooledBuffer`].
     start: usize,
 }
 
@@ -51,10 +51,10 @@ impl AppendBuffer {
         self.block.unfilled()
     }
 
-    /// Counts the first `len` bytes of [`Self::unfilled`] as filled. They cannot be changed afterwards.
+    /// Marks the first `len` bytes of [`Self::unfilled`] as filled, which makes them immutable.
     ///
     /// # Errors
-    /// [`BufferError::BeyondCapacity`].
+    /// Returns [`BufferError::BeyondCapacity`] if `len` exceeds the unfilled space.
     pub fn advance(&mut self, len: usize) -> Result<(), BufferError> {
         let capacity = self.unfilled().len();
         if self.block.advance(len) {
@@ -70,7 +70,7 @@ impl AppendBuffer {
     }
 }
 
-/// Keeps the filled bytes of the buffer.
+/// Converts the buffer without copying. Its existing content becomes the filled part.
 impl From<PooledBuffer> for AppendBuffer {
     fn from(buffer: PooledBuffer) -> Self {
         let (block, start, len) = buffer.into_parts();

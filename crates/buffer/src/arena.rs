@@ -35,10 +35,10 @@ impl Arena {
         Self { buffer, ends: Vec::new() }
     }
 
-    /// Reserves `len` bytes for the next packet. Fill all of it, because it may hold bytes left from an earlier use.
+    /// Reserves `len` bytes for the next packet. The caller must overwrite the whole slice, which may contain old data.
     ///
     /// # Errors
-    /// [`BufferError::BeyondCapacity`]: the arena is full; finish it.
+    /// Returns [`BufferError::BeyondCapacity`] if the packet does not fit.
     pub fn reserve(&mut self, len: usize) -> Result<&mut [u8], BufferError> {
         let start = self.buffer.len();
         let capacity = self.buffer.capacity();
@@ -66,8 +66,8 @@ impl Arena {
         Ok(())
     }
 
-    /// Checks the limit on the number of packets. Empty packets take no bytes, so the size of the
-    /// buffer would not limit them.
+    /// Fails if the arena already has as many packets as its capacity in bytes. Without this limit, empty packets could be added
+    /// indefinitely.
     fn check_count(&self, len: usize) -> Result<(), BufferError> {
         let capacity = self.buffer.capacity();
         if self.ends.len() < capacity {
@@ -117,10 +117,10 @@ impl ArenaBatch {
         self.ends.is_empty()
     }
 
-    /// Converts the batch back into an empty arena. Returns `Err(self)` if any of its packets is still in use.
+    /// Converts the batch back into an empty arena, reusing its memory.
     ///
     /// # Errors
-    /// The batch itself otherwise.
+    /// Returns the unchanged batch if any of its packets is still in use.
     pub fn recycle(self) -> Result<Arena, Self> {
         let Self { memory, mut ends } = self;
         match memory.try_into_mut() {

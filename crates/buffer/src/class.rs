@@ -9,7 +9,7 @@ pub(crate) struct SizeClasses {
 }
 
 const LINE: usize = 64;
-/// Bytes that common allocators put before each block.
+/// The size in bytes of the bookkeeping header that common allocators place before each allocation.
 const HEADER: usize = 16;
 /// Blocks of at least this many cache lines are padded to an odd number of lines, to spread them over the CPU cache's sets.
 const SPREAD_LINES: usize = 8;
@@ -28,7 +28,7 @@ impl SizeClasses {
         Ok(Self { sizes: sizes.into(), align })
     }
 
-    /// The smallest class that holds `len` bytes; a length equal to a class's size fits it.
+    /// Returns the index of the smallest size class with `size >= len`, or `None` if `len` exceeds all classes.
     pub(crate) fn for_len(&self, len: usize) -> Option<usize> {
         self.sizes.iter().position(|size| len <= *size)
     }
@@ -45,11 +45,11 @@ impl SizeClasses {
         self.align
     }
 
-    /// The size of a block for `len` bytes. `None`: the size overflows.
+    /// Returns the allocation size for a buffer of `len` bytes, or `None` on overflow.
     ///
-    /// Blocks that need no page alignment are spread over an odd number of cache lines, so that the headers of many
-    /// packets do not fall into the same few sets of the first-level cache: with a stride of 4096 bytes, touching the
-    /// headers of 64 packets in turn was measured 40 times slower than with 4160. Small blocks need no such care.
+    /// The size is padded to an odd number of cache lines, unless the block is small or is aligned to more than a cache line. This prevents
+    /// the headers of consecutive packets from competing for the same L1 cache sets. Accessing 64 headers was measured to be 40 times
+    /// slower with a stride of 4096 bytes than with 4160.
     pub(crate) fn bytes_for(&self, len: usize) -> Option<usize> {
         if self.align > LINE {
             return len.checked_next_multiple_of(self.align);

@@ -33,8 +33,8 @@ pub mod buffer_pool {
     pub use crate::packet::{get_buffer, return_buffer};
 }
 
-/// [`crate::PooledBuffer`], for code that names the lifetime of its pool. Both are the same type, and any lifetime will do, because a
-/// buffer may outlive its pool.
+/// An alias of [`crate::PooledBuffer`] for code that expects a lifetime parameter. The lifetime has no effect, because a buffer may outlive
+/// its pool.
 // Written as a projection, because a plain alias would leave the lifetime of `struct Held<'a>(PooledBuffer<'a>)` unused, which is an error.
 pub type PooledBuffer<'a> = <&'a crate::pooled::PooledBuffer as Deref>::Target;
 
@@ -72,7 +72,7 @@ impl MemoryPool {
         drop(buffer);
     }
 
-    /// The size classes, the idle buffers, and the bytes allocated and freed so far.
+    /// Returns the number of size classes and idle buffers, and the total bytes allocated and freed.
     pub fn get_stats(&self) -> MemoryPoolStats {
         let stats = self.pool.stats();
         let (total_allocated, total_freed) = self.pool.store().lifetime_bytes();

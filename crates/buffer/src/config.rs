@@ -1,7 +1,7 @@
 //! Settings of a pool.
 use std::time::Duration;
 
-/// The policy for when no buffer is idle and another one would exceed [`PoolConfig::max_bytes`].
+/// What a pool does when it has no idle buffer, and allocating one would exceed [`PoolConfig::max_bytes`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Exhaustion {
     /// Allocate beyond the limit. [`PoolStats::high_water_bytes`](crate::PoolStats::high_water_bytes) shows by how
@@ -10,7 +10,7 @@ pub enum Exhaustion {
     Allocate,
     /// Fail with [`crate::BufferError::Exhausted`].
     Fail,
-    /// Block the thread until a buffer returns, and fail after this timeout. Not for async tasks.
+    /// Block the thread until a buffer is returned to the pool, or fail after this timeout. Do not use this in async tasks.
     Wait(Duration),
 }
 
@@ -19,7 +19,7 @@ pub enum Exhaustion {
 pub struct PoolConfig {
     /// The pool's name, as shown in statistics.
     pub name: &'static str,
-    /// Sizes of the buffers that are kept, in bytes.
+    /// The pool's size classes: the buffer sizes in bytes that it retains for reuse.
     pub classes: Vec<usize>,
     /// Alignment of every buffer, a power of two: 4096 for O_DIRECT, 64 for packets.
     pub align: usize,
@@ -30,9 +30,11 @@ pub struct PoolConfig {
     pub max_bytes: usize,
     /// The policy for when `max_bytes` is reached.
     pub exhaustion: Exhaustion,
-    /// Maximum number of idle buffers per size class in each thread's cache. A class is also limited to 256 KiB or two buffers, whichever
-    /// is more. Buffers above 256 KiB are not cached. A thread has a cache only if the caches of all threads fit into half of
-    /// `max_bytes_held`. Pools that may refuse a buffer have no caches, so that every thread can use all idle buffers.
+    /// Maximum number of idle buffers per size class in each thread's cache.
+    ///
+    /// Each class is also capped at 256 KiB or two buffers, whichever is more, and buffers above 256 KiB are never cached. All thread
+    /// caches together must fit into half of `max_bytes_held`. Pools that enforce `max_bytes` have no thread caches, so that every thread
+    /// can use all idle buffers.
     pub thread_cache: usize,
     /// Whether each buffer is zeroed when it returns to the pool. Use this for sensitive data; it costs one write of the whole buffer.
     pub wipe: bool,

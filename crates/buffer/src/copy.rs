@@ -13,12 +13,12 @@ pub enum Reason {
     Checksums,
     /// An object was moved to another place on the disk.
     Relocate,
-    /// An object was copied into memory that encryption may read.
+    /// An object was copied into a buffer so that it can be encrypted.
     Encrypt,
     /// Bytes were copied into or out of a buffer through a
     /// [`ZeroCopyBuffer`](crate::ZeroCopyBuffer), or into one through `io::Write`.
     Cursor,
-    /// Short messages were joined in one buffer, once for all of their readers.
+    /// Short messages were concatenated into one buffer that all their readers share.
     Gather,
 }
 
@@ -66,7 +66,7 @@ pub fn count_copied(len: usize, reason: Reason) {
     COPIED[reason as usize].fetch_add(len as u64, Ordering::Relaxed);
 }
 
-/// The bytes copied so far.
+/// Returns how many bytes this process has copied so far, by reason.
 pub fn copied() -> CopyStats {
     let read = |reason: Reason| COPIED[reason as usize].load(Ordering::Relaxed);
     CopyStats {

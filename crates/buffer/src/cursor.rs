@@ -31,13 +31,13 @@ use crate::shared::SharedPacket;
 #[derive(Debug)]
 pub struct ZeroCopyBuffer {
     buffer: PooledBuffer,
-    /// Bytes that may be written. The buffer itself may be larger.
+    /// The write limit in bytes. The underlying buffer's capacity may be larger.
     size: usize,
     read_at: usize,
 }
 
 impl ZeroCopyBuffer {
-    /// Creates a cursor that may use all capacity of a buffer, which is emptied first.
+    /// Clears `buffer`, and creates a cursor over its full capacity.
     pub fn new(mut buffer: PooledBuffer) -> Self {
         buffer.clear();
         let size = buffer.capacity();
@@ -68,7 +68,7 @@ impl ZeroCopyBuffer {
         Ok(())
     }
 
-    /// Reads into `into`. Returns the number of bytes, which is 0 at the end.
+    /// Copies unread bytes to `into`. Returns the number of bytes copied, which is 0 if all data has been read.
     pub fn read(&mut self, into: &mut [u8]) -> usize {
         let read = copy_counted(into, &self.buffer[self.read_at..], Reason::Cursor);
         self.read_at += read;
@@ -82,10 +82,10 @@ impl ZeroCopyBuffer {
         &self.buffer[start..self.read_at]
     }
 
-    /// Sets the position of the next read, counted from the start.
+    /// Sets the read position, as an offset from the start of the buffer.
     ///
     /// # Errors
-    /// [`BufferError::BeyondWritten`].
+    /// Returns [`BufferError::BeyondWritten`] if `position` is past the written data.
     pub fn seek(&mut self, position: usize) -> Result<(), BufferError> {
         let len = self.len();
         if position > len {
@@ -125,7 +125,7 @@ impl ZeroCopyBuffer {
         self.buffer.share()
     }
 
-    /// Shares the written bytes as [`Bytes`], like [`PooledBuffer::freeze`].
+    /// Converts the written data into immutable [`Bytes`] without copying it.
     pub fn freeze(self) -> Bytes {
         self.buffer.freeze()
     }

@@ -30,21 +30,22 @@ use crate::error::KeepError;
 use crate::ledger::{ItemSelection, Requester, SiteLedger};
 use crate::storage::KeepStorage;
 
-/// Estimated cache space that the ledger needs per command. `FILE_BYTES` is added for each of the command's files.
+/// Estimated ledger growth in bytes for one command, excluding the entries for its files.
 const COMMAND_BYTES: u64 = 32 << 10;
+/// Estimated ledger growth in bytes for each file that a command adds.
 const FILE_BYTES: u64 = 1536;
 /// How long startup waits for the first scan for lost files.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum ledger size for which startup waits for the first scan for lost files. Scanning a larger ledger would exceed [`SURVEY_TIMEOUT`].
+/// Maximum ledger size at which startup waits for the initial scan for lost files. With a larger ledger, the wait would only time out.
 const MAX_AWAITED_SIZE: usize = 50_000;
 
-/// The kept files of a node or its cluster.
+/// The service that manages the kept (eviction-protected) files of a node or its cluster.
 #[derive(Debug)]
 pub struct Keeps {
     pub(crate) ledger: Arc<SiteLedger>,
     pub(crate) records: RecentRecords,
     pub(super) members: Arc<KeepMembers>,
-    /// Copies kept files between members. `None`: the node is in no cluster.
+    /// Replicates kept files between cluster members. `None` on a standalone node.
     pub(super) replicas: Option<Arc<Replicator>>,
     pub(super) scrubber: Scrubber,
     /// Makes a command's free-space check and the reservation of that space atomic with respect to other commands.
@@ -73,14 +74,15 @@ impl Keeps {
         })
     }
 
-    /// The keeps that lack files, by name.
+    /// Returns a report for each keep (a named set of files protected from eviction) that has lost files.
     pub fn losses(&self) -> Vec<KeepLoss> {
         let mut losses = self.members.losses.all();
         losses.retain(|loss| self.has(&loss.name));
         losses
     }
 
-    /// The keeps that lack replicas, by name.
+    /// Returns the name of each keep (a named set of files protected from eviction) that has too few replicas, with details of the
+    /// shortage.
     pub fn shortages(&self) -> Vec<(String, ReplicaShortage)> {
         let shortages = self.all_shortages();
         shortages
@@ -95,7 +97,7 @@ impl Keeps {
         if self.ledger.copy.protects_any() { self.scrubber.oldest_age() } else { Duration::ZERO }
     }
 
-    /// Whether this member lacks changes of its cluster's ledger.
+    /// Whether this member has missed changes to the cluster's ledger and must catch up.
     pub fn is_behind(&self) -> bool {
         self.ledger.is_behind()
     }
@@ -137,7 +139,7 @@ impl Keeps {
         KeptVersions::new(self.ledger.clone(), self.all_shortages())
     }
 
-    /// All keeps, by name.
+    /// Lists all keeps (named sets of files protected from eviction), sorted by name.
     pub fn list(&self) -> KeepList {
         let mut keeps = summaries(self.ledger.copy.read().items().map(|(_, item)| item));
         let shortages = self.all_shortages();
@@ -155,11 +157,11 @@ impl Keeps {
             .map(|items| summary(name, &items))
     }
 
-    /// Stops keeping `name`, which is an exact version, a name as originally typed, or a path. If `lock` is the digest of a lock file,
-    /// releases only the holds made for that file. Returns the affected keeps as they were before.
+    /// Stops keeping `name`, which is an exact version, a name as originally typed, or a path. If `lock` is a lock file's digest, releases
+    /// only what was kept for that lock file. Returns summaries of the affected keeps from before the release.
     ///
     /// # Errors
-    /// The cache or the cluster cannot take a change now.
+    /// Fails if the change cannot be written to the cache or committed by the cluster.
     #[inline(never)]
     pub fn release<'a>(
         &'a self,
@@ -223,7 +225,8 @@ impl Keeps {
         self.leases.resume(requester, id)
     }
 
-    /// Ends this node's leases whose commands are gone. They would otherwise block `rm` and eviction until they expire.
+    /// Releases the leases (temporary file protections) that aborted commands left on this node. Otherwise they would block `rm` and
+    /// eviction until they expire.
     pub(crate) async fn end_abandoned_leases(&self) -> Result<(), KeepError> {
         let abandoned = self.leasing.try_lock().map(|_leasing| self.leases.abandoned());
         if let Some(leases) = abandoned.ok().filter(|leases| !leases.is_empty()) {
@@ -237,11 +240,11 @@ impl Keeps {
         Ok(())
     }
 
-    /// Adds `files` to the lease, and waits until each stored file has a majority of its replicas on disk. Returns the files that are not
-    /// fully replicated.
+    /// Adds `files` to `lease`. If the lease protects files in a cluster, also waits until each stored file has a majority of its replicas.
+    /// Returns the remaining replica shortages.
     ///
     /// # Errors
-    /// A file listed in `with_bodies` is no longer stored, or too few members have confirmed a file.
+    /// Fails if a file listed in `with_bodies` is no longer stored, or if too few members have confirmed a file.
     pub(crate) async fn secure(
         &self,
         lease: &CommandLease,
@@ -271,8 +274,8 @@ impl Keeps {
         Ok(StemShortages::default())
     }
 
-    /// Decides which members receive an import's files: the kept or leased files, and those in `unkept`. Returns `None` on a standalone
-    /// node.
+    /// Computes which members should store the files of an import. Covers the kept and leased files, and additionally the `unkept` files.
+    /// Returns `None` on a standalone node.
     pub(crate) async fn import_placement(
         &self,
         unkept: Vec<File>,
@@ -280,7 +283,7 @@ impl Keeps {
         Some(self.replicas.as_ref()?.import_placement(unkept).await)
     }
 
-    /// Recomputes this member's per-keep replica shortages after a commit, so that they include the new keeps.
+    /// Recomputes which keeps have too few replicas. Call this after a ledger commit, so that the result includes newly kept artifacts.
     pub(crate) async fn note_commit(&self) {
         if let Some(replicas) = &self.replicas {
             replicas.sum_shortages().await;
@@ -356,7 +359,7 @@ impl Keeps {
         self.ledger.use_proxy(proxy);
     }
 
-    /// The node's proxy. `None`: the node has no routes.
+    /// Returns the node's proxy, or `None` if the node has no routes.
     pub(crate) fn proxy(&self) -> Option<&Arc<Proxy>> {
         self.members.proxy.get()
     }
@@ -365,7 +368,7 @@ impl Keeps {
         self.proxy().map(|proxy| proxy.routes.load_full()).unwrap_or_default()
     }
 
-    /// The link to the cluster. `None`: the node is in no cluster.
+    /// Returns the handle to the cluster, or `None` on a standalone node.
     pub(crate) fn cluster(&self) -> Option<&Arc<dyn ClusterLink>> {
         self.ledger.cluster()
     }
@@ -407,8 +410,8 @@ impl Keeps {
         self.members.tagged(tag).await
     }
 
-    /// Whether the key `stem` hashes to this member. For a file's key, that member reports the file's loss and refetches it. For a task
-    /// name, it runs the task. Always `true` on a standalone node.
+    /// Whether hashing assigns `stem`, a file's key or a background task's name, to this member. The assigned member monitors and repairs
+    /// the file, or runs the task. Always `true` on a standalone node.
     pub(super) fn owns(&self, stem: &str) -> bool {
         self.cluster()
             .is_none_or(|cluster| cluster.keeper(stem, KeeperChoice::LastingFirst).is_none())

@@ -1,10 +1,10 @@
-//! [`StoredStem`]: what has to be stored of a kept file. Commands, health and repairs all judge by this. It does no I/O.
+//! [`StoredStem`]: defines which parts of a kept file must be in the cache. Shared by commands, health checks and repair. It does no I/O.
 use straightway_ledger::{File, FileParts, Text};
 use straightway_proxy::Routes;
 use straightway_proxy::keep::{KeepablePath, StemContent, StoredPart};
 
-/// A stem (key prefix) under which part of a kept file was stored, and is expected to remain. A file has up to two: its URL key and its
-/// blob key.
+/// A cache key prefix under which part of a kept file is expected to be stored. A file has at most two such prefixes: one derived from its
+/// URL, and one from its content digest.
 #[derive(Clone, Copy)]
 pub(super) struct StoredStem<'a> {
     pub(super) file: &'a File,
@@ -27,7 +27,7 @@ impl StoredStem<'_> {
         self.needed().without(parts_under_key(content)).is_empty()
     }
 
-    /// The part of the response that a refetch has to bring back.
+    /// Returns what must be refetched if this entry is lost: the body, or only the bodiless entry that maps the URL to the body.
     pub(super) fn part(&self) -> StoredPart {
         if self.needed().body { StoredPart::Body } else { StoredPart::Name }
     }
@@ -47,7 +47,8 @@ pub(super) fn place_of(routes: &Routes, file: &File) -> Option<KeepablePath> {
     })
 }
 
-/// Returns the stems (key prefixes) under which the ledger records `file` as stored. Only these can count as lost.
+/// Returns the key prefixes under which `file` was stored, according to the ledger. Parts that were never stored are omitted, so that they
+/// are not reported as lost.
 pub(super) fn stored_parts(file: &File) -> impl Iterator<Item = StoredStem<'_>> {
     let blob = file.blob.as_ref().filter(|_| file.stored.blob).map(|stem| StoredStem {
         file,

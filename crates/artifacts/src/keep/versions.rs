@@ -1,4 +1,4 @@
-//! [`KeptVersions`]: finds the holds of stored artifacts.
+//! [`KeptVersions`]: looks up whether, why and how long stored artifacts are kept.
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use crate::ledger::SiteLedger;
 #[derive(Debug)]
 pub struct KeptVersions {
     ledger: Arc<SiteLedger>,
-    /// The kept artifacts that the ledger stores as plain path lists instead of versions, keyed by lowercase repository name. This happens
-    /// if their kind has no records, or their mirror is unknown.
+    /// The kept artifacts that the ledger knows only as lists of paths, keyed by lowercase repository name. These are artifacts whose
+    /// mirror is unknown, or whose mirror type does not record versions.
     named_paths: HashMap<String, Vec<ItemId>>,
-    /// The shortages of replicas, by the name of the keep.
+    /// The keeps that have too few replicas, keyed by keep name.
     shortages: Arc<BTreeMap<String, ReplicaShortage>>,
 }
 
@@ -39,7 +39,7 @@ impl KeptVersions {
         Self { ledger, named_paths, shortages }
     }
 
-    /// The number of the ledger's last change.
+    /// Returns the sequence number of the ledger's latest change.
     pub fn last_change(&self) -> u64 {
         self.ledger.copy.read().number()
     }
@@ -54,7 +54,8 @@ impl KeptVersions {
             .map(end_ms)
     }
 
-    /// When an artifact was first kept or imported, or else stored, in milliseconds since the Unix epoch.
+    /// Returns when `artifact` was first kept or imported, in milliseconds since the Unix epoch. Falls back to the time at which it was
+    /// cached.
     pub fn arrived_ms(&self, artifact: &Artifact) -> Option<u64> {
         let ledger = self.ledger.copy.read();
         let arrival = artifact.item_id().and_then(|id| ledger.item(&id)?.arrival());
@@ -82,7 +83,7 @@ impl KeptVersions {
         holds
     }
 
-    /// The name and the files of each of an artifact's keeps.
+    /// Returns `(keep name, files)` for each ledger item that keeps `artifact`.
     pub(crate) fn files(&self, artifact: &Artifact) -> Vec<(String, Vec<File>)> {
         let ledger = self.ledger.copy.read();
         let keep =

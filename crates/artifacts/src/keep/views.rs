@@ -1,4 +1,4 @@
-//! The ledger as `/api/keeps`, health and the mirrors see it. It does no I/O.
+//! Read-only views of the ledger for `/api/keeps`, health reports and mirrors. It does no I/O.
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -19,7 +19,7 @@ pub(super) struct HeldItem {
     pub(super) files: Vec<File>,
 }
 
-/// The versions of one repository at one mirror, whose records are yet to be parsed.
+/// A copy of the ledger's entries for one repository at one mirror. The artifact records in them are still serialized.
 pub(super) struct RepositoryItems {
     root: Text,
     /// The versions, each with the tags that were recorded for it.
@@ -106,7 +106,8 @@ pub(super) fn summaries<'a>(items: impl Iterator<Item = &'a Item>) -> Vec<KeepSu
     by_name.into_iter().map(|(name, items)| summary(name, &items)).collect()
 }
 
-/// The versions of the repositories that a name selects, at all mirrors of its kind.
+/// Iterates over the ledger's versions of all repositories that match `name`. Searches every mirror of the name's type, such as every
+/// Docker mirror.
 pub(crate) fn versions_of<'a>(
     ledger: &'a Ledger,
     name: &'a ArtifactName,
@@ -191,7 +192,7 @@ impl RepositoryItems {
         Self { root: repository.mirror.root.clone(), versions: versions.into_values().collect() }
     }
 
-    /// Parses the records.
+    /// Deserializes the artifact records of all versions of the repository.
     pub(super) fn records(&self) -> impl Iterator<Item = StoredRecord> {
         self.versions.iter().flat_map(move |(item, tags)| {
             item.records().map(move |artifact| StoredRecord {

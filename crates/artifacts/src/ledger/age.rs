@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::store::LogPlace;
 
 const FILE_NAME: &str = "ledger";
-/// The fixed length of the file, so that it is overwritten in one sector and needs no further room.
+/// The size to which the file is padded. An update then overwrites a single sector in place, and needs no free disk space.
 const FILE_BYTES: usize = 128;
 
 /// The data folder of a member.
@@ -29,7 +29,7 @@ pub(super) struct CopyAge {
     pub(super) place: LogPlace,
     /// Whether the cluster's ledger has never been changed. If so, the cache is not expected to contain a copy.
     pub(super) is_blank: bool,
-    /// Whether the ledger protected any files from eviction at that log position.
+    /// Whether the ledger protected any files from eviction as of the log position `place`.
     pub(super) has_holds: bool,
 }
 

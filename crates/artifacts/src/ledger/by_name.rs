@@ -1,4 +1,5 @@
-//! Finds the responses that a [`NamedDiscard`] covers. It needs no routes, because a returning member applies the log before it has any.
+//! Finds the cached responses to delete when an artifact is removed by name ([`NamedDiscard`]). Works without routes, because a restarting
+//! member applies the Raft log before its routes are set up.
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
@@ -12,8 +13,8 @@ use straightway_proxy::route::place_of;
 /// Maximum number of blobs queued for removal. Blobs beyond this limit are left to normal eviction.
 const MAX_UNNAMED_BLOBS: usize = 200_000;
 
-/// The keys of the blobs of removed artifacts, which cannot be freed yet because an unreachable member may still refer to them. Clients
-/// cannot read them meanwhile. The set is lost on restart, which leaves the blobs to normal eviction.
+/// The keys of blobs that belonged to removed artifacts and await deletion. Deletion is deferred because an unreachable member may still
+/// refer to a blob. Clients cannot read these blobs. A restart clears the set, leaving them to normal eviction.
 #[derive(Debug, Default)]
 pub(crate) struct UnnamedBlobs(Mutex<BTreeSet<String>>);
 
@@ -29,7 +30,7 @@ impl UnnamedBlobs {
     }
 }
 
-/// A response that a [`NamedDiscard`] covers.
+/// A cached response that belongs to an artifact being removed by name.
 pub(super) struct CoveredResponse {
     pub(super) key: String,
     /// The key of the blob that the response refers to, if any.

@@ -1,8 +1,8 @@
-//! Gives a member the cluster's ledger, or the cluster that of a member.
+//! Synchronizes a member's ledger copy with the cluster.
 //!
-//! The snapshots of the log do not have the ledger. So a member that is behind takes the copy of a current one, after it has merged in
-//! what only its own copy has. If no member is current, the best copy *founds* the cluster's ledger, and the others join that. This one
-//! way serves a new cluster, an upgrade, a join, a rescue and a lost or restored disk.
+//! Raft snapshots do not include the ledger. An outdated member therefore merges its local-only content into the cluster's ledger, and then
+//! downloads the ledger from an up-to-date member. If no member is up to date, the best copy becomes the cluster's ledger, which is called
+//! *founding*. The same procedure handles a new cluster, an upgrade, a join, a rescue, and a lost or restored disk.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::cluster::{
 };
 use crate::error::KeepError;
 
-/// How long a member waits for a majority, and for the status of another member.
+/// Timeout for reaching a quorum, and for a request for another member's ledger status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for another member to start sending its ledger copy.
 const COPY_TIMEOUT: Duration = Duration::from_mins(1);
@@ -50,8 +50,8 @@ pub(super) enum PeerStanding {
 enum Step {
     TakeCopyOf(u64),
     Found,
-    /// Serve from the keeps of the earlier release, because the cluster has no ledger yet. Another member must first create the ledger or
-    /// be upgraded.
+    /// Continue to use the legacy keep records, because the cluster has no ledger yet. Another member must first create the ledger or be
+    /// upgraded.
     ServeUnswitched,
     /// Try again later, because an unreachable member may have the up-to-date ledger, or another member should create it.
     Wait,
@@ -94,7 +94,7 @@ fn next_step(
     }
 }
 
-/// The answer to [`MemberCall::LedgerStatus`].
+/// Builds this member's response to [`MemberCall::LedgerStatus`], which describes how up to date its ledger copy is.
 pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus {
     let ledger = copy.read();
 
@@ -125,8 +125,8 @@ impl MemberLedger<'_> {
         self.sort_out(Standing::Current).await
     }
 
-    /// Recovers from possibly missed purges: drops the responses that the ledger does not list, and resumes serving. Acts only if the
-    /// member is in the state `standing`, in which its ledger copy must reflect every purge.
+    /// If the cache may have missed purges, drops all responses that the ledger does not list, and resumes serving. Does nothing unless the
+    /// member's sync state equals `standing`. The caller must pass a state in which the ledger reflects every purge.
     async fn sort_out(self, standing: Standing) -> Result<(), KeepError> {
         let responses = &self.copy.storage.responses;
         // A member falls behind before its responses fall into doubt, so the doubt is read first.

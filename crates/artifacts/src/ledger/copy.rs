@@ -40,7 +40,7 @@ pub(crate) struct LedgerCopy {
     pub(crate) revision: ChangeCounter,
     pub(crate) unnamed_blobs: UnnamedBlobs,
     pub(super) proxy: OnceLock<Weak<Proxy>>,
-    /// The ID of this member, once it has joined.
+    /// This node's member ID, set once the node has joined its cluster.
     pub(super) member: OnceLock<u64>,
     ledger: RwLock<Ledger>,
     /// The items that have changed since the last [`Self::take_edited`].
@@ -52,7 +52,7 @@ pub(crate) struct LedgerCopy {
     summary: Summary,
 }
 
-/// The facts about the ledger that requests read without a lock.
+/// Flags derived from the ledger, cached in atomics so that requests can read them without a lock.
 #[derive(Debug, Default)]
 struct Summary {
     has_versions: AtomicBool,
@@ -65,7 +65,7 @@ struct Summary {
 struct Writer {
     store: LedgerStore,
     protection: EvictionProtection,
-    /// The names of the cache keeps that an earlier release created. They are deleted once the ledger that replaces them is persisted.
+    /// The names of the legacy (pre-ledger) keep records in the cache. They are deleted once the ledger that replaces them is persisted.
     legacy_names: Vec<String>,
     /// Whether the ledger is a temporary substitute for the cluster's ledger or for a damaged ledger. A provisional ledger is not
     /// persisted.
@@ -153,7 +153,7 @@ impl LedgerCopy {
         self.writer.read().await
     }
 
-    /// The items that have changed since the last call.
+    /// Returns the ledger items that have changed since the previous call, and clears that set.
     pub(crate) fn take_edited(&self) -> ItemSelection {
         std::mem::take(&mut self.edited.lock())
     }
@@ -216,13 +216,13 @@ impl LedgerCopy {
     }
 }
 
-/// Making changes.
+/// Methods that change the ledger.
 impl WriteTurn<'_> {
     /// Persists and applies a change on a standalone node. The caller must then pass the returned `discards` to [`Self::finish`].
     ///
     /// # Errors
-    /// The in-memory ledger is unchanged. The change may still have reached the disk, and takes effect if the node restarts before the next
-    /// change.
+    /// On error, the change is not applied in memory. It may still have reached the disk, and then takes effect if the node restarts before
+    /// the next change.
     pub(crate) async fn write(&mut self, change: Change) -> Result<Effects, KeepError> {
         self.branch().await?;
         self.copy.read().check(&change.action)?;
@@ -380,7 +380,7 @@ impl Drop for WriteTurn<'_> {
     }
 }
 
-/// Writing to the cache.
+/// Methods that persist the ledger and its eviction protection in the cache.
 impl WriteTurn<'_> {
     pub(super) fn is_provisional(&self) -> bool {
         self.writer.is_provisional
@@ -409,8 +409,8 @@ impl WriteTurn<'_> {
         Ok(self.protect_all().await?)
     }
 
-    /// Updates the cache so that exactly the ledger's protected keys are exempt from eviction, each with this node's current space
-    /// reservation.
+    /// Makes the cache's eviction protection match the ledger: protects the listed keys, reserves this node's space for them, and
+    /// unprotects all other keys.
     pub(crate) async fn protect_all(&mut self) -> Result<(), CacheError> {
         {
             let ledger = self.copy.read();
@@ -441,8 +441,8 @@ impl WriteTurn<'_> {
         Ok(())
     }
 
-    /// Deletes a batch of the cache keeps that an earlier release created, once the ledger that replaces them is persisted. Returns `true`
-    /// if it should be called again.
+    /// Deletes one batch of legacy (pre-ledger) keep records from the cache, provided that the ledger replacing them is persisted. Returns
+    /// `true` if the caller should call again.
     pub(super) async fn release_legacy_keeps(&mut self) -> Result<bool, CacheError> {
         if !self.is_stored() || !self.writer.store.head().replaces_legacy_keeps {
             return Ok(false);
@@ -459,14 +459,15 @@ impl WriteTurn<'_> {
         Ok(true)
     }
 
-    /// Like [`Self::protect_all`], for a provisional ledger built from an earlier release's keeps.
+    /// Protects the files of a provisional (unpersisted) ledger from eviction. First writes a marker, so that a restart does not mistake
+    /// the missing ledger for damage.
     pub(super) async fn protect_provisionally(&mut self) -> Result<(), CacheError> {
         self.writer.store.mark_provisional().await?;
         self.protect_all().await
     }
 
-    /// Reserves space and eviction protection for the files of `action`, before the action is persisted. Returns the files' stems (key
-    /// prefixes).
+    /// Adds the files that `action` keeps or leases to the in-memory set of protected keys, with their space reservations. Returns their
+    /// key prefixes. Called before the action is persisted.
     fn raise_claims(&mut self, action: &Action) -> Vec<Text> {
         let files: Vec<&File> = match action {
             Action::BeginLease(phase, files) | Action::RenewLease(_, phase, files)
@@ -508,8 +509,8 @@ impl WriteTurn<'_> {
     }
 }
 
-/// Reads all keeps (durable entries) from the cache, and rebuilds the ledger from the keeps that store it. Reads the other keeps
-/// concurrently with that replay.
+/// Reads all durable entries ("keeps") from the cache, and rebuilds the ledger from them. The ledger's own records are replayed while the
+/// remaining entries are still being read.
 async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), KeepError> {
     let (record_names, other_names): (Vec<_>, Vec<_>) =
         storage.disks.keep_names().into_iter().partition(|name| StoredRecords::is_record(name));
@@ -545,7 +546,7 @@ pub(super) fn json_line(value: &impl serde::Serialize) -> Vec<u8> {
     json
 }
 
-/// Runs work on a blocking thread, because its time grows with the size of the ledger.
+/// Runs `work` on a blocking thread. Used for operations that are slow on a large ledger.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, KeepError> {

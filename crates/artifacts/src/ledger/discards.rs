@@ -19,10 +19,10 @@ pub(super) struct Discarder<'a> {
     pub(super) ledger: &'a RwLock<Ledger>,
     /// The node's proxy, set once the node has routes.
     pub(super) proxy: Option<&'a Proxy>,
-    /// The ID of this member. `None`: it is starting, or is in no cluster.
+    /// This node's member ID. `None` during startup, and on a standalone node.
     pub(super) member: Option<u64>,
     pub(super) unnamed_blobs: &'a UnnamedBlobs,
-    /// The index of the change in the cluster's log.
+    /// The Raft log index of the ledger change, or 0 if the change has none.
     pub(super) index: u64,
 }
 
@@ -98,8 +98,8 @@ impl Discarder<'_> {
         self.outdating(std::slice::from_ref(&what), self.storage.responses.purge(&what)).await;
     }
 
-    /// Runs `purging`, and prevents in-flight responses that match `purges` from being stored. Invalidates them both before and after,
-    /// because a revalidation may start from a response that is not deleted yet.
+    /// Awaits `purging`, and prevents in-flight responses that match `purges` from being cached. In-flight requests are invalidated both
+    /// before and after, because a revalidation that starts during the purge could restore a purged response.
     async fn outdating(&self, purges: &[Purge], purging: impl Future<Output = ()>) {
         self.outdate(purges);
         purging.await;

@@ -15,9 +15,10 @@ const PART: u8 = b'P';
 const COMMIT: u8 = b'C';
 /// Maximum payload of one log entry, which must fit into one request to the leader. Larger changes are split.
 const PART_BYTES: usize = 48 << 10;
-/// Limits on the total size and the number of partly received changes. Beyond them the oldest change is dropped, and the member catches up
-/// as it does after a Raft snapshot.
+/// Maximum total size of the buffered fragments of incomplete changes. On overflow the oldest change is dropped. If that change is later
+/// committed, this member must fetch the ledger from a peer.
 const MAX_STAGED_BYTES: usize = 1 << 30;
+/// Maximum number of incomplete changes whose fragments are buffered. On overflow the oldest change is dropped.
 const MAX_STAGED_CHANGES: usize = 64;
 
 /// A decoded Raft log entry that concerns the ledger.

@@ -23,8 +23,8 @@ use super::store::LogPlace;
 use crate::cluster::{ClusterLink, RecordEntry, Standing};
 use crate::error::KeepError;
 
-/// Maximum number of changes buffered while this member waits for another member's ledger copy. On overflow the buffer is cleared, and the
-/// fetched copy must include those changes.
+/// Maximum number of changes buffered while this member waits to download the ledger from a peer. On overflow the buffer is cleared, so
+/// only a ledger that already includes the dropped changes is accepted.
 const MAX_SKIPPED: usize = 1024;
 
 const UNSTORED: KeepError = KeepError::Busy(
@@ -36,13 +36,13 @@ type ChangeOutcome = Result<Effects, KeepError>;
 #[derive(Debug)]
 pub(super) struct LogFollower {
     pub(super) standing: watch::Sender<Standing>,
-    /// The value of [`Self::is_behind`].
+    /// Whether this member has missed ledger changes. Duplicates `standing` for lock-free reads.
     is_behind: AtomicBool,
-    /// The change counter of the [`LedgerCopy`].
+    /// The counter that invalidates cached artifact records, shared with the [`LedgerCopy`].
     revision: ChangeCounter,
-    /// The value of [`Self::is_at_stake`].
+    /// Whether this member used to keep files, but unexpectedly found no ledger in its cache at startup.
     is_at_stake: AtomicBool,
-    /// The follower's state. Lock it before taking the [`WriteTurn`].
+    /// The follower's mutable state. Lock order: acquire this mutex before the ledger's write lock ([`WriteTurn`]).
     pub(super) state: tokio::sync::Mutex<FollowerState>,
     /// The keep records that an earlier release wrote to the Raft log. This lock also serializes attempts to catch up.
     pub(super) legacy: tokio::sync::Mutex<LegacyRecords>,
@@ -147,7 +147,7 @@ impl LogFollower {
         *self.standing.borrow()
     }
 
-    /// Whether this member's standing is [`Standing::Behind`]. Takes no lock.
+    /// Whether this member has missed ledger changes and must catch up. Lock-free.
     pub(super) fn is_behind(&self) -> bool {
         self.is_behind.load(Ordering::Acquire)
     }
@@ -229,7 +229,8 @@ impl LogFollower {
         }
     }
 
-    /// Marks the ledger copy as behind, because a Raft snapshot has replaced the log entries up to `index`.
+    /// Marks the ledger copy as outdated, because a Raft snapshot has replaced the log entries up to `index`. Snapshots do not include the
+    /// ledger.
     pub(super) async fn skip(&self, index: u64) {
         let mut state = self.state.lock().await;
         state.widen_gap(index);
@@ -264,8 +265,8 @@ impl LogFollower {
         self.set_standing(Standing::Current);
     }
 
-    /// Sets the state to [`Standing::Unswitched`]. Used when the cluster turns out to have no ledger yet, so that the member cannot have
-    /// missed a ledger change by installing a Raft snapshot.
+    /// Records that the cluster has no ledger yet ([`Standing::Unswitched`]), and deletes the saved log position. Used when a member
+    /// wrongly assumed that it had missed ledger changes.
     pub(super) async fn become_unswitched(&self, state: &FollowerState) {
         state.file.remove().await;
         self.set_standing(Standing::Unswitched);
@@ -308,7 +309,8 @@ impl LogFollower {
 }
 
 impl FollowerState {
-    /// This member's content that has to be merged into the cluster's ledger.
+    /// Returns the local ledger content to merge into the cluster's ledger. While a provisional ledger is in use, returns the content of
+    /// the ledger that it replaced, if any.
     pub(super) fn contribution(&self, turn: &WriteTurn<'_>, copy: &LedgerCopy) -> Option<Content> {
         if turn.is_provisional() {
             return self.own_ledger.as_ref().map(|ledger| ledger.content().clone());
@@ -323,7 +325,7 @@ impl FollowerState {
 }
 
 impl AwaitedChange<'_> {
-    /// The result of the change. `None`: this member has not applied the change, because it is behind.
+    /// Returns the result of the proposed change without waiting, or `None` if this member has not applied the change.
     pub(super) fn outcome(mut self) -> Option<ChangeOutcome> {
         self.outcome.try_recv().ok()
     }

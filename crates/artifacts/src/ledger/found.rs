@@ -39,7 +39,7 @@ pub(super) struct FoundLedger {
     pub(super) unfinished: BTreeSet<Discard>,
 }
 
-/// Where a ledger comes from.
+/// How the ledger was obtained at startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LedgerSource {
     Nothing,
@@ -64,7 +64,8 @@ impl FoundKeeps {
         self.ledger_from(replay(&self.records))
     }
 
-    /// Like [`Self::ledger`], but takes the result of an earlier call to [`replay`].
+    /// Builds the startup ledger from `stored`, the result of [`replay`]. Salvages a damaged ledger and migrates legacy keeps. Returns
+    /// `None` if a newer release wrote the ledger.
     pub(super) fn ledger_from(&self, stored: Replayed) -> Option<FoundLedger> {
         let (mut ledger, mut source, unfinished) = match stored {
             Ok(Some((ledger, unfinished))) => (ledger, LedgerSource::Store, unfinished),
@@ -122,7 +123,7 @@ impl FoundKeeps {
     }
 }
 
-/// Rebuilds the ledger from its stored records. The time grows with its size.
+/// Rebuilds the ledger from its persisted snapshot and changes. Can be slow for a large ledger.
 pub(super) fn replay(records: &StoredRecords) -> Replayed {
     let Some((head, stream)) = records.stream()? else { return Ok(None) };
     let json = simdutf8::basic::from_utf8(&stream).map_err(|_| UnreadableLedger::Damaged)?;
@@ -135,7 +136,8 @@ pub(super) fn is_salvaged(ledger: &Ledger) -> bool {
     ledger.item(&ItemId::Paths(DAMAGED_LEDGER.into())).is_some()
 }
 
-/// Whether ledger damage has lost the names of the models imported from local folders. Any model name may then refer to such a model.
+/// Whether a damaged ledger may have lost its list of models imported from local folders. If so, every model name must be treated as a
+/// possible local import.
 pub(super) fn has_lost_own_names(ledger: &Ledger) -> bool {
     ledger.uses(LOST_OWN_NAMES)
 }

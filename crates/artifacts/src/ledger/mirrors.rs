@@ -6,7 +6,7 @@ use straightway_mirrors::PRESETS;
 use straightway_proxy::route::MirrorKeys;
 use straightway_proxy::{Route, Routes};
 
-/// The ledger's ID for the mirror of a route. `None`: the route is no mirror.
+/// Returns the ID under which the ledger records the mirror `route`, or `None` if the route is not a mirror.
 pub(crate) fn mirror_of(route: &Route) -> Option<MirrorId> {
     Some(MirrorId::new(route.preset()?.about().name, &route.root()?))
 }
@@ -35,8 +35,8 @@ pub(crate) fn mirror_keys(ledger: &Ledger, routes: &[&Route]) -> Vec<Option<Mirr
     all
 }
 
-/// Returns the commands that record each mirror's current path and origin in the ledger. A mirror is recognised by either, so a change to
-/// one must be recorded before the other changes.
+/// Returns the commands that update the ledger with each mirror's current path and origin. The ledger recognizes a mirror as long as either
+/// value is unchanged, so both must be kept up to date.
 pub(crate) fn address_changes(ledger: &Ledger, routes: &Routes) -> Vec<Command> {
     let mut addresses = BTreeMap::<_, BTreeSet<_>>::new();
     for route in routes.iter() {
@@ -51,8 +51,8 @@ pub(crate) fn address_changes(ledger: &Ledger, routes: &Routes) -> Vec<Command> 
         .collect()
 }
 
-/// Whether `route` must not ask its origin for the models that were imported into `mirror` from local folders. True if the route serves
-/// that mirror, if it uses a current or former path of the mirror, or if no route serves the mirror.
+/// Whether the locally imported models of `mirror` shadow upstream models of the same name on `route`. True if `route` serves `mirror`, if
+/// `route` uses a current or former path of `mirror`, or if no route serves `mirror`.
 pub(crate) fn has_own_names_of(
     ledger: &Ledger,
     mirror: &MirrorId,

@@ -1,7 +1,7 @@
 //! [`EvictionProtection`]: the keys that the cache must not evict.
 //!
-//! They follow from the ledger, but the cache needs them from the moment that it opens. So they lie in keeps of the cache, in *segments*
-//! of a few hundred. A change writes only the segments that have its keys.
+//! The keys derive from the ledger, but the cache needs them before the ledger is loaded. They are therefore stored separately as durable
+//! cache entries, in *segments* of a few hundred keys. A change rewrites only the affected segments.
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -14,11 +14,11 @@ use straightway_proxy::keep::KEPT_ELSEWHERE;
 use crate::placement::StemClaim;
 use crate::storage::KeepStorage;
 
-/// The name prefix of the cache keeps that store the protected keys. Each such keep is one *segment* of the key set.
+/// The name prefix of the durable cache entries that list the keys protected from eviction. Each entry holds one segment of the list.
 const PREFIX: &str = "\u{1}protected/";
 const SEGMENT_STEMS: usize = 512;
-/// The value of `Disks::arrangement` for a cache that has only ever had one disk. With any other value, startup recomputes the space
-/// reserved on each disk.
+/// The disk-set identifier (`Disks::arrangement`) of a cache that has only ever had one disk. Any other value makes startup recompute the
+/// space reserved on each disk.
 const ONE_DISK: u64 = 1;
 
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl EvictionProtection {
         self.stems.reserve(segments * SEGMENT_STEMS);
     }
 
-    /// Loads `keep` if it stores a segment of the protected keys. Otherwise returns `keep` to the caller.
+    /// Consumes the durable cache entry `keep` if it holds part of the list of protected keys. Otherwise returns `keep` to the caller.
     pub(super) fn take(&mut self, keep: Keep) -> Option<Keep> {
         let Some(number) = keep.name.strip_prefix(PREFIX).and_then(|number| number.parse().ok())
         else {
@@ -143,8 +143,8 @@ impl EvictionProtection {
         }
     }
 
-    /// Marks the key prefix `stem` for rewriting, so that the cache redistributes its reserved space according to what each disk now
-    /// stores.
+    /// Schedules the protection of the key prefix `stem` to be rewritten. The rewrite makes the cache redistribute the reserved space
+    /// according to what each disk now stores.
     pub(super) fn recharge(&mut self, stem: &Text) {
         self.unwritten.extend(self.stems.get(stem).map(|protected| protected.segment));
     }

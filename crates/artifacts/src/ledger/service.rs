@@ -31,9 +31,11 @@ use crate::storage::KeepStorage;
 const TICK: Duration = Duration::from_millis(500);
 /// The retry interval for catching up with the cluster's ledger at startup.
 const START_PAUSE: Duration = Duration::from_millis(100);
-/// How long startup waits for the ledger to catch up. The next two constants are the same timeout for commands and for client requests.
+/// How long startup waits for the ledger to catch up with the cluster.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a command waits for the ledger to catch up with the cluster, or for a quorum.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a client request waits for the ledger to catch up with the cluster.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The retry interval for failed ledger writes to the cache. Also the maximum pause between two attempts to catch up.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
@@ -52,7 +54,7 @@ const NO_MAJORITY: KeepError = KeepError::Busy(
 #[derive(Debug)]
 pub struct SiteLedger {
     pub(crate) copy: LedgerCopy,
-    /// Applies the cluster's log. `None`: the node is in no cluster.
+    /// Applies Raft log entries to the ledger. `None` on a standalone node.
     follower: Option<LogFollower>,
     /// The link to the cluster, set once the node has joined.
     cluster: OnceLock<Arc<dyn ClusterLink>>,
@@ -70,7 +72,7 @@ pub struct SiteLedger {
 pub struct Requester {
     /// The name of the operator's token.
     pub token: Option<Arc<str>>,
-    /// The address of the client. `None`: it is not known, or the node acts by itself.
+    /// The client's IP address. `None` if it is unknown, or if the node itself initiated the change.
     pub client: Option<IpAddr>,
 }
 
@@ -86,7 +88,7 @@ impl Requester {
     }
 }
 
-/// Start and upkeep.
+/// Startup and background maintenance.
 impl SiteLedger {
     /// Loads the ledger from the cache, and migrates the keeps of an earlier release. A cluster member passes its data `folder`, and must
     /// call this before applying the Raft log.
@@ -124,7 +126,8 @@ impl SiteLedger {
     /// Connects the ledger to `cluster`, and tries for a few seconds to catch up with the cluster's ledger.
     ///
     /// # Errors
-    /// The member must not go on: its ledger conflicts with the cluster's, or its cache is empty and may replace the only copy.
+    /// Fails if the local ledger conflicts with the cluster's, or if the local ledger is unexpectedly missing and no peer supplies a copy.
+    /// The member must then abort its startup.
     pub(crate) async fn join(&self, cluster: Arc<dyn ClusterLink>) -> Result<(), KeepError> {
         self.copy.member.get_or_init(|| cluster.id());
         self.cluster.get_or_init(|| cluster);
@@ -239,16 +242,16 @@ impl SiteLedger {
     }
 }
 
-/// Making changes.
+/// Methods that change the ledger.
 impl SiteLedger {
-    /// Commits a change to the ledger. On return, the change survives a crash, and each member has either applied it or lost its permission
-    /// to serve reads.
+    /// Commits a change to the ledger. On success, the change is durable, and each member has either applied it or can no longer serve
+    /// reads.
     ///
     /// # Errors
-    /// After a refusal, nothing has changed. After a failure of the cache or the cluster, the change may still happen.
+    /// If the change is rejected, nothing has changed. After a cache or cluster failure, the change may still take effect.
     ///
     /// # Cancel safety
-    /// The change happens wholly or not at all.
+    /// The change is applied completely or not at all.
     pub(crate) async fn commit(
         self: &Arc<Self>,
         stamp: Stamp,
@@ -286,7 +289,7 @@ impl SiteLedger {
         member.propose(getrandom::u64().unwrap_or_default(), &json, Some(purge)).await
     }
 
-    /// Takes purged paths out of the keeps of a cluster that has no ledger yet.
+    /// Removes the purged paths from the legacy keep records. Used in a cluster that has not migrated to a ledger yet.
     pub(crate) async fn purge_legacy_keeps(
         self: &Arc<Self>,
         purges: &[Purge],
@@ -298,7 +301,7 @@ impl SiteLedger {
     }
 
     /// Whether all other reachable members have an up-to-date ledger. Background changes wait for this, because a member that is still
-    /// fetching the ledger would fall behind, which affects its clients.
+    /// downloading the ledger would miss them, and delay its clients until it has caught up.
     pub(crate) async fn is_handed_out(&self) -> bool {
         let Some(member) = self.member() else { return true };
         let is_waiting = |(_, peer): &(u64, PeerStanding)| matches!(peer, PeerStanding::Answering(status) if status.standing != Standing::Current);
@@ -384,12 +387,12 @@ impl SiteLedger {
 
 /// The ledger's synchronization state within its cluster.
 impl SiteLedger {
-    /// The link to the cluster. `None`: the node is in no cluster.
+    /// Returns the handle to the cluster, or `None` if the node is standalone or has not joined yet.
     pub(crate) fn cluster(&self) -> Option<&Arc<dyn ClusterLink>> {
         self.cluster.get()
     }
 
-    /// The ID of this member. `None`: the node is in no cluster.
+    /// Returns this node's member ID, or `None` if the node is standalone or has not joined yet.
     pub(crate) fn member_id(&self) -> Option<u64> {
         self.cluster().map(|cluster| cluster.id())
     }
@@ -399,7 +402,7 @@ impl SiteLedger {
         self.follower.as_ref().map_or(Standing::Current, LogFollower::standing)
     }
 
-    /// Whether this member lacks changes of its cluster's ledger.
+    /// Whether this member has missed changes to the cluster's ledger and must catch up.
     pub fn is_behind(&self) -> bool {
         self.follower.as_ref().is_some_and(LogFollower::is_behind)
     }
@@ -481,7 +484,8 @@ impl SiteLedger {
         }
     }
 
-    /// Marks the ledger as behind, because a Raft snapshot has replaced the log entries up to `index`.
+    /// Marks the ledger as outdated, because a Raft snapshot has replaced the log entries up to `index`. Snapshots do not include the
+    /// ledger.
     pub(crate) async fn skip_entries(&self, index: u64) {
         if let Some(follower) = &self.follower {
             follower.skip(index).await;
@@ -526,7 +530,8 @@ async fn settle_alone(copy: &LedgerCopy) -> Result<(), KeepError> {
     Ok(())
 }
 
-/// Runs a change in its own task. The cache goes on with a change whose future is dropped, so the ledger must too.
+/// Runs `change` in a separate task, so that it completes even if the caller is cancelled. Cache writes continue after cancellation, so
+/// stopping halfway would leave the ledger and the cache inconsistent.
 pub(crate) async fn detached<T: Send + 'static>(
     change: impl Future<Output = Result<T, KeepError>> + Send + 'static,
 ) -> Result<T, KeepError> {

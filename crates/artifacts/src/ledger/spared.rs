@@ -1,7 +1,7 @@
-//! Which responses stay on a disk or member that may have missed purges.
+//! Decides which responses a disk or member may retain after possibly missing purges.
 //!
-//! A purge or a removal takes its files out of the ledger. So a file that is there in the same generation as before the absence was not
-//! purged. The key of a blob is its digest, so its bytes are right in any generation.
+//! A purge or removal deletes its files from the ledger, and a file that is added again gets a new generation number. An unchanged
+//! generation therefore proves that the file was not purged. Blobs are keyed by digest, so they are valid in any generation.
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -50,8 +50,8 @@ pub(super) fn all_of(ledger: &Ledger) -> SpareTest {
     Arc::new(move |key, _| Keep::stems_of(key).any(|stem| stems.contains(stem)))
 }
 
-/// Builds a predicate for the responses that a reconnected disk may retain, because they were not purged in its absence. `earlier` is the
-/// keeps on that disk, and `present` the keeps on the other disks.
+/// Builds a predicate for the responses that a reconnected disk may retain, because they were not purged while it was offline. Compares two
+/// ledgers, read from the durable entries of that disk (`earlier`) and of the other disks (`present`).
 pub fn on_disk(earlier: &[Keep], present: &[Keep]) -> SpareTest {
     let [earlier, present] = [earlier, present].map(|keeps| {
         let mut found = FoundKeeps::default();

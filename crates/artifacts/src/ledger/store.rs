@@ -1,7 +1,8 @@
-//! [`LedgerStore`]: a ledger in the cache. Each disk has each of its records twice.
+//! [`LedgerStore`]: persists the ledger in the cache. Each disk stores two copies of every record.
 //!
-//! The ledger is one stream of JSON: a snapshot, and the changes since. Its beginning lies in *pieces*, which never change. Its end lies
-//! in the *head*, which also lists the pieces. So one write of the head makes a change count, or replaces the whole stream.
+//! The ledger is serialized as one JSON stream: a snapshot followed by later changes. Older data is stored in immutable records called
+//! *pieces*. The newest data is stored in the root record, the *head*, which also lists the pieces. A single write of the head therefore
+//! commits a change, or replaces the whole stream.
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -14,18 +15,19 @@ use crate::storage::KeepStorage;
 
 /// The version of the ledger's storage format.
 const FORMAT: u32 = 2;
-/// The name prefix of the cache keeps that store the ledger. Operators cannot create such names.
+/// The name prefix of the durable cache entries that store the ledger. Operators cannot create such names.
 const PREFIX: &str = "\u{1}ledger/";
 const HEAD: &str = "head";
 /// The name of a marker record that shows that a ledger existed, even if the ledger itself is lost. Ordinary changes do not rewrite it. Its
 /// content says whether any models were imported from local folders.
 const MARK: &str = "mark";
 const HAS_OWN_NAMES: &[u8] = b"own names";
-/// The content of the marker record when no ledger is stored because the cluster has none yet, although keys are already protected.
+/// The marker value which says that no ledger is stored because the cluster has not created one yet. It distinguishes that state from a
+/// lost ledger.
 const PROVISIONAL: &[u8] = b"provisional";
 const COPIES: [&str; 2] = ["/a", "/b"];
-/// Maximum size of the recent changes stored inline in the head record. Beyond it they move to separate records, because every change
-/// rewrites the head.
+/// Maximum size of the recent changes stored inline in the ledger's root record. Every change rewrites that record, so larger data is moved
+/// to separate records.
 const MAX_TAIL_BYTES: usize = 32 << 10;
 const PIECE_BYTES: usize = 4 << 20;
 /// Sets the compaction threshold: a new snapshot is written once `change_bytes > snapshot_bytes / CHANGES_PART + SLACK_BYTES`. Per byte,
@@ -55,7 +57,7 @@ pub(super) struct LedgerHead {
     /// The average snapshot bytes per unit of [`Ledger::stored_size`](straightway_ledger::Ledger::stored_size), used to estimate the size
     /// of the next snapshot.
     unit_bytes: u64,
-    /// The size of the ledger at the snapshot.
+    /// The ledger's `stored_size()` when the last snapshot was taken.
     snapshot_size: usize,
     /// The Raft log position of the persisted ledger, or `None` if its last change was made outside a cluster.
     pub(super) place: Option<LogPlace>,
@@ -105,7 +107,7 @@ pub(super) enum UnreadableLedger {
 }
 
 impl StoredRecords {
-    /// Whether the cache keep named `name` stores a part of the persisted ledger.
+    /// Whether the durable cache entry `name` stores part of the ledger.
     pub(super) fn is_record(name: &str) -> bool {
         name.starts_with(PREFIX)
     }
@@ -131,8 +133,8 @@ impl StoredRecords {
         Ok(records)
     }
 
-    /// Whether `name` is the second copy of a record that is already loaded, and so can be skipped. Both copies of the head record are
-    /// always read.
+    /// Whether `name` is the second copy of an already loaded record, and so need not be read. Always `false` for the root record, whose
+    /// two copies may differ.
     fn has_twin_of(&self, name: &str) -> bool {
         let record = name.strip_prefix(PREFIX).and_then(|name| name.strip_suffix(COPIES[1]));
         record.is_some_and(|record| record != HEAD && self.get(record).is_some())
@@ -175,7 +177,8 @@ impl StoredRecords {
         self.get(MARK).is_some_and(|note| note == PROVISIONAL) && self.head().is_none()
     }
 
-    /// The value of [`LedgerHead::replaces_legacy_keeps`], or `false` without a head.
+    /// Whether the persisted ledger already includes the legacy keeps that remain in the cache. Returns `false` if the ledger's root record
+    /// is missing.
     pub(super) fn replaces_legacy_keeps(&self) -> bool {
         self.head().is_some_and(|head| head.replaces_legacy_keeps)
     }
@@ -300,12 +303,12 @@ impl LedgerStore {
         self.write_head(LedgerHead { is_finished: true, ..self.head.clone() }).await
     }
 
-    /// Notes that the keeps of an earlier release are gone.
+    /// Records on disk that the migration is complete, because all legacy keeps have been deleted.
     pub(super) async fn finish_migration(&mut self) -> Result<(), CacheError> {
         self.write_head(LedgerHead { replaces_legacy_keeps: false, ..self.head.clone() }).await
     }
 
-    /// Rewrites the head record, to persist the current secrets for hashing logins into cache keys.
+    /// Rewrites the ledger's root record, to persist the current secrets for hashing credentials into cache keys.
     pub(super) async fn rewrite_head(&mut self) -> Result<(), CacheError> {
         self.write_head(self.head.clone()).await
     }
@@ -318,8 +321,8 @@ impl LedgerStore {
         self.write_mark(if has_own_names { HAS_OWN_NAMES } else { b"" }).await
     }
 
-    /// Marks the protected keys as those of a cluster without a ledger. Without this, protected keys would look like the remains of a
-    /// damaged ledger.
+    /// Writes a marker saying that the cluster has no ledger yet, unless a marker exists. Without it, a restart would find protected keys
+    /// but no ledger, and assume damage.
     pub(super) async fn mark_provisional(&mut self) -> Result<(), CacheError> {
         if self.mark.is_some() { Ok(()) } else { self.write_mark(PROVISIONAL).await }
     }
@@ -356,8 +359,8 @@ impl LedgerStore {
         self.write_head(head).await.map(|()| next)
     }
 
-    /// Finishes a compaction: replaces all data from before the [cut](Self::cut) with `snapshot`. Deletes the snapshot instead if the whole
-    /// ledger was rewritten meanwhile.
+    /// Finishes a compaction by replacing all records that precede the run `cut` with `snapshot`. If the whole ledger was rewritten in the
+    /// meantime, deletes `snapshot` instead.
     pub(super) async fn splice(
         &mut self,
         snapshot: PieceRun,
@@ -422,7 +425,7 @@ impl PieceRun {
         Self { id: getrandom::u64().unwrap_or_default(), pieces: 0, bytes: 0, is_compressed: true }
     }
 
-    /// Writes `bytes` as a new run of records. The run becomes part of the ledger only once the head record lists it.
+    /// Writes `bytes` as a new sequence of records. They become part of the ledger only once its root record lists them.
     pub(super) async fn write(storage: &KeepStorage, bytes: &[u8]) -> Result<Self, CacheError> {
         let mut run = Self::new();
         run.extend(storage, bytes).await.map(|()| run)

@@ -1,4 +1,4 @@
-//! [`LockFormat`]: tells the formats apart by their content, because a pipe has no name.
+//! [`LockFormat`]: detects a lock file's format from its content, because piped input has no file name.
 use std::path::Path;
 
 use super::machine::Machine;
@@ -23,9 +23,9 @@ pub enum LockFormat {
     Pnpm,
     /// The `yarn.lock` of Yarn 1.
     YarnClassic,
-    /// The `yarn.lock` of later versions.
+    /// The `yarn.lock` of Yarn 2 and later.
     YarnBerry,
-    /// The lock file or project file of another tool.
+    /// A lock file or project file in a format that cannot be read.
     Unsupported,
 }
 
@@ -102,7 +102,8 @@ fn sets(line: &str, key: &str, sign: char) -> bool {
     value.is_some_and(|value| !value.starts_with('='))
 }
 
-/// Whether a JSON text is a lock of npm. Bun and vlt have a `lockfileVersion` too, but begin with other tables.
+/// Whether `json` is an npm lock file. Bun and vlt also write `lockfileVersion`, so their files are excluded by the name of the first
+/// nested object.
 fn is_of_npm(json: &str) -> bool {
     let head = json.split('{').nth(1).unwrap_or_default();
     let first_table = head.rsplit('"').nth(1);
@@ -110,8 +111,8 @@ fn is_of_npm(json: &str) -> bool {
         && !matches!(first_table, Some("workspaces" | "options" | "nodes"))
 }
 
-/// Whether `text` is a plain list of paths and artifact names rather than a requirements file. Both may contain paths and URLs, so the
-/// first line of any other kind decides.
+/// Whether `text` is a plain list of paths and artifact names rather than a pip requirements file. Absolute paths and URLs are valid in
+/// both, so the first line that is neither decides.
 fn is_list(text: &str) -> bool {
     for (at, line) in content_lines(text).enumerate() {
         let kind = line.split_once(':').filter(|(kind, _)| {

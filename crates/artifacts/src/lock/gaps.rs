@@ -1,4 +1,4 @@
-//! The warnings about machines that get no wheel of a package, for `warm` and `export` alike.
+//! Warnings about target machines for which a package has no compatible wheel. Shared by `warm` and `export`.
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::machine::Machine;
@@ -7,13 +7,13 @@ use super::package::LockedPackage;
 /// Maximum number of package names in each list of a warning.
 const MAX_NAMED: usize = 20;
 
-/// A package, and the machines that get no wheel of it.
+/// A Python package that has no compatible wheel for some target machines.
 pub(crate) struct WheelGap {
     package: String,
     machines: String,
     has_source: bool,
-    /// The `--platform` values that avoid the warning by selecting glibc. Set only if the wheel is missing just for musl, and the user did
-    /// not ask for musl explicitly.
+    /// The glibc-only `--platform` values to suggest in the warning. `Some` only if just musl wheels are missing and the user did not
+    /// request musl explicitly.
     glibc_platforms: Option<Vec<String>>,
 }
 

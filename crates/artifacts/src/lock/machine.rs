@@ -1,4 +1,4 @@
-//! [`Machine`]: where packages are to be installed, and what Python and npm call it.
+//! [`Machine`]: a target platform for packages, with its names in Python and npm.
 use std::fmt;
 use std::str::FromStr;
 
@@ -19,10 +19,10 @@ const ARCHITECTURES: [(&str, &str, &[&str]); 8] = [
 /// A target environment for installing packages. The default value matches every environment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Machine {
-    /// `linux`, `darwin`, `windows` or `freebsd`. Empty: any system and architecture.
+    /// The operating system: `linux`, `darwin`, `windows` or `freebsd`. An empty string matches every system and architecture.
     os: String,
     architecture: String,
-    /// `glibc` or `musl`. `None`: either.
+    /// The C library, `glibc` or `musl`. `None` matches both.
     libc: Option<String>,
     pub(super) python: Option<PythonVersion>,
 }
@@ -91,7 +91,7 @@ impl Machine {
         self.os.is_empty()
     }
 
-    /// One machine for each C library that this machine may have.
+    /// Expands a Linux machine with an unspecified C library into a glibc and a musl variant. Any other machine is returned unchanged.
     pub(super) fn with_each_libc(&self) -> Vec<Self> {
         if self.os != "linux" || self.libc.is_some() {
             return vec![self.clone()];
@@ -99,7 +99,7 @@ impl Machine {
         ["glibc", "musl"].map(|libc| Self { libc: Some(libc.into()), ..self.clone() }).into()
     }
 
-    /// The value of `--platform` for the same machine with glibc, if this one has musl.
+    /// For a musl machine, returns the `--platform` value of its glibc equivalent, such as `linux/amd64/glibc`. Otherwise returns `None`.
     pub(super) fn glibc_platform(&self) -> Option<String> {
         (self.libc.as_deref() == Some("musl"))
             .then(|| format!("{}/{}/glibc", self.os, self.architecture))
@@ -130,7 +130,7 @@ impl Machine {
         })
     }
 
-    /// Whether this is the name of a wheel that this machine can install.
+    /// Whether `file` is the file name of a wheel that this machine can install.
     pub(super) fn runs_wheel(&self, file: &str) -> bool {
         let mut tags = file.strip_suffix(".whl").unwrap_or_default().rsplit('-');
         let (Some(platforms), Some(abis), Some(interpreters)) =

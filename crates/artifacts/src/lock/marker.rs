@@ -76,7 +76,7 @@ impl<'a> MarkerReader<'a> {
         Some(self.compare(left, operator, right).unwrap_or(true))
     }
 
-    /// Evaluates one comparison. `None`: the machine's description does not decide it.
+    /// Evaluates one comparison in an environment marker. Returns `None` if the result cannot be determined for the target machine.
     fn compare(&self, left: Operand<'a>, operator: &str, right: Operand<'a>) -> Option<bool> {
         if let (
             Operand::Variable(name @ ("python_version" | "python_full_version")),

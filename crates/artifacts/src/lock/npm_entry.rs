@@ -7,12 +7,12 @@ use super::package::{Lock, LockedPackage, MAX_ENTRY_BYTES, bare_url};
 /// Maximum number of hashes per package.
 const MAX_HASHES: usize = 16;
 
-/// One package in a lock of npm, pnpm or Yarn. A field that the lock does not have is empty. Lists are words with spaces between them.
+/// One package entry in an npm, pnpm or Yarn lock file. Missing fields are empty strings, and lists are space-separated.
 #[derive(Default)]
 pub(super) struct NpmEntry {
     pub(super) name: String,
     pub(super) version: String,
-    /// The URL of the tarball, or another source.
+    /// The package's download location, usually a tarball URL.
     pub(super) resolved: String,
     pub(super) integrity: String,
     os: String,

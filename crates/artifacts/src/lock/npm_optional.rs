@@ -1,4 +1,5 @@
-//! Finds the native packages that npm has left out of a lock, as it does when it makes one from another platform's `node_modules`.
+//! Detects platform-specific packages that are missing from an npm lock file. npm omits them when it generates the lock file from another
+//! platform's `node_modules`.
 use std::collections::HashMap;
 
 use super::machine::Machine;
@@ -64,7 +65,8 @@ impl OptionalDependencies {
         self.platforms.get(path)?.as_deref()
     }
 
-    /// The folder in which a dependency is installed. As Node.js does, it looks in the parent's folder and then in each one above.
+    /// Finds the folder of the dependency `child` as Node.js does, by searching `node_modules` in `parent` and then in each of its
+    /// ancestors.
     fn path_of(&self, parent: &str, child: &str) -> Option<String> {
         let ends = parent.rmatch_indices('/').map(|(at, _)| at + 1).chain([0]);
         ends.map(|end| format!("{}node_modules/{child}/", &parent[..end]))

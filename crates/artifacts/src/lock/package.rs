@@ -21,7 +21,7 @@ pub(super) const MAX_ENTRY_BYTES: usize = 8 << 20;
 pub struct Lock {
     /// The packages that come from an index or a registry.
     pub packages: Vec<LockedPackage>,
-    /// The entries that are left out or cannot be checked.
+    /// Warnings for the user, such as about skipped entries or hashes that cannot be verified.
     pub warnings: Vec<String>,
 }
 
@@ -33,25 +33,25 @@ pub struct LockedPackage {
     pub name: ArtifactName,
     /// The machines that install the package.
     pub(super) machines: Vec<Machine>,
-    /// Each file must have one of these hashes, as `sha256:HEX`, unless there are none.
+    /// The allowed file hashes, such as `sha256:HEX`, for files not listed in `files`. If the list is empty, any content is accepted.
     pub(super) hashes: Vec<String>,
-    /// The needed files with their hashes, if the lock names files.
+    /// The allowed hashes of each needed file, keyed by file name. Empty if the lock file does not list file names.
     pub(super) files: BTreeMap<String, Vec<String>>,
-    /// pip's `--no-binary`.
+    /// Whether wheels are excluded, as with pip's `--no-binary`.
     pub(super) is_source_only: bool,
-    /// pip's `--only-binary`.
+    /// Whether source archives are excluded, as with pip's `--only-binary`.
     #[serde(default)]
     pub(super) is_wheel_only: bool,
     /// The URLs of the package's indexes in order of preference, without credentials. An empty string means the client's default index.
     #[serde(skip)]
     pub(crate) indexes: Vec<String>,
-    /// A digest of all versions pinned by the package's lock file. It identifies the lock file as the owner of the holds that `--keep`
-    /// sets.
+    /// A digest that identifies the package's lock file, computed from all its pinned versions. `--keep` records it, so that each lock
+    /// file's packages can be released separately.
     #[serde(default)]
     pub(crate) lock: String,
 }
 
-/// The name of a file that an index or the cache has, and its digest if that is known.
+/// A file available from an index or the cache, as `(file name, digest if known)`.
 pub type OfferedFile<'a> = (&'a str, Option<&'a Digest>);
 
 impl Lock {
@@ -112,7 +112,8 @@ impl Lock {
         Ok(usable)
     }
 
-    /// Adds a package for which the lock file lists every file, dropping the files that no target machine needs.
+    /// Adds a package whose files the lock file lists, retaining only the files that a target machine needs. Warns about each machine that
+    /// has no usable file, and skips the package if no file remains.
     pub(super) fn add_with_files(&mut self, mut package: LockedPackage) -> Result<(), String> {
         let all = std::mem::take(&mut package.files);
         let mut needed = BTreeMap::new();
@@ -176,7 +177,8 @@ impl LockedPackage {
         self.name.kind.about().name == "pypi"
     }
 
-    /// The offered versions that satisfy the pin, the preferred one first. For pip, `==1.0` also takes `1.0.0`, and prefers `1.0+cpu`.
+    /// Returns the `offered` versions that match the pinned version, best first. As in pip, the Python pin `==1.0` also matches `1.0.0`,
+    /// and prefers `1.0+cpu`.
     pub fn versions_among<'a>(&self, offered: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
         let rank = |text: &str| text.parse::<Version>().ok().filter(|_| self.is_python());
         let pinned = self.name.version.as_deref().unwrap_or_default();
@@ -234,8 +236,8 @@ impl LockedPackage {
         Ok(offered.iter().map(is_taken).collect())
     }
 
-    /// Whether `file` is a source archive needed only for a second C library, because each machine already has a wheel in `chosen`. If such
-    /// a file is missing, that is only a warning.
+    /// Whether `file` is a source archive that can be omitted without an error, because `chosen` has a wheel for every target machine. Such
+    /// an archive is only a fallback, for example for musl when the wheels need glibc.
     pub(crate) fn is_optional(&self, file: &str, chosen: &[&str]) -> bool {
         let has_wheel = |machine: &Machine| {
             !machine.is_any_platform() && chosen.iter().any(|name| machine.runs_wheel(name))
@@ -268,7 +270,8 @@ impl LockedPackage {
         self.files.get(file).unwrap_or(&self.hashes)
     }
 
-    /// Whether an offered file may be the one that the lock means. `false`: the file's digest contradicts the lock.
+    /// Whether an offered file may match the lock file. Returns `false` only if the lock file has hashes in the algorithm of the file's
+    /// digest, and none equals that digest.
     fn may_be(&self, (name, digest): OfferedFile<'_>) -> bool {
         let (Some(digest), hashes) = (digest.map(ToString::to_string), self.hashes_of(name)) else {
             return true;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use super::package::{LockedPackage, check_count, normal_name};
 
 const ALL: &str = ":all:";
-/// The long options, which may be shortened.
+/// The long options allowed in a requirements file. pip also accepts unambiguous prefixes of them.
 const OPTIONS: [&str; 20] = [
     "--all-releases",
     "--config-settings",
@@ -27,7 +27,7 @@ const OPTIONS: [&str; 20] = [
     "--trusted-host",
     "--use-feature",
 ];
-/// The short options, and those of earlier versions of pip.
+/// The options that are recognized only by an exact match: pip's short options, and its obsolete long options.
 const OTHER_OPTIONS: [&str; 8] =
     ["-c", "-C", "-e", "-f", "-i", "-r", "--global-option", "--install-option"];
 

@@ -10,7 +10,7 @@ use super::tree::walk_yaml;
 #[derive(Default)]
 struct Package {
     entry: NpmEntry,
-    /// The `type` of its resolution, such as `git`. A tarball has none.
+    /// The package's `resolution.type` field, such as `git`. Empty for a tarball.
     source: String,
     has_resolution: bool,
     is_optional: bool,

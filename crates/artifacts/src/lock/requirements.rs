@@ -49,7 +49,7 @@ struct RequirementsReader<'a> {
     index: String,
     extra_indexes: Vec<String>,
     formats: FormatControl,
-    /// The length of all files so far.
+    /// The total size in bytes of the requirements files read so far.
     bytes: usize,
 }
 

@@ -1,4 +1,4 @@
-//! The text of a lock file, however it was saved.
+//! Normalizes the line endings and byte order marks of lock files.
 use std::borrow::Cow;
 
 /// Maximum total size in bytes of a lock file and the files it includes.

@@ -49,7 +49,7 @@ fn parse<T: DeserializeOwned>(text: &str, part: Range<usize>) -> Result<T, Strin
     })
 }
 
-/// The message for an error at a byte offset. It does not quote the line, because a URL in it may have a password.
+/// Formats the message for an error at the byte offset `at`. Gives the line number but not the line's text, which may contain a password.
 fn fault(text: &str, at: usize, what: &str) -> String {
     let line = text.get(..at).unwrap_or_default().split('\n').count();
     format!("line {line}: {what:.200}; make the lock again")

@@ -19,7 +19,7 @@ enum Expected {
     Item,
 }
 
-/// Walks all documents of the text.
+/// Calls `visit` for each value in every YAML document in `text`.
 pub(super) fn walk_yaml(text: &str, visit: ValueVisitor<'_>) -> Result<(), String> {
     let mut keys = Vec::new();
     let mut open = Vec::new();

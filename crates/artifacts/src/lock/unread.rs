@@ -1,4 +1,4 @@
-//! Says why a file is not read: it has another tool's format, or text that its tool has not written.
+//! Explains why a lock file cannot be read: its format is unsupported, or it contains stray text such as merge conflict markers.
 use std::path::Path;
 
 use super::text::content_lines;

@@ -12,7 +12,7 @@ use super::toml_parts::each_part;
 type Source = BTreeMap<String, String>;
 type Groups = BTreeMap<String, Vec<Dependency>>;
 
-/// The file, or a part of it.
+/// The parsed content of a `uv.lock` file, or of one section of the file.
 #[derive(Default, Deserialize)]
 struct UvLock {
     version: Option<u64>,

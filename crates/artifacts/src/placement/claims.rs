@@ -15,16 +15,17 @@ pub(crate) enum StemClaim {
     Elsewhere,
 }
 
-/// The stems (key prefixes) that one member protects from eviction. A member always protects the replicas assigned to it. It also protects
-/// other kept files, until it has confirmed that its copies are surplus.
+/// Tracks which key prefixes one member protects from eviction. A member always protects its assigned replicas. It also protects its other
+/// copies of kept files, until it has confirmed that they are redundant.
 #[derive(Debug, Default)]
 pub(crate) struct MemberClaims {
     /// The member's ID, or 0 until replicas are first assigned. `None` on a standalone node, which reserves space for all kept files.
     member: Option<u64>,
     pub(crate) placement: Arc<Placement>,
-    /// The bytes reserved for each stem (key prefix) where the member may still store more than it is assigned.
+    /// Reservations that exceed this member's assigned share, in bytes per key prefix. They cover copies that the member may still need to
+    /// hold, such as after a reassignment.
     pub(crate) retained: HashMap<Text, u64>,
-    /// The stems (key prefixes) for which this member's copies are confirmed to be surplus.
+    /// The key prefixes whose copies on this member are confirmed to be redundant.
     pub(crate) released: HashSet<Text>,
 }
 

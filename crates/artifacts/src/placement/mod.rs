@@ -1,4 +1,4 @@
-//! Which voters hold the replicas of each kept file, and what a member therefore protects. It does no I/O.
+//! Assigns the replicas of kept files to voters, and derives what each member must protect from eviction. It does no I/O.
 mod claims;
 mod plan;
 

@@ -1,8 +1,8 @@
-//! [`Placement`]: which voters hold the replicas of each kept file. It follows from the ledger and the voters alone, so all members compute
-//! the same.
+//! [`Placement`]: assigns the replicas of each kept file to voters. It depends only on the ledger and the voters, so all members compute
+//! the same result.
 //!
-//! Each file gets its first replica before any gets its second, on the voter that ranks highest for it and has room. So a cluster keeps as
-//! much as with one replica, and gives up further ones as it fills.
+//! Every file gets its first replica before any file gets a second. Each replica goes to the highest-ranked voter with free space. As a
+//! cluster fills up, it therefore reduces redundancy instead of refusing files.
 use std::collections::HashMap;
 use std::ops::Range;
 
@@ -19,8 +19,9 @@ pub(crate) const MAX_WHOLE_BYTES: u64 = 4 * EXTENT_BYTES;
 /// The size limit for small responses. They get all their replicas before larger files get a second one, and every member protects its
 /// copies of them from eviction.
 pub(super) const SMALL_BYTES: u64 = 16 << 10;
-/// The base amount of space set aside for the ledger on every member. `STEM_BYTES` is added for each kept key prefix.
+/// The fixed number of bytes reserved for the ledger on every member, in addition to the bytes per kept file.
 const LEDGER_BYTES: u64 = 64 << 10;
+/// The bytes reserved for the ledger on every member, per kept key prefix.
 const STEM_BYTES: u64 = 3 << 10;
 /// Replicas beyond the first must leave `capacity / RESERVE_PART` bytes free on a member, as headroom for files that are being moved.
 const RESERVE_PART: u64 = 16;
@@ -52,7 +53,7 @@ pub(crate) struct Placement {
     /// The target number of replicas per file.
     pub(crate) copies: usize,
     pub(crate) stems: HashMap<Text, PlacedStem>,
-    /// The bytes for which no voter has room.
+    /// The total size of the file data that could not be assigned to any voter, for lack of space.
     pub(crate) unplaced_bytes: u64,
 }
 
@@ -181,7 +182,7 @@ impl Placement {
     }
 
     /// Returns the IDs of the voters that have room for a kept body or slice. `owner_key` is the body's key, or `KEY#INDEX` for a slice.
-    /// The result is empty for other keys, including entries without a body, which fit on any member.
+    /// Yields nothing if the key is not in this placement or has no body.
     pub(crate) fn receivers(
         &self,
         owner_key: &str,
@@ -217,8 +218,8 @@ impl Placement {
             .then(|| placed.bytes_where(|holders| holders & bit != 0))
     }
 
-    /// Whether moving the file with the key prefix `stem` off an unassigned member frees space. False for small responses and metadata
-    /// documents, which every member protects anyway.
+    /// Whether a member can free space by handing the file with the key prefix `stem` over to its assigned voters. False for small
+    /// responses and metadata documents, whose copies every member protects from eviction anyway.
     pub(crate) fn is_worth_moving(&self, stem: &str) -> bool {
         self.stems.get(stem).is_some_and(|placed| placed.bytes > SMALL_BYTES && !placed.is_document)
     }
@@ -262,15 +263,16 @@ impl PlacedStem {
     }
 }
 
-/// The bytes that each voter has been given so far.
+/// Tracks how many bytes are assigned to each voter while a placement is being computed.
 struct VoterLoad<'a> {
     voters: &'a [Voter],
     used: Vec<u64>,
 }
 
 impl VoterLoad<'_> {
-    /// Returns a bitmask of the voters that may fetch a body from the origin. For an unsplit body, these are its assigned voters. For a
-    /// split body, they are the voters with room for all of it or, failing that, with at least half the room of the emptiest voter.
+    /// Returns a bitmask of the voters that may fetch a body from the origin. A body stored whole is fetched by its assigned voters. A body
+    /// split across voters may be fetched by any voter with room for the entire body. If no voter has that much room, half the room of the
+    /// emptiest voter suffices.
     fn owners(&self, placed: &PlacedStem) -> u64 {
         if let [holders] = placed.extents[..] {
             return holders;
@@ -286,8 +288,8 @@ impl VoterLoad<'_> {
         (0..self.voters.len()).filter(|at| room(*at) >= enough).fold(0, |bits, at| bits | 1 << at)
     }
 
-    /// Assigns voters to each extent of a file until the extent has `count` replicas, as far as space allows. Considers only voters with
-    /// `presence <= worst`.
+    /// Assigns voters to each extent (byte range) of a file until the extent has `count` replicas, as far as space allows. Ignores voters
+    /// whose reachability is worse than `worst`.
     fn fill(&mut self, stem: &str, placed: &mut PlacedStem, count: usize, worst: VoterPresence) {
         let voters = self.voters;
         let eligible = || (0..voters.len()).filter(|at| voters[*at].presence <= worst);

@@ -1,4 +1,5 @@
-//! [`LocalMember`]: the end of a [`ClusterLink`](crate::cluster::ClusterLink) at which the cluster reaches this node.
+//! [`LocalMember`]: receives Raft log entries and requests from the cluster. It is the inbound counterpart of
+//! [`ClusterLink`](crate::cluster::ClusterLink).
 use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::future::BoxFuture;
@@ -13,12 +14,12 @@ const STOPPING: &str = "it is being stopped";
 
 /// Applies the Raft log to this member's ledger and responses, and handles requests from other members.
 ///
-/// Opening [`Artifacts`] requires the log, so the member starts applying the log first. The components are therefore registered one at a
-/// time, each once, with the `use_*` methods.
+/// This value must exist before its components, because [`Artifacts`] can only be opened while the log is being applied. Register each
+/// component once with its `use_*` method.
 #[derive(Debug, Default)]
 pub struct LocalMember {
     responses: OnceLock<ResponseStore>,
-    /// The member's ledger. It must receive every log entry that is reported as applied, even if the node's startup has failed.
+    /// The member's ledger. This is a strong reference, because log entries must reach the ledger even after the node's startup has failed.
     ledger: OnceLock<Arc<SiteLedger>>,
     artifacts: OnceLock<Weak<Artifacts>>,
 }
@@ -39,7 +40,7 @@ impl LocalMember {
         self.artifacts.get_or_init(|| Arc::downgrade(artifacts));
     }
 
-    /// The node's proxy. `None`: the node is starting, or has no routes.
+    /// Returns the node's proxy, or `None` if the node is still starting or has no routes.
     pub fn proxy(&self) -> Option<Arc<Proxy>> {
         self.artifacts()?.keeps.proxy().cloned()
     }
@@ -52,7 +53,8 @@ impl LocalMember {
         })
     }
 
-    /// Like [`Self::purge`], but only marks the responses as stale.
+    /// Applies the soft purge from the Raft log entry `index`, marking the matching responses as stale. Removes them instead if the soft
+    /// purge cannot be recorded.
     #[inline(never)]
     pub fn purge_softly<'a>(&'a self, index: u64, what: &'a Purge) -> BoxFuture<'a, ()> {
         Box::pin(async move {
@@ -66,7 +68,8 @@ impl LocalMember {
         })
     }
 
-    /// Applies the entry of [`ClusterLink::append`](crate::cluster::ClusterLink::append) at an index of the log, with its purge.
+    /// Applies the ledger entry at the Raft log `index`. If an entry that may remove responses cannot be applied, marks the cache as having
+    /// missed purges.
     #[inline(never)]
     pub fn apply_entry<'a>(&'a self, index: u64, entry: &'a [u8]) -> BoxFuture<'a, ()> {
         Box::pin(async move {
@@ -95,8 +98,8 @@ impl LocalMember {
         self.change_responses(index, &Purge::All, change).await;
     }
 
-    /// Whether this member may have, or be fetching, a response for `key`, which another member has found to be outdated. Also prevents
-    /// in-flight responses for that key from being stored.
+    /// Returns whether this member may have cached, or may be fetching, a response for `key`. Called when another member finds that
+    /// response outdated, so it also prevents in-flight responses for `key` from being stored.
     pub fn may_keep(&self, key: &str) -> bool {
         if let Some(proxy) = self.proxy() {
             // A relayed request is in flight only once its response is here, which must not be stored.
@@ -159,7 +162,7 @@ impl LocalMember {
         self.artifacts.get()?.upgrade()
     }
 
-    /// Applies a purge to the stored responses with `change`, and to those in flight.
+    /// Runs `change` to purge the stored responses, and prevents in-flight responses that match `what` from being stored.
     async fn change_responses(
         &self,
         index: u64,

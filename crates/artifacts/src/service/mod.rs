@@ -1,4 +1,4 @@
-//! [`Artifacts`]: the top of the crate, which joins the keeps, the records and the inventory, and answers the proxy.
+//! [`Artifacts`]: the crate's entry point. Combines kept files, artifact records and the inventory, and answers the proxy's queries.
 mod member;
 mod proxy_view;
 mod revocations;
@@ -52,11 +52,11 @@ pub struct Artifacts {
     revocations: RevocationRecorder,
 }
 
-/// The node's keeps and records, for one run of the inventory.
+/// Gives one inventory scan access to the node's kept versions and artifact records.
 struct NodeHoldings {
     keeps: Arc<Keeps>,
-    /// The kept versions, used to detect lost files. `None` if the scan needs only stored files, which makes its cost independent of other
-    /// repositories.
+    /// The kept versions, used to detect lost files. `None` for a scan that does not report losses, which avoids the cost of building this
+    /// view.
     kept: Option<KeptVersions>,
 }
 
@@ -65,7 +65,8 @@ impl Artifacts {
     /// cluster's ledger.
     ///
     /// # Errors
-    /// The member must not go on: its ledger conflicts with the cluster's, or its cache is empty and may replace the only copy.
+    /// Fails if the local ledger conflicts with the cluster's, or if the local ledger is unexpectedly missing and no peer supplies a copy.
+    /// The member must then abort its startup.
     #[inline(never)]
     pub fn open(
         ledger: Arc<SiteLedger>,
@@ -95,7 +96,7 @@ impl Artifacts {
         self.keeps.ledger.set_serve_without_majority(is_allowed);
     }
 
-    /// Whether this member cannot reach a majority, and serves its kept files all the same.
+    /// Whether this member is serving its kept files despite having lost its quorum, as `--serve-without-majority` allows.
     pub fn serves_without_majority(&self) -> bool {
         self.keeps.ledger.serves_without_majority()
     }
@@ -123,7 +124,8 @@ impl Artifacts {
             .map_err(|_| InventoryError::Refused(late.into()))?
     }
 
-    /// The versions among these that are known to be [complete](crate::inventory::Artifact::is_complete).
+    /// Filters `versions` to those confirmed to be [complete](crate::inventory::Artifact::is_complete). Versions left unchecked because of
+    /// an error or a limit are omitted.
     pub(crate) async fn complete_among(&self, versions: Vec<ItemId>) -> BTreeSet<ItemId> {
         let work = |inventory: Inventory<'_>| {
             // The verdicts so far must arrive before the timeout.

@@ -29,8 +29,8 @@ impl ProxyView {
         Self { cluster, responses: ledger.copy.storage.responses.clone(), ledger }
     }
 
-    /// Chooses the voter that fetches and stores the kept body or slice at `key`: `preferred` if it has room, or else the highest-ranked
-    /// reachable voter that has. Returns `None` if ordinary hashing should decide.
+    /// Chooses the voter that fetches and stores the kept body or slice at `key`. Picks `preferred` if it has room, and otherwise the
+    /// highest-ranked reachable voter with room. Returns `None` if ordinary hashing should decide.
     fn receiver(&self, key: &str, preferred: u64) -> Option<u64> {
         // Members of the previous release would choose another one.
         if self.ledger.standing() == Standing::Unswitched {

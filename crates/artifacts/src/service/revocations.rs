@@ -27,7 +27,8 @@ impl RevocationRecorder {
         Self { ledger, pending: Arc::new(Semaphore::new(MAX_PENDING)) }
     }
 
-    /// Records a revocation, for [`RecordSource::revoke`](straightway_proxy::RecordSource::revoke).
+    /// Records revoked credentials in the ledger, so that offline members and disks later drop the responses cached for them. Resolves to
+    /// `true` if the revocation was committed or needs no record.
     pub(super) fn record(
         &self,
         Revocation { prefixes, ends }: &Revocation,
@@ -43,8 +44,8 @@ impl RevocationRecorder {
         async move { revocations.is_empty() || self.commit(revocations).await }
     }
 
-    /// Whether responses under `prefix` could reappear from another member or a reconnected disk. A reconnected disk retains only the
-    /// responses that the ledger lists.
+    /// Whether responses deleted under `prefix` could reappear later. Always true in a cluster. On a standalone node, only responses listed
+    /// in the ledger can reappear, when a disk is reconnected.
     fn may_return(&self, prefix: &str) -> bool {
         let copy = &self.ledger.copy;
         self.ledger.cluster().is_some()

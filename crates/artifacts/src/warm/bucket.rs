@@ -8,8 +8,9 @@ use super::requests::{ClientRequest, NodeRequests};
 use super::retry::RetryState;
 use super::selection::FileSelection;
 
-/// Maximum number of objects listed under one path. Pages have a separate limit, because a page may be empty.
+/// Maximum number of bucket objects listed under one path.
 const MAX_OBJECTS: usize = 100_000;
+/// Maximum number of pages in a bucket listing. The object limit alone would not stop an endless series of empty pages.
 const MAX_PAGES: usize = 2_000;
 
 /// Lists the bucket objects under `folder` that match `selection`. Returns `None` if the path is not routed to a bucket.

@@ -1,6 +1,6 @@
-//! The requests with which docker, containerd and skopeo pull an image.
+//! Reproduces the requests with which docker, containerd and skopeo pull an image.
 //!
-//! The mirror takes a login without the exchange for a token, and asks for all types of manifests whatever the client accepts.
+//! No token exchange or `Accept` header is needed, because the mirror accepts credentials directly and always requests all manifest types.
 use std::collections::HashSet;
 
 use data_encoding::HEXLOWER;
@@ -17,8 +17,8 @@ use super::requests::{next_link, text};
 /// Maximum number of manifests per image.
 const MAX_MANIFESTS: usize = 1024;
 
-/// Lists the blobs of an image for the chosen platforms, with their signatures and referrers. Returns the digest of its first manifest, and
-/// changes `name` to the one that the registry knows.
+/// Adds an image's manifests, blobs, signatures and referrers for the selected platforms to `lister`. Returns the digest of the top-level
+/// manifest. Prefixes `name` with `library/` if the registry requires it.
 pub(super) async fn list(
     lister: &mut TargetLister<'_>,
     name: &mut ArtifactName,
@@ -141,7 +141,8 @@ async fn attachments(
     Ok((referrers, tagged))
 }
 
-/// The manifest that a tag or a digest names.
+/// Fetches the top-level manifest for the tag or digest `reference`. If a `name` without a slash is not found, prefixes it with `library/`
+/// and retries.
 async fn first_manifest(
     lister: &mut TargetLister<'_>,
     name: &mut ArtifactName,

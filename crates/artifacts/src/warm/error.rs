@@ -14,7 +14,7 @@ pub enum WarmError {
     /// The run was interrupted by a signal or by node shutdown.
     #[error("the warming was stopped before its end; repeat it to fetch the rest")]
     Stopped,
-    /// A response has broken off.
+    /// The response ended before it was complete.
     #[error("{path} was not received whole")]
     Broken {
         /// The path of the request.
@@ -23,14 +23,14 @@ pub enum WarmError {
         #[source]
         source: Box<dyn Error + Send + Sync>,
     },
-    /// The node or the service answers with an error.
+    /// The node or the upstream service responded with an error status.
     #[error("{path}: {status}: {detail}")]
     Refused {
         /// The path of the request.
         path: String,
-        /// The status of the answer.
+        /// The HTTP status of the response.
         status: StatusCode,
-        /// The explanation, with advice.
+        /// The error message, which may include advice for the user.
         detail: String,
         /// The minimum delay before a retry. `None` if the error is not transient.
         retry_after: Option<Duration>,
@@ -38,7 +38,7 @@ pub enum WarmError {
     /// A response arrived, but clients could not use its content.
     #[error("{path} {why}")]
     Unusable {
-        /// The path of the request, or a name.
+        /// The request path or artifact name that the error refers to.
         path: String,
         /// The problem, worded to follow the path in the error message, such as `names no commit`.
         why: String,
@@ -46,16 +46,16 @@ pub enum WarmError {
     /// The package index has the project, but not the version that the lock file pins.
     #[error("{0}")]
     NotInIndex(String),
-    /// The files of all targets together are too large.
+    /// The files to warm do not fit into the cache.
     #[error("{0}")]
     NoRoom(String),
-    /// No route stores responses for a target.
+    /// The node rejected the request to keep a target as invalid, for example because no route caches the target.
     #[error("{0}")]
     NotKeepable(String),
     /// The admin listener cannot be reached.
     #[error("--keep needs the node's admin listener; name it with --admin-url")]
     NoAdmin(#[source] Box<dyn Error + Send + Sync>),
-    /// A request about keeps has failed.
+    /// A request to create, release or list keeps has failed.
     #[error("the node has not confirmed the change of its keeps")]
     Keeps(#[source] Box<dyn Error + Send + Sync>),
 }
@@ -70,7 +70,7 @@ impl WarmError {
         matches!(self, Self::Refused { status, .. } if matches!(status.as_u16(), 401 | 403 | 404))
     }
 
-    /// Whether the response was a 4xx, so that further requests for the same target would be rejected or throttled too.
+    /// Whether the error is a 4xx response. `warm` then abandons the target, because further requests would probably be rejected too.
     pub(super) fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused { status, .. } if status.is_client_error())
     }

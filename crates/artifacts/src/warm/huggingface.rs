@@ -34,7 +34,7 @@ struct LargeFile {
     oid: Option<String>,
 }
 
-/// Lists the selected files of a model, a dataset or a space. Returns its commit.
+/// Adds the selected files of a Hugging Face model, dataset or space to `lister`. Returns the resolved commit hash.
 pub(super) async fn list(
     lister: &mut TargetLister<'_>,
     name: &ArtifactName,
@@ -89,7 +89,7 @@ async fn commit(
     Ok(commit)
 }
 
-/// The files on all pages of a list.
+/// Fetches a repository's paginated file listing, starting at the path `page`, and returns all its files.
 async fn entries(lister: &mut TargetLister<'_>, mut page: String) -> Result<Vec<Entry>, WarmError> {
     let mut files = Vec::new();
     for _ in 0..MAX_PAGES {

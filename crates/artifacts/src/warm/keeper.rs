@@ -1,4 +1,4 @@
-//! [`Keeper`]: the way to the keeps of the node, over its admin listener or in process.
+//! [`Keeper`]: the interface through which `warm` manages a node's keeps, over the admin listener or in process.
 
 use futures_util::future::BoxFuture;
 
@@ -9,20 +9,20 @@ use crate::keep::messages::{KeepList, KeepRequest, LeaseAnswer, LeaseRequest};
 /// The value of `--keep`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeepTime {
-    /// Ends a keep.
+    /// Stop keeping the files.
     Release,
-    /// For this many milliseconds from now.
+    /// Keep the files for this many milliseconds from now.
     Millis(u64),
-    /// Until the keep is released.
+    /// Keep the files until they are explicitly released.
     Forever,
 }
 
 /// A future that resolves to the keeps that a [`Keeper`] call created, released or listed.
 pub type KeepAnswer<'a> = BoxFuture<'a, Result<KeepList, WarmError>>;
 
-/// Makes, releases and lists the keeps of one node.
+/// Creates, releases and lists the keeps (named sets of files protected from eviction) of one node.
 pub trait Keeper: Send + Sync {
-    /// Makes all keeps of a request, or none.
+    /// Creates all keeps in `request` atomically.
     fn make(&self, request: KeepRequest) -> KeepAnswer<'_>;
 
     /// Releases the keeps of `name`. If `lock` is a lock file's digest, releases only the keeps created for that lock file.

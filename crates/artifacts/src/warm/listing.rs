@@ -1,4 +1,4 @@
-//! [`TargetLister`]: reads the documents of one target, and notes what its clients need.
+//! [`TargetLister`]: fetches the metadata of one `warm` target, and collects the responses that its clients need.
 use http::{HeaderMap, HeaderValue};
 use serde::de::DeserializeOwned;
 use straightway_mirrors::Digest;
@@ -16,20 +16,20 @@ const MAX_DOCUMENT_BYTES: usize = 64 << 20;
 /// The options of `warm` that apply to all targets.
 #[derive(Debug, Default)]
 pub struct WarmOptions {
-    /// The platforms of images. Empty: Linux on this machine's architecture.
+    /// The platforms to fetch container images for. If empty, defaults to Linux on this machine's architecture.
     pub platforms: Vec<Platform>,
-    /// The files of models, releases and buckets.
+    /// The `--include` and `--exclude` filters for the files of models, Python releases and buckets.
     pub selection: FileSelection,
-    /// Whether the repositories that models need are warmed too, with all their files.
+    /// Whether to also warm the repositories that models depend on, such as base models. File filters do not apply to these dependencies.
     pub with_needed: bool,
     /// Overrides the Hugging Face mirror path that the node reports. Ends with a slash.
     pub huggingface_path: Option<String>,
     /// Paths of Python indexes on the node, each with a trailing slash. They replace the default index, or supplement it for packages from
     /// a lock file.
     pub indexes: Vec<String>,
-    /// The `Authorization` for models.
+    /// The `Authorization` header for requests for models.
     pub hub_login: Option<HeaderValue>,
-    /// The `Authorization` for images.
+    /// The `Authorization` header for requests for container images.
     pub registry_login: Option<HeaderValue>,
     /// Maximum number of concurrent requests.
     pub jobs: usize,
@@ -39,14 +39,14 @@ pub struct WarmOptions {
 #[derive(Debug, Clone)]
 pub(super) struct WantedResponse {
     pub(super) request: ClientRequest,
-    /// The request that makes the same file available under a second path.
+    /// An additional request that caches the file under a second path, such as by branch name as well as by commit.
     pub(super) alias: Option<ClientRequest>,
     /// True for an artifact's file. False for metadata such as a listing or manifest, which is excluded from file counts.
     pub(super) is_file: bool,
     pub(super) len: Option<u64>,
     /// The file's name within the model, if it is a configuration file that may refer to other repositories.
     pub(super) configuration: Option<String>,
-    /// `sha256:HEX`, if the node stores the file once for all paths with this digest.
+    /// The file's digest as `sha256:HEX`. Set only if the node deduplicates the file by digest.
     pub(super) digest: Option<String>,
     /// The digests that the lock file allows for this file. Empty if any content is accepted.
     pub(super) allowed: Vec<Digest>,
@@ -54,7 +54,7 @@ pub(super) struct WantedResponse {
     pub(super) receipts: Vec<ResponseReceipt>,
 }
 
-/// A list or a manifest.
+/// A downloaded metadata document, such as a file listing or an image manifest.
 pub(super) struct FetchedDocument {
     /// The document's path after redirects. Relative links are resolved against this path.
     pub(super) path: String,
@@ -73,7 +73,7 @@ pub(super) struct TargetLister<'a> {
     pub(super) wanted: Vec<WantedResponse>,
     /// The first error that occurred while fetching an optional document.
     pub(super) skipped: Option<WarmError>,
-    /// The machines that get no wheel of a locked package.
+    /// The target machines for which a package from a lock file has no compatible wheel, if any.
     pub(super) gap: Option<WheelGap>,
 }
 
@@ -115,7 +115,8 @@ impl TargetLister<'_> {
         self.receive(request, true).await
     }
 
-    /// Like [`Self::document`], with or without retries.
+    /// Fetches a listing or manifest, and adds it to the responses that must be cached. Retries transient errors only if `may_retry` is
+    /// true.
     pub(super) async fn receive(
         &mut self,
         request: ClientRequest,
@@ -152,7 +153,8 @@ impl TargetLister<'_> {
         Ok((receipt, FetchedDocument { path, headers, bytes }))
     }
 
-    /// Like [`Self::document`], but for an optional JSON document. Returns `None` if the document is unavailable or cannot be parsed.
+    /// Fetches and parses an optional JSON document. Returns `None` if the document is unavailable or invalid. The document is added to the
+    /// wanted responses only if the node reports caching it.
     pub(super) async fn optional<T: DeserializeOwned>(
         &mut self,
         request: ClientRequest,
@@ -174,7 +176,7 @@ impl TargetLister<'_> {
         Ok(None)
     }
 
-    /// The path of a file that a document links to.
+    /// Resolves a `link` in `document` to a path on the node. Fails if the link points outside the mirror.
     pub(super) fn linked(
         &self,
         document: &FetchedDocument,

@@ -1,4 +1,4 @@
-//! The places at the node where a package of a lock file is looked for, and the check of its hashes.
+//! Maps a lock file's index URLs to paths on the node, and verifies downloads against the lock file's hashes.
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
@@ -7,7 +7,7 @@ use straightway_mirrors::{Digest, Hasher};
 use super::error::WarmError;
 use super::transport::Transport;
 
-/// Compares a body with the digests that a lock allows.
+/// Hashes a response body, and checks the result against the digests that a lock file allows.
 pub(super) struct HashCheck<'a> {
     allowed: &'a [Digest],
     hashers: Vec<Hasher>,
@@ -36,15 +36,15 @@ impl<'a> HashCheck<'a> {
     }
 }
 
-/// Returns the path of an index `url` that points to this node. Paths containing `/-/` are rejected, because they lead to other hosts,
-/// which a lock file must not be able to select.
+/// Converts an index `url` to a path on this node, or returns `None` if the URL points elsewhere. Also rejects paths containing `%` or
+/// `/-/`, the mirror's syntax for other hosts, so that a lock file cannot select a host.
 pub(super) fn at_node(node: &dyn Transport, url: &str) -> Option<String> {
     let path = format!("{}/", node.path_of(&url.parse().ok()?)?.trim_end_matches('/'));
     (!path.contains("/-/") && !path.contains('%')).then_some(path)
 }
 
-/// Maps a lock file's index `urls` to the paths to try on the node, in order. A URL on another host expands to all `known` indexes, with
-/// the longest matching path suffix first.
+/// Maps a lock file's index `urls` to the paths to try on the node, in order. A URL that does not point to the node is replaced by all
+/// `known` index paths. Those sharing the most trailing segments with the URL come first.
 pub(super) fn indexes(node: &dyn Transport, urls: &[String], known: &[String]) -> Vec<String> {
     let mut paths = Vec::new();
     for url in urls {

@@ -1,7 +1,7 @@
-//! Has a node store files, models, images and packages before clients ask for them.
+//! Prefetches files, models, images and packages into a node's cache.
 //!
-//! It sends the requests of the real clients over a [`Transport`]: the command over HTTP, and the node to itself in process.
-//! [`Warming`] has the steps in their order.
+//! It sends the same requests as the real clients, over a [`Transport`]: HTTP for the command, or in-process calls when a node warms
+//! itself. [`Warming`] runs the steps.
 mod bucket;
 mod docker;
 mod error;

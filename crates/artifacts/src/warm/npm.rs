@@ -33,7 +33,8 @@ struct Dist {
     tarball: Option<String>,
 }
 
-/// Lists the tarball of a version, or of a tag such as `latest`. Returns the version.
+/// Adds an npm package's tarball and metadata to `lister`. `name` may specify a version, or a tag such as `latest`. Returns the resolved
+/// version.
 pub(super) async fn list(
     lister: &mut TargetLister<'_>,
     name: &ArtifactName,

@@ -83,7 +83,8 @@ impl Platform {
     }
 }
 
-/// The digests of the manifests for these platforms, and of their attestations, which docker pulls too.
+/// Selects the manifests for `platforms` from an image index, and returns their digests. Includes their attestations, which docker also
+/// pulls. Fails if a platform has no image.
 pub(super) fn choose(listed: &[ImagePart], platforms: &[Platform]) -> Result<Vec<String>, String> {
     let fits = |part: &ImagePart, wanted: &Platform| {
         part.platform.as_ref().is_none_or(|offered| wanted.includes(offered))

@@ -8,18 +8,19 @@ use super::locked::indexes;
 use super::requests::ClientRequest;
 use crate::lock::LockedPackage;
 
-/// The `Accept` that pip and uv send. The mirror stores one page for all clients that accept JSON.
+/// An `Accept` header that prefers the JSON project page, as pip and uv do. The mirror caches one page for all clients that accept JSON.
 const ACCEPT: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
 
 /// A file on a Python project page, with the version taken from its file name.
 struct ReleaseFile {
     version: String,
-    /// The parsed version. `None`: the version is not one of PEP 440.
+    /// The parsed version, used for ordering. `None` if the version is not valid under PEP 440.
     rank: Option<Version>,
     file: ProjectFile,
 }
 
-/// Lists the selected files of a release with their metadata, from the first index that has it. Returns its version.
+/// Adds the selected files of a Python release, and their metadata, to `lister`. Uses the first index that has the release. Returns the
+/// resolved version.
 pub(super) async fn list(
     lister: &mut TargetLister<'_>,
     name: &ArtifactName,
@@ -106,7 +107,8 @@ async fn list_in(
     Ok(version)
 }
 
-/// The version and the files that a lock needs. A pinned file is installed even if it is yanked.
+/// Selects the release that matches the pinned `package`, and returns its version and needed files. Includes yanked files, because
+/// installers accept them when pinned.
 fn locked_release(
     files: &[ReleaseFile],
     package: &LockedPackage,

@@ -25,6 +25,7 @@ const MAX_PAGE_BYTES: usize = 16 << 20;
 const MAX_REDIRECTS: usize = 10;
 /// Maximum number of retries when the node's per-client rate limit rejects a request.
 const MAX_REPEATS: usize = 60;
+/// Maximum `Retry-After`, in seconds, that `warm` waits for when the node's rate limit rejects a request.
 const MAX_PAUSE_S: u64 = 10;
 const AGENT: &str = concat!("straightway/", env!("CARGO_PKG_VERSION"));
 
@@ -40,7 +41,7 @@ pub(super) struct ClientRequest {
     pub(super) is_for_any_host: bool,
 }
 
-/// What a request has done to the cache, by its `Cache-Status`.
+/// Whether a response was a cache hit, newly cached, or not cached, according to its `Cache-Status` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CacheOutcome {
     Present,
@@ -48,10 +49,10 @@ pub(super) enum CacheOutcome {
     NotStored(Option<Reason>),
 }
 
-/// A response that was received whole.
+/// A summary of a completely received response.
 #[derive(Debug, Clone)]
 pub(super) struct ResponseReceipt {
-    /// The request after its redirects.
+    /// The final request, after following any redirects.
     pub(super) request: ClientRequest,
     pub(super) outcome: CacheOutcome,
     /// The length of the body that was received.
@@ -91,7 +92,7 @@ impl ClientRequest {
 }
 
 impl ResponseReceipt {
-    /// Whether the node has said that it has the response, or is storing it.
+    /// Whether the `Cache-Status` header reported the response as cached or being cached.
     pub(super) fn claims_store(&self) -> bool {
         !matches!(self.outcome, CacheOutcome::NotStored(_))
     }
@@ -109,7 +110,7 @@ impl ResponseReceipt {
 }
 
 impl OpenResponse {
-    /// The length of the body, if it is stated.
+    /// Returns the response's `Content-Length`, if present.
     pub(super) fn len(&self) -> Option<u64> {
         text(self.reply.headers(), CONTENT_LENGTH)?.parse().ok()
     }
@@ -169,7 +170,8 @@ impl NodeRequests<'_> {
         self.survey(request, false).await
     }
 
-    /// Like [`Self::check`]. If `with_sizes` is true, the report also includes the cache size of each cluster member.
+    /// Asks the node what it has cached for `request`. With `with_sizes`, the report includes each cluster member's cache size. Returns
+    /// `None` if no route matches, or if the node does not support the query.
     pub(super) async fn survey(
         self,
         request: &ClientRequest,

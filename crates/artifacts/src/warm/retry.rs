@@ -9,15 +9,16 @@ use straightway_caching::CACHE_STATUS;
 use super::error::WarmError;
 use super::transport::TRANSIENT;
 
-/// The pause before each retry. Up to a quarter is added at random, so that parallel requests do not return together.
+/// The backoff before each retry, in milliseconds. Up to 25% of random jitter is added, so that concurrent requests do not retry in
+/// lockstep.
 const PAUSES_MS: [u64; 3] = [100, 400, 1600];
-/// Longest `Retry-After` that is waited for.
+/// Maximum `Retry-After` delay. If a response asks for a longer delay, the request is not retried.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// Number of consecutive requests that must exhaust their retries before the service is considered down. Retries are then disabled until a
 /// request succeeds.
 const MAX_EXHAUSTED: usize = 4;
 
-/// The state of the retries of one run.
+/// The retry state shared by all requests of one `warm` run.
 #[derive(Default)]
 pub(super) struct RetryState {
     exhausted: AtomicUsize,
@@ -37,7 +38,8 @@ impl RetryState {
         }
     }
 
-    /// The wait before the next attempt, after `done` retries. `None`: the result is final.
+    /// Returns the delay before the next attempt, given that `done` retries have been made. Returns `None` if the request succeeded or
+    /// should not be retried.
     fn pause(&self, error: Option<&WarmError>, done: usize) -> Option<Duration> {
         let asked = match error {
             Some(WarmError::Refused { retry_after, .. }) => (*retry_after)?,

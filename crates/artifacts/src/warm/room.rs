@@ -1,4 +1,4 @@
-//! [`CacheRooms`]: how much the node or its cluster can hold, and what to say if that is too little.
+//! [`CacheRooms`]: checks that files fit into the node or cluster, and builds the error message if they do not.
 use std::collections::HashMap;
 
 use straightway_proxy::explain::{CacheRoom, CheckReport};
@@ -13,7 +13,7 @@ pub(super) struct CacheRooms {
     caches: HashMap<Option<String>, CacheRoom>,
     /// The cache capacity in bytes of each live member. Empty while any member's capacity is unknown.
     sizes: Vec<u64>,
-    /// The number of members in the cluster. 0: the node is alone.
+    /// The number of cluster members, or 0 for a standalone node.
     members: u64,
 }
 

@@ -1,4 +1,4 @@
-//! `--include` and `--exclude`, as `hf download` has them.
+//! The `--include` and `--exclude` filters, which behave like those of `hf download`.
 use std::str::FromStr;
 
 use glob::Pattern;
@@ -12,10 +12,10 @@ const MAX_EXAMPLES: usize = 3;
 #[derive(Debug, Clone)]
 pub struct FilePattern(Pattern);
 
-/// The files of a model or a release that are wanted.
+/// The `--include` and `--exclude` filters that select which files to process.
 #[derive(Debug, Default)]
 pub struct FileSelection {
-    /// The patterns of the wanted files. Empty: all files.
+    /// The patterns of the files to include. An empty list includes all files.
     pub include: Vec<FilePattern>,
     /// The patterns of the files to leave out. They override `include`.
     pub exclude: Vec<FilePattern>,
@@ -34,12 +34,12 @@ impl FromStr for FilePattern {
 }
 
 impl FileSelection {
-    /// Whether the selection has no pattern.
+    /// Whether all files are selected, because there are no include or exclude patterns.
     pub fn is_everything(&self) -> bool {
         self.include.is_empty() && self.exclude.is_empty()
     }
 
-    /// The selected files of the target `name`. It is an error if there are none.
+    /// Filters `files` by the include and exclude patterns. Fails if no file remains, using `name` in the error message.
     pub(super) fn choose<T>(
         &self,
         name: &str,

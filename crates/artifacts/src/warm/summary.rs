@@ -10,10 +10,10 @@ use super::error::shown;
 use crate::keep::messages::KeepSummary;
 use crate::units::human_bytes;
 
-/// The end of the year 9999, after which no date can be printed.
+/// The latest time that can be formatted as an HTTP date (the end of the year 9999), in milliseconds since the Unix epoch.
 const MAX_DATE_MS: u64 = 253_402_300_799_000;
 
-/// The result, in the form of `--json`. Lists and manifests are not counted as files.
+/// The result of a `warm` run, as printed by `--json`. The file counts exclude listings and manifests.
 #[derive(Debug, Default, Serialize)]
 pub struct WarmSummary {
     pub(super) fetched: FileCount,
@@ -26,7 +26,7 @@ pub struct WarmSummary {
     pub(super) kept: Option<Vec<KeepSummary>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) released: Option<Vec<KeepSummary>>,
-    /// The names among `released` that another owner still holds.
+    /// The names in `released` that remain kept for another tag, lock file or bundle.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) still_kept: BTreeSet<String>,
 }
@@ -38,12 +38,12 @@ pub(super) struct FileCount {
 }
 
 impl WarmSummary {
-    /// Whether all that was asked for is stored.
+    /// Whether no target failed and every downloaded file was cached.
     pub fn is_success(&self) -> bool {
         self.failed == 0 && self.not_stored.files == 0
     }
 
-    /// A line for each keep that was made or released.
+    /// Formats one output line for each keep that was created or released.
     pub fn keep_lines(&self) -> impl Iterator<Item = String> {
         let kept = self.kept.iter().flatten().map(|keep| {
             let end = |ms| UNIX_EPOCH + Duration::from_millis(MAX_DATE_MS.min(ms));

@@ -18,13 +18,13 @@ const NOT_IN_URLS: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>')
 pub enum WarmTarget {
     /// A path with its query.
     Path(String),
-    /// A repository of a hub.
+    /// A Hugging Face repository.
     Model(ArtifactName),
-    /// An image, or anything else in a registry.
+    /// A container image or other artifact in an OCI registry.
     Image(ArtifactName),
     /// A version of a package.
     Package(ArtifactName),
-    /// A package of a lock file.
+    /// A package pinned by a lock file.
     Locked(Box<LockedPackage>),
 }
 
@@ -87,7 +87,7 @@ pub fn encoded(text: &str) -> String {
     utf8_percent_encode(text.split('#').next().unwrap_or_default(), NOT_IN_URLS).to_string()
 }
 
-/// The path of a URL at the node.
+/// Parses the URL `text`, and returns its path and query. Fails if the URL contains credentials or does not point to the node.
 fn at_node(text: &str, node: &dyn Transport) -> Result<String, String> {
     let url: Uri = encoded(text).parse().map_err(|error| format!("a URL is faulty: {error}"))?;
     if url.authority().is_some_and(|authority| authority.as_str().contains('@')) {

@@ -45,7 +45,7 @@ pub trait WarmObserver: Sync {
     /// Called with the number of bytes received since the previous call.
     fn advance(&self, bytes: u64);
 
-    /// A target has failed. Called at most once for each target.
+    /// Called when one or more targets fail. Not called if all of them had already failed.
     fn fail(&self, error: &WarmError);
 
     /// Reports a warning to the user.
@@ -71,16 +71,16 @@ struct TargetState {
     target: WarmTarget,
     /// The artifact name with the resolved commit, digest or version. Set once the target's files have been listed.
     version: Option<ArtifactName>,
-    /// Whether the operator has named the target. `false`: it is only needed by another target.
+    /// True if the user named this target, and false if it was added as a dependency of another target.
     is_named: bool,
     needs: Vec<ModelDependency>,
     has_failed: AtomicBool,
-    /// Whether no further request is sent for the target.
+    /// Whether the target was abandoned after an error, so that no more requests are sent for it.
     is_given_up: AtomicBool,
 }
 
 impl<'a> Warming<'a> {
-    /// A run that has sent no request yet.
+    /// Creates a run for `targets`, ignoring duplicates. Sends no requests.
     pub fn new(
         node: &'a dyn Transport,
         targets: Vec<WarmTarget>,
@@ -128,7 +128,8 @@ impl<'a> Warming<'a> {
         Ok(())
     }
 
-    /// Fails if the files cannot fit.
+    /// Checks that the files fit into the cache. A single oversized file fails only its targets. Returns an error if the total size is too
+    /// large.
     async fn judge_sizes(&mut self) -> Result<(), WarmError> {
         for item in &self.items {
             let path = &item.wanted.request.path;
@@ -168,7 +169,7 @@ impl<'a> Warming<'a> {
         self.warn_of_needs().await
     }
 
-    /// The result so far.
+    /// Returns a summary of the run so far.
     pub fn summary(&self) -> WarmSummary {
         let mut summary = WarmSummary::default();
         let mut counted = HashSet::new();
@@ -212,7 +213,7 @@ impl<'a> Warming<'a> {
             .unwrap_or_default()
     }
 
-    /// Fails all targets that have not failed yet, with one message.
+    /// Marks all targets as failed. Reports `error` once, unless every target had already failed.
     pub fn fail_all(&self, error: &WarmError) {
         self.fail(&(0..self.targets.len()).collect::<Vec<_>>(), error, true);
     }
@@ -346,7 +347,8 @@ impl<'a> Warming<'a> {
         Ok(())
     }
 
-    /// Asks for the lengths of some files with `HEAD`. A server may refuse that method and still send the file.
+    /// Sends `HEAD` requests to learn the sizes of the items that match `is_chosen`. Ignores failures, because a server may reject `HEAD`
+    /// but allow `GET`.
     async fn measure(&mut self, is_chosen: fn(&WarmItem) -> bool) -> Result<(), WarmError> {
         let requests = self.requests;
         let head = |at: usize| {
@@ -429,8 +431,8 @@ impl<'a> Warming<'a> {
         Ok(true)
     }
 
-    /// Warns about targets that will be available offline only with the same credentials. The node has already retried each request
-    /// anonymously, and this check also makes those responses durable.
+    /// Warns about targets that are cached only for the user's credentials, which other clients cannot fetch offline. Checks whether each
+    /// response is also cached for anonymous requests. As a side effect, the check makes those anonymous copies durable.
     async fn warn_of_logins(&self) -> Result<(), WarmError> {
         let personal = self.chosen(|item| item.is_stored && item.wanted.request.login.is_some());
         let check = |at: usize| self.is_stored_for_all(&self.items[at].wanted.receipts).boxed();
@@ -510,7 +512,8 @@ impl<'a> Warming<'a> {
         targets.iter().any(|at| !self.targets[*at].is_given_up.load(Relaxed))
     }
 
-    /// Fails some targets. The error is reported unless all of them have failed before.
+    /// Marks `targets` as failed, and reports `error` unless all of them had already failed. With `gives_up`, also stops further requests
+    /// for them.
     fn fail(&self, targets: &[usize], error: &WarmError, gives_up: bool) {
         let mut is_news = false;
         for state in targets.iter().map(|at| &self.targets[*at]) {

@@ -24,11 +24,11 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 const LOAD_INTERVAL: Duration = Duration::from_millis(100);
 /// How long after the last client request the scrubber still treats the node as busy.
 const CLIENT_TIME: Duration = Duration::from_secs(2);
-/// Time limit for one on-demand verification call. The call then returns a cursor, so that the response arrives before the caller's
-/// timeout.
+/// Time limit for one request to verify objects on disk. When the limit is reached, the node responds with a cursor from which to resume,
+/// so that the request does not time out.
 const REPORT_TIME: Duration = Duration::from_secs(3);
-/// Maximum number of unreadable objects that one scrub round drops. If there are more, it drops none, because part of the disk may be only
-/// temporarily unavailable.
+/// Maximum number of unreadable objects that one scrub round drops. With more, the round drops none, because the disk fault may be
+/// temporary. Also limits the read retries of one on-demand verification.
 const MAX_BAD_SECTORS: usize = 16;
 /// Maximum number of attempts to verify one key on demand. A retry is needed if the object is moved, or replaced by a spare copy, during
 /// the check.
@@ -39,22 +39,22 @@ const MAX_UNKEPT_CHECKS: usize = 65_536;
 #[derive(Debug)]
 pub(in crate::keep) struct Scrubber {
     storage: KeepStorage,
-    /// The log of checks. It is read on first use, so that a start does not wait for it.
+    /// The record of when each kept object was last verified. Loaded on first use, so that it does not delay startup.
     log: OnceCell<Mutex<CheckLog>>,
-    /// The check times of objects that are not kept, by copy ID. Only commands verify such objects.
+    /// When objects that are not kept were last verified, keyed by the ID of the stored copy. Such objects are verified only on demand.
     unkept_checks: Cache<u64, u32>,
-    /// The time of the oldest check, in seconds since the Unix epoch.
+    /// The timestamps from which [`Self::oldest_age`] computes how long kept objects have gone unverified.
     oldest: parking_lot::Mutex<OldestCheck>,
 }
 
 #[derive(Debug, Default)]
 struct OldestCheck {
     checked: Option<u32>,
-    /// Since when there have continuously been kept objects that were never verified. `None` if there are none.
+    /// When the scrubber first noticed kept objects that were never verified, in Unix seconds. Reset to `None` once no such object remains.
     unchecked_since: Option<u32>,
 }
 
-/// A stem (key prefix) that is due for verification, as `(oldest check time, stem)`. `None` means never checked, so the most urgent stem
+/// A key prefix that is due for verification, as `(oldest check time, prefix)`. The time is `None` if an object was never checked, which
 /// sorts first.
 type DueStem = (Option<u32>, Text);
 
@@ -285,8 +285,8 @@ impl Scrubber {
         self.storage.disks.disk_of(key).read_back(key)
     }
 
-    /// Starts a check of the object at `key`. Returns `None` unless this node keeps the object, which excludes evictable copies of files
-    /// that other members keep.
+    /// Returns a handle for verifying the object at `key` on disk. Returns `None` if the object is absent, or if this node does not protect
+    /// it from eviction.
     fn kept_object(&self, key: &str) -> Option<ReadBack> {
         self.object(key).filter(|_| self.storage.disks.is_kept(key))
     }

@@ -11,7 +11,7 @@ use crate::keep::members::batches;
 use crate::keep::replicas::{ReplicaSources, StemCensus, is_whole};
 use crate::keep::service::Keeps;
 
-/// Maximum number of slice indices in one request to a member, which is limited to 64 KiB.
+/// Maximum number of slice indices in one request to a member. Keeps the request below the 64 KiB size limit.
 const PARTS_AT_ONCE: usize = 1024;
 
 /// The result of verifying all replicas under one stem (key prefix). Members are identified by ID.
@@ -30,7 +30,7 @@ pub(crate) struct StemCheck {
 }
 
 impl StemCheck {
-    /// Whether there is nothing to mend or to try again.
+    /// Whether every replica could be checked, and no damaged or missing data was found.
     pub(crate) fn is_clean(&self) -> bool {
         self.damaged.is_empty()
             && self.failures.is_empty()
@@ -39,11 +39,11 @@ impl StemCheck {
             && !self.lacks_replicas
     }
 
-    /// Whether every reachable member has verified its copy. A failure on another member gives `Ok(false)`, because it should not fail a
-    /// command any more than that member's absence would.
+    /// Returns `Ok(true)` if every reachable member was able to check its copy. Returns `Ok(false)` if only remote members failed, because
+    /// commands tolerate unavailable members.
     ///
     /// # Errors
-    /// `local_member` could not read its own copy.
+    /// Fails if `local_member` could not read its own copy.
     pub(crate) fn covers_all(&self, local_member: u64) -> Result<bool, &CallError> {
         self.failures.get(&local_member).map_or(Ok(self.failures.is_empty()), Err)
     }
@@ -65,8 +65,8 @@ impl Keeps {
         check
     }
 
-    /// Like [`Self::read_back`], but also drops replicas that do not match the origin's digest. Calls `progress` with byte counts up to
-    /// about `len`, the size of the file. Cancel-safe.
+    /// Verifies all replicas under the key prefix `stem` against their checksums and the origin's digest, and drops those found corrupt.
+    /// Calls `progress` with byte counts up to about `len`, the file's size. Cancel-safe.
     pub(crate) async fn verify(
         &self,
         stem: &str,

@@ -1,7 +1,7 @@
-//! Compares the replicas of one response with the digest that its service has promised.
+//! Verifies the replicas of one response against the digest that the origin advertised.
 //!
-//! No member need have all parts of a body. So this node hashes one copy of each part in their order, and the other holders compare
-//! theirs with it by a fingerprint. Only the parts that this node lacks cross the network.
+//! A body's slices may be spread over several members. This node therefore hashes one copy of each slice in order, preferring local copies.
+//! The remaining copies are compared by fingerprint, without being transferred.
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(crate) type ReadProgress<'a> = dyn Fn(u64) + Sync + 'a;
 pub(super) struct PartReader<'a> {
     pub(super) keeps: &'a Keeps,
     pub(super) progress: &'a ReadProgress<'a>,
-    /// Whether some member has not reported its replicas, and so may have further copies.
+    /// Whether some member has not reported its replicas. If so, copies may exist that this check cannot see.
     pub(super) lacks_member: bool,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct PartReader<'a> {
 pub(super) struct DigestFindings {
     pub(super) wrong_parts: BTreeMap<u64, Vec<u64>>,
     pub(super) unreadable: BTreeSet<u64>,
-    /// Whether the body does not match its digest, and nothing tells which parts are wrong.
+    /// Whether the body failed its digest check, but the corrupt slices could not be identified with certainty.
     pub(super) is_undecided: bool,
 }
 

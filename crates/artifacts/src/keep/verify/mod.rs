@@ -1,10 +1,10 @@
-//! Checks and mends all replicas of some files while an operator waits.
+//! Verifies and repairs all replicas of selected files on demand.
 //!
 //! | file | job |
 //! |---|---|
-//! | `check.rs` | has each member read its replicas back from its disks, and drop the wrong ones |
-//! | `digests.rs` | finds the replicas that lack the digest which the service has promised |
-//! | `mend.rs` | has dropped replicas made again |
+//! | `check.rs` | asks each member to verify its replicas on disk, and to drop corrupt replicas |
+//! | `digests.rs` | finds the replicas that do not match the origin's digest |
+//! | `mend.rs` | recreates dropped replicas |
 mod check;
 mod digests;
 mod mend;

@@ -20,11 +20,11 @@ pub(crate) type CompleteAmong<'a> =
 /// The missing files of one kept ledger item (a version or a set of paths).
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct ItemDamage {
-    /// The name of the item's keep.
+    /// The name under which the damaged item is kept, as shown to operators.
     pub(super) name: Text,
     /// The lost files. The flag is `true` if the file's blob is missing, and `false` if the response under its URL key is missing.
     pub(super) lost: Vec<(File, bool)>,
-    /// The files to which no route leads. They may be stored.
+    /// The files that no configured route serves any more. They may still be in the cache.
     pub(super) unrouted: Vec<File>,
     /// Whether clients can still pull the whole item, because the lost responses can be served from its ledger record or from other
     /// responses.
@@ -127,7 +127,7 @@ async fn damage_of(
     })
 }
 
-/// Records the purge tags of kept files in the ledger, so that a purge finds a file while its disk or member is away.
+/// Records the purge tags of kept files in the ledger, so that a purge by tag finds a file even while its disk or member is offline.
 async fn note_tags(keeps: &Keeps, tags: NewTags) {
     if tags.is_empty() || keeps.ledger.standing() != Standing::Current {
         return;

@@ -13,7 +13,7 @@ use crate::keep::scrub::ROUND_TIME;
 use crate::ledger::ItemSelection;
 use crate::placement::Voter;
 
-/// The watch loop's polling interval, and the minimum pause between two scans for lost files.
+/// The polling interval of the loop that monitors kept files. Also the minimum pause between two scans for lost files.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// Minimum pause between two replication passes.
 const PASS_REST: Duration = Duration::from_millis(500);
@@ -25,14 +25,15 @@ const TIME_SHARE: u32 = 100;
 const REPORT_TIME: Duration = Duration::from_micros(10);
 /// How often a member asks the other members for their lists of lost files.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(3);
-/// Maximum average number of members that a periodic job of an idle member calls per interval. Larger clusters use longer intervals to stay
-/// within this limit.
+/// Limits background traffic in an idle cluster: a periodic job contacts at most this many members per base interval, on average. Larger
+/// clusters therefore run the job less often.
 const CALLS_PER_INTERVAL: usize = 4;
 /// How long the set of reachable members must be stable before lost files are refetched. Long enough that a member's restart triggers no
 /// downloads.
 const SETTLE: Duration = Duration::from_secs(3);
 /// The initial backoff between attempts to refetch lost files. It doubles up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
+/// Maximum backoff between attempts to refetch lost files.
 const MAX_PAUSE: Duration = Duration::from_hours(1);
 /// The delay between startup and the first scrub round. Also the initial backoff after a failed round.
 const FIRST_SCRUB_PAUSE: Duration = Duration::from_secs(15);
@@ -58,14 +59,14 @@ pub(super) struct SiteConditions {
     /// A number that changes whenever a disk is added or removed.
     pub(super) disks: u64,
     pub(super) faults: u64,
-    /// The memory address of the table of routes, which changes with the routes.
+    /// The memory address of the route table, used to detect a reload of the routes. `None` if the node has no proxy.
     pub(super) routes: Option<usize>,
     /// The IDs of the reachable members. `None` if the node is standalone, or may itself be partitioned.
     pub(super) answering: Option<Vec<u64>>,
     pub(super) voters: Vec<Voter>,
 }
 
-/// A job of the watch loop. One of each kind runs at a time.
+/// A background job for monitoring or repairing kept files. At most one job of each variant runs at a time.
 #[derive(Debug, PartialEq)]
 pub(super) enum WatchJob {
     Census(ItemSelection),
@@ -76,7 +77,7 @@ pub(super) enum WatchJob {
     DropReplacedSlices,
 }
 
-/// The result of the [`WatchJob`] variant of the same name.
+/// The result of a finished or cancelled [`WatchJob`].
 #[derive(Debug)]
 pub(super) enum JobOutcome {
     /// A scan for lost files has finished. `damaged` is `None` if the cache or the cluster could not be queried.
@@ -86,7 +87,7 @@ pub(super) enum JobOutcome {
         took: Duration,
     },
     Refetch(ItemId, RefetchAttempts),
-    /// A refetch was aborted because [`WatchPlan::cancels_refetch`] returned `true`.
+    /// A refetch was aborted, because its ledger item or the set of reachable members changed.
     Cancelled,
     /// A replication pass has finished. `listing` is the time that it spent on planning and listing, excluding copying.
     Replicate {
@@ -108,7 +109,8 @@ pub(super) struct WatchPlan {
     census: Schedule,
     /// The ledger items that the next scan for lost files must cover.
     unsure: ItemSelection,
-    /// Whether the cache has stored new objects, so that the next scan must recheck the incomplete items.
+    /// Whether the cache has stored objects since the last scan. They may replace lost files, so the next scan rechecks the incomplete
+    /// items.
     has_new_stores: bool,
     damaged: BTreeMap<ItemId, Trouble>,
     /// The retry queue for refetching damaged items, ordered by time. An entry is stale unless its time equals `next_attempt` in the item's
@@ -127,12 +129,13 @@ pub(super) struct WatchPlan {
     scrub: Schedule,
     /// The backoff after a failed scrub round. It doubles up to [`ROUND_TIME`].
     scrub_pause: Duration,
-    /// The value of [`SiteConditions::disks`] when obsolete body slices were last cleaned up. The cleanup runs again when the disks change.
+    /// Identifies the set of disks at the last cleanup of obsolete body slices. The cleanup runs again when [`SiteConditions::disks`]
+    /// differs.
     tidied_disks: Option<u64>,
     is_tidying: bool,
 }
 
-/// When a kind of job runs.
+/// The time window for the next run of a periodic job.
 #[derive(Debug, Clone, Copy)]
 struct Schedule {
     /// The earliest time at which a change may trigger the job, or `None` while the job is running.
@@ -328,7 +331,7 @@ impl WatchPlan {
         false
     }
 
-    /// The items that lack files, each with whether the last attempt to fetch them has failed.
+    /// Iterates over the damaged items. The flag is `true` if the last attempt to refetch the item's files failed.
     pub(super) fn damaged(&self) -> impl Iterator<Item = (&ItemDamage, bool)> {
         self.damaged.values().map(|trouble| (&*trouble.damage, trouble.attempts.has_failed))
     }
@@ -381,7 +384,8 @@ impl WatchPlan {
 }
 
 impl Schedule {
-    /// Marks the job as running and returns `true` if it is due. Pass `has_reason` if a change has triggered the job.
+    /// If the job is due, marks it as running and returns `true`. With `has_reason`, the job is due from `earliest` on, without waiting for
+    /// `latest`.
     fn begin(&mut self, now: Instant, has_reason: bool) -> bool {
         let is_wanted = has_reason || now >= self.latest;
         self.earliest.take_if(|earliest| is_wanted && now >= *earliest).is_some()

@@ -7,7 +7,7 @@ use super::census::ItemDamage;
 use crate::keep::service::Keeps;
 use crate::keep::stored::{StoredStem, place_of};
 
-/// After this many failed requests, the other files of the item wait for the next attempt.
+/// Maximum number of failed requests in one attempt to refetch an item. The remaining files are left for the next attempt.
 const MAX_FAILURES: usize = 64;
 /// The number of consecutive refetch attempts after which a warning is logged, if the downloads succeed but the files are still not stored.
 const MAX_SILENT_ATTEMPTS: u32 = 4;
@@ -26,7 +26,7 @@ pub(in crate::keep) enum RefetchOutcome {
     /// No file needed refetching. A branch or tag that has moved at the origin does not count as a loss.
     Needless,
     Fetched,
-    /// A request has failed. The text is the reason of the first failure.
+    /// At least one file could not be refetched. Contains the error message of one failure.
     Failed(String),
 }
 

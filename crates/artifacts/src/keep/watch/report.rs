@@ -42,7 +42,7 @@ pub(super) fn loss_of(
     })
 }
 
-/// The key of a file's body, so that its paths by commit and by branch count once.
+/// Returns the cache key of the file's body. Used to count a file only once when several URLs share its body.
 fn body_key(file: &File) -> &Text {
     file.blob.as_ref().unwrap_or(&file.key)
 }

@@ -14,14 +14,14 @@ use crate::error::KeepError;
 
 /// Maximum number of attempts at a purge when other members modify the same records concurrently.
 const ATTEMPTS: usize = 8;
-/// How long a purge waits for a majority.
+/// How long a purge waits for the cluster to have a quorum.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 /// Concurrency limit for removing records.
 const AT_ONCE: usize = 32;
 
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct LegacyRecords {
-    /// The records that were read, by the digests of their bodies.
+    /// A cache of parsed keep records, keyed by the digest of their serialized form.
     known: HashMap<[u8; 32], Arc<KeepRecord>>,
     /// The digests of the records from which the provisional ledger was built, ordered by record name.
     followed: Vec<[u8; 32]>,
@@ -48,8 +48,8 @@ impl LegacyRecords {
         }
     }
 
-    /// Whether the cache's legacy keeps came from a cluster other than `cluster`. If so, their absence from the Raft log does not mean that
-    /// they were released.
+    /// Whether the cache's legacy keeps came from a cluster other than `cluster`. Such keeps were never in this cluster's Raft log, so
+    /// their absence there must not be taken for a release.
     pub(in crate::ledger) fn are_of_other_cluster(&self, cluster: Option<&str>) -> bool {
         self.cluster.as_deref().zip(cluster).is_some_and(|(earlier, present)| earlier != present)
     }

@@ -16,7 +16,8 @@ use super::record::{KeepRecord, KeptPath, ShelfRecord};
 use crate::ledger::files::{role_of, tag_owner};
 use crate::ledger::ids::new_id;
 
-/// The generation number given to migrated paths that predate generation numbers. The purge tags of such paths are unknown.
+/// The placeholder for [`File::generation`] (a number used to detect purges) when a migrated file has none. It also signals that the file's
+/// purge tags are unknown.
 pub(in crate::ledger) const UNTAGGED_GENERATION: u32 = 0;
 
 /// Adds an earlier release's keeps and artifact records to `ledger`. A keep with no artifact record is stored as a plain list of paths,
@@ -88,8 +89,8 @@ pub(in crate::ledger) fn migrate<'a>(
     }
 }
 
-/// Infers the route path and origin that a kept version's mirror had, from the path and key of one file. The current routes cannot tell,
-/// because the upgrade may also change the URL.
+/// Infers the route path and origin that a mirror had before the upgrade, by comparing a kept file's URL with its cache key. The current
+/// routes cannot be used, because they may have changed with the upgrade.
 fn address_in(addition: &Addition) -> Option<(MirrorId, Address)> {
     let mirror = &addition.item.repository()?.mirror;
     let path = addition.files.iter().find_map(|file| {
@@ -138,8 +139,8 @@ fn kept_file(keep: &KeepRecord, stem: &str, path: &KeptPath) -> File {
     }
 }
 
-/// Builds the ledger entry for a file that is recorded but not kept. Legacy records lack cache keys, so the key is derived from the
-/// mirror's URL. For a file hosted on another server, that key is wrong and matches nothing.
+/// Builds the ledger entry for a file that is recorded but not kept. Legacy records lack cache keys, so the key is guessed from the
+/// mirror's URL. If the file is hosted on another server, the guessed key matches no cached response.
 fn unkept_file(record: &ShelfRecord, file: &RecordedFile) -> File {
     let preset = straightway_mirrors::named(record.artifact.kind.name());
     let path = record.artifact.path_of(file);

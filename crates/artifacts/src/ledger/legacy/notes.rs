@@ -35,7 +35,7 @@ struct RecordCopy {
 }
 
 impl LegacyNotes {
-    /// Adds a keep of an earlier release, and ignores any other keep.
+    /// Adds `keep` if it contains a record in the legacy (pre-ledger) format. Otherwise does nothing.
     pub(in crate::ledger) fn add(&mut self, keep: &Keep) {
         let Ok(KeepNote { record, source, cluster, secrets }) = serde_json::from_slice(&keep.note)
         else {
@@ -66,7 +66,7 @@ impl LegacyNotes {
         self.records.iter().map(|(record, _)| &**record)
     }
 
-    /// The names of the keeps in the cache.
+    /// Returns the names of the legacy keeps found in the cache.
     pub(in crate::ledger) fn names(&self) -> &[String] {
         &self.names
     }

@@ -1,4 +1,4 @@
-//! [`KeepRecord`]: one keep, as an earlier release has stored it and as its members share it.
+//! [`KeepRecord`]: the format in which pre-ledger releases stored and replicated a keep.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ const LEASE_PREFIX: &str = "warming-";
 pub(in crate::ledger) struct KeepRecord {
     pub(super) name: String,
     pub(super) typed_names: BTreeSet<String>,
-    /// The end of the keep, as in [`Keep::until_ms`].
+    /// When the keep expires, in milliseconds since the Unix epoch, or [`Keep::FOREVER`].
     pub(super) until_ms: u64,
     /// The `Host` header with which clients request the kept paths.
     pub(super) host: String,
@@ -39,7 +39,7 @@ pub(in crate::ledger) struct KeepRecord {
 /// The record of one version at one mirror.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ShelfRecord {
-    /// The version's record. Its tags and signatures are in `tags`.
+    /// The description of the artifact version. Its tags and signatures are stored separately, in the `tags` field.
     pub(super) artifact: ArtifactRecord,
     /// The cache key prefix of the version's mirror.
     pub(super) root: String,
@@ -68,7 +68,8 @@ pub(super) struct KeptPath {
     /// The length of the body, or 0 if that is not known.
     pub(super) bytes: u64,
     pub(super) is_document: bool,
-    /// How much of the response was seen in the cache. Repair refetches only that much, so it never races with a running `warm`.
+    /// Which part of the response has been seen in the cache. Repair refetches only this part, so that it does not duplicate a download
+    /// that `warm` has yet to finish.
     pub(super) stored: StoredPart,
     /// Whether the blob has been seen in the cache.
     pub(super) has_blob: bool,
@@ -82,8 +83,8 @@ pub(super) struct KeptPath {
     /// The purge tags of the path's responses. They let a tag purge find the path even while its disk or member is unreachable.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) tags: BTreeSet<String>,
-    /// Whether any tag purge has happened, for a path without a `generation`. Such a path may have incomplete `tags`, which is harmless
-    /// until the first tag purge.
+    /// Whether a purge by tag has run while this path had no `generation`. Such old paths may have incomplete `tags`, so the purge may have
+    /// covered the path unnoticed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_met_tag_purge: bool,
 }
@@ -131,8 +132,8 @@ impl KeepRecord {
             })
     }
 
-    /// Returns a copy of the record without the purged paths. Returns `None` if the keep should be deleted, because at most metadata
-    /// documents and files shared with other versions remain.
+    /// Returns a copy of the record without the purged paths. Returns `None` if the keep should be deleted because its main content is
+    /// gone, for example if only metadata or shared files remain.
     pub(super) fn without(&self, purged: &PurgedStems) -> Option<Self> {
         if self.is_shelf() {
             let ended = self.pointers.iter().filter(|(stem, _)| purged.covers(stem));

@@ -14,7 +14,7 @@ pub(super) struct WarmItem {
     pub(super) is_kept: bool,
     /// Whether each request so far has found the response in the cache.
     pub(super) was_present: bool,
-    /// Whether the last check has found the response stored.
+    /// Whether the response was in the cache at the last check.
     pub(super) is_stored: bool,
 }
 
@@ -30,7 +30,7 @@ impl WarmItem {
         }
     }
 
-    /// Whether the response was delivered, and is not stored.
+    /// Whether the response was downloaded but is not in the cache.
     pub(super) fn is_missing(&self) -> bool {
         !self.is_stored && !self.wanted.receipts.is_empty()
     }

@@ -26,13 +26,13 @@ const MAX_NAMED: usize = 5;
 /// A lease that protects the files of one `warm --keep` run from eviction while they are being fetched.
 pub(super) struct KeepLease<'a> {
     keeper: &'a dyn Keeper,
-    /// The number of the lease. `None`: it has not begun.
+    /// The lease ID, or `None` until the node has granted the lease.
     id: Mutex<Option<u64>>,
 }
 
 impl Warming<'_> {
-    /// Runs `warm --keep`: fetches and keeps all targets atomically, or releases them if `time` says so. The `stop` future is not polled
-    /// until there is a lease to clean up.
+    /// Runs `warm --keep`: fetches all targets, and keeps either all of them or none. With [`KeepTime::Release`], releases them instead.
+    /// Completing `stop` cancels the download phase, and has no effect during the other phases.
     #[inline(never)]
     pub fn run_keeping<'a>(
         &'a mut self,
@@ -165,7 +165,7 @@ impl Warming<'_> {
         all
     }
 
-    /// Releases the keeps of all targets. Asks no service, so it also works for content that is withdrawn.
+    /// Releases the keeps of all targets. Does not contact any origin, so it also works for content that was deleted upstream.
     async fn release(&mut self, keeper: &dyn Keeper) -> Result<(), WarmError> {
         let mut released = Vec::<KeepSummary>::new();
         let mut unknown = Vec::new();

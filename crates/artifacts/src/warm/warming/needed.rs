@@ -1,4 +1,4 @@
-//! Names the repositories that the models of a run need, or makes them further targets.
+//! Finds the repositories that the warmed models depend on, and either warns about them or adds them as targets.
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -81,8 +81,8 @@ impl Warming<'_> {
         needed
     }
 
-    /// The position of the target that meets a dependency. A commit does not stand in for a branch, because clients will ask for the
-    /// branch.
+    /// Returns the index of the target that satisfies the dependency `need`. A target named by commit does not satisfy a dependency on a
+    /// branch, because clients will request the branch.
     fn target_for(&self, need: &ModelDependency) -> Option<usize> {
         let needed = need.name.as_ref()?;
         let is_needed = |name: &ArtifactName| {
@@ -154,8 +154,8 @@ impl Warming<'_> {
     }
 }
 
-/// Returns the owner name for the holds on a model's dependencies: `needed by MODEL@REVISION`. A separate owner prevents a short keep of an
-/// adapter from replacing a longer keep of its base model. Ledgers store this string, so it must not change.
+/// Returns the label under which a model's dependencies are kept: `needed by MODEL@REVISION`. The separate label ensures that keeping an
+/// adapter briefly does not shorten an existing keep of its base model. The format is persisted, so it must not change.
 pub(super) fn owner_of_needed(target: &WarmTarget) -> Option<String> {
     let WarmTarget::Model(model) = target else { return None };
     Some(format!("needed by {}@{}", model.repository.to_ascii_lowercase(), revision(model)))
