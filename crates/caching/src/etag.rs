@@ -26,7 +26,7 @@ impl<'a> EntityTag<'a> {
         rest.is_empty().then_some(tag)
     }
 
-    /// Whether two tags are equal under a comparison.
+    /// Whether the two tags match under the strong or weak comparison that `how` selects.
     pub fn matches(&self, other: &EntityTag<'_>, how: Comparison) -> bool {
         self.opaque == other.opaque && (how == Comparison::Weak || !self.weak && !other.weak)
     }
@@ -35,9 +35,9 @@ impl<'a> EntityTag<'a> {
 /// How tags are compared (RFC 9110 §8.8.3.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparison {
-    /// Equal, and neither is weak: the bytes are the same.
+    /// Tags match if their text is equal and neither is weak. A match means that the bodies are identical.
     Strong,
-    /// Equal between the quotes: the content is equivalent.
+    /// Tags match if their quoted text is equal, ignoring `W/`. A match means that the bodies are equivalent.
     Weak,
 }
 

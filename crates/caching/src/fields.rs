@@ -10,8 +10,7 @@ use crate::directives::{LONGEST, ResponseDirectives};
 use crate::structured::members;
 use crate::{Policy, Stored, Timestamp, date};
 
-/// The fields that belong to one connection, whether `Connection` names them or not (RFC 9110
-/// §7.6.1).
+/// Headers that are always hop-by-hop, even if `Connection` does not list them (RFC 9110 §7.6.1).
 static HOP_BY_HOP: [HeaderName; 6] = [
     CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -24,7 +23,7 @@ static HOP_BY_HOP: [HeaderName; 6] = [
 /// Headers that are preserved even if `Connection` lists them, because removing them would change the message's meaning.
 static END_TO_END: [HeaderName; 5] = [HOST, CONTENT_LENGTH, CACHE_CONTROL, AUTHORIZATION, VARY];
 
-/// The fields that concern only this proxy and the next server (RFC 9111 §3.1).
+/// The proxy authentication headers, which are never stored (RFC 9111 §3.1).
 static OF_PROXY: [HeaderName; 3] =
     [PROXY_AUTHENTICATE, HeaderName::from_static("proxy-authentication-info"), PROXY_AUTHORIZATION];
 
@@ -78,7 +77,7 @@ pub(crate) fn remove_unstorable(
     }
 }
 
-/// Adds the time of arrival if the origin sent no `Date` (RFC 9110 §6.6.1).
+/// Sets the `Date` header to `received` if the origin sent no `Date` (RFC 9110 §6.6.1).
 pub(crate) fn add_date(headers: &mut HeaderMap, received: Timestamp) {
     if !headers.contains_key(DATE)
         && let Ok(value) = HeaderValue::try_from(date::format(received))

@@ -9,7 +9,7 @@ use crate::refusal::forbidden;
 use crate::structured::members;
 use crate::{Policy, Times, Timestamp, date};
 
-/// Longest heuristic lifetime of an error, such as a 404.
+/// Maximum heuristic freshness lifetime of an error response, such as a 404.
 const MAX_GUESS_FOR_ERRORS: Duration = Duration::from_mins(1);
 
 /// The age and lifetime of a stored response. Derived once, so that a hit parses no field of the response.
@@ -36,10 +36,11 @@ const MAX_GUESS_FOR_ERRORS: Duration = Duration::from_mins(1);
 pub struct Freshness {
     /// When the cache sent the request that fetched or last validated the response.
     pub(crate) requested: Timestamp,
-    /// The age in seconds that upstream caches had counted when the response was requested. The
-    /// durations below are in seconds too.
+    /// The response's `Age` header in seconds, or 0 if the header is absent or invalid.
     pub(crate) initial_age: u32,
+    /// The freshness lifetime in seconds.
     pub(crate) lifetime: u32,
+    /// For how many seconds the response may be served stale while it is revalidated in the background.
     pub(crate) stale_while_revalidate: u32,
     /// The response's `stale-if-error` in seconds. `None` if it has none.
     pub(crate) stale_if_error: Option<u32>,
@@ -49,17 +50,17 @@ pub struct Freshness {
 }
 
 impl Freshness {
-    /// The time since the origin made or confirmed the response (RFC 9111 §4.2.3). The `Age` field is this in whole seconds.
+    /// Returns the response's age at `now`: its `Age` header plus the time since it was requested (RFC 9111 §4.2.3).
     ///
-    /// `Date` plays no part in it, because an origin with a slow clock would make every response old. If the clock went back to a
-    /// time before the request, the age is the time until the request.
+    /// `Date` is ignored, because responses from an origin with a slow clock would all look old. If the local clock was set back to before
+    /// the request, the absolute time difference is used.
     pub fn age(&self, now: Timestamp) -> Duration {
         // Counted from the request, so that the age includes the response delay. An age of zero after the clock went back would
         // keep the response fresh until the clock has caught up.
         Duration::from_secs(self.initial_age.into()) + now.distance(self.requested)
     }
 
-    /// How old the response may become until it is stale (RFC 9111 §4.2.1).
+    /// The freshness lifetime: the age at which the response becomes stale (RFC 9111 §4.2.1).
     pub fn lifetime(&self) -> Duration {
         Duration::from_secs(self.lifetime.into())
     }
@@ -92,7 +93,7 @@ impl Freshness {
         self.never_stale
     }
 
-    /// Whether validation is pointless as long as the response is fresh (RFC 8246 §2).
+    /// Whether the response has the `immutable` directive, which promises that it does not change while fresh (RFC 8246 §2).
     pub(crate) fn is_immutable(&self) -> bool {
         self.immutable
     }
@@ -152,9 +153,9 @@ pub enum LifetimeSource {
     MaxAge,
     /// The field `Expires`.
     Expires,
-    /// [`Policy::default_lifetime`] or [`Policy::not_found_lifetime`].
+    /// The lifetime is a configured default: [`Policy::default_lifetime`] or [`Policy::not_found_lifetime`].
     Policy,
-    /// The heuristic, which gives no lifetime without `Last-Modified`.
+    /// The lifetime is estimated from `Last-Modified`, and is zero if that header is absent.
     Heuristic,
 }
 
@@ -183,7 +184,7 @@ pub(crate) fn is_heuristically_cacheable(status: StatusCode) -> bool {
     matches!(status.as_u16(), 200 | 203 | 204 | 206 | 300 | 301 | 308 | 404 | 405 | 410 | 414 | 501)
 }
 
-/// The first member of the `Age` field, or 0 if that is not a number (RFC 9111 §5.1).
+/// Parses the first value of the `Age` header. Returns zero if the value is absent or not a number (RFC 9111 §5.1).
 fn age_value(headers: &HeaderMap) -> Duration {
     let mut lines = headers.get_all(AGE).iter().flat_map(|line| members(line.as_bytes()));
     let digits = lines.find(|member| !member.is_empty()).unwrap_or_default();

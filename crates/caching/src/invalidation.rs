@@ -16,9 +16,10 @@ const MAX_LOCATIONS: usize = 8;
 
 /// Returns the URIs to invalidate, with all their variants, after the origin has sent `response` for `request`.
 ///
-/// These are the target and, within the same origin, the URIs in `Location` and `Content-Location`. Remove the responses, or
-/// replace their heads by [`Stored::invalidated`](crate::Stored::invalidated). A response that is being fetched meanwhile must not
-/// be stored either. To store the response to a `POST`, invalidate first.
+/// The list is empty unless the method is unsafe and the status is 2xx or 3xx. It contains the request URI and any same-origin URIs in
+/// `Location` and `Content-Location`. Remove the responses stored for these URIs, or mark them with
+/// [`Stored::invalidated`](crate::Stored::invalidated). Fetches of these URIs that are in flight must not be stored either. To store the
+/// response to a `POST`, invalidate first.
 ///
 /// ```
 /// use http::Uri;

@@ -14,8 +14,8 @@ pub enum Lookup<'a, V = Stored> {
     Serve(&'a V),
     /// Send this stored response now, and validate it in the background (RFC 5861 §3).
     ServeAndValidate(&'a V),
-    /// Validate this stored response, then send the result: [`Stored::make_conditional`] makes the request, and
-    /// [`Policy::reconcile`] takes the answer.
+    /// Revalidate this stored response before sending it. Build the request with [`Stored::make_conditional`], and pass the origin's
+    /// response to [`Policy::reconcile`].
     Validate(&'a V, Forward),
     /// Forward the request to the origin, because no stored response matches or the method cannot be served from a cache.
     Forward(Forward),
@@ -105,8 +105,8 @@ impl Policy {
         Lookup::Validate(variant, Forward::Stale)
     }
 
-    /// Whether a client may force revalidation of a fresh response. Revalidations are rate-limited, because each costs an origin request,
-    /// and without a validator a full download.
+    /// Whether a client may force revalidation of a fresh response. The response must have a validator, and `immutable` yields only to
+    /// `no-cache`. Revalidations are also rate-limited, because each costs an origin request.
     fn grants_validation(
         &self,
         request: &RequestDirectives,
@@ -123,7 +123,7 @@ impl Policy {
 
     /// Whether a stored response may be sent because the origin failed to validate it (RFC 9111 §4.2.4, RFC 5861 §4).
     ///
-    /// If not, send the origin's answer. If there is none, send 504.
+    /// If this returns `false`, send the origin's error response, or 504 if the origin did not respond.
     pub fn may_serve_on_error(
         &self,
         request: &RequestHead<'_>,
@@ -156,7 +156,7 @@ fn allows(limit: Duration, stale_for: Duration) -> bool {
     !limit.is_zero() && stale_for <= limit
 }
 
-/// Whether the client prefers a younger response, or one that stays fresh for longer (RFC 9111 §5.2.1.1, §5.2.1.3).
+/// Whether `stored` fails the request's `max-age` or `min-fresh` directive (RFC 9111 §5.2.1.1, §5.2.1.3).
 fn is_too_old(request: &RequestDirectives, stored: &Stored, now: Timestamp) -> bool {
     if request.max_age.is_none() && request.min_fresh.is_none() {
         return false;

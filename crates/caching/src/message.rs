@@ -3,12 +3,12 @@ use http::{HeaderMap, Method, StatusCode, Uri, request, response};
 
 use crate::RequestDirectives;
 
-/// The head of a client's request, after [`remove_hop_by_hop`](crate::remove_hop_by_hop).
+/// The method, URI and headers of a client's request. Call [`remove_hop_by_hop`](crate::remove_hop_by_hop) on the headers first.
 ///
-/// The origin does not see the removed fields. If they selected a stored response, a client could name any field in `Connection`
-/// and so have the answer to a request without this field stored for requests that have it.
+/// Skipping that call allows cache poisoning. A header listed in `Connection` never reaches the origin, but the response would be stored as
+/// the variant for requests that have this header.
 ///
-/// Making one looks at the name of each field once, so make it once for a request and pass it to all rules.
+/// Construction scans all header names, so create one `RequestHead` per request and reuse it.
 ///
 /// ```
 /// use straightway_caching::RequestHead;
@@ -26,8 +26,7 @@ pub struct RequestHead<'a> {
     pub(crate) has: PresentFields,
 }
 
-/// Which cache-related header fields a request has. Most requests have none, so these flags save a
-/// hit the lookup of each field.
+/// Records which cache-related headers a request has. Most requests have none, so a cache hit can skip the header lookups.
 #[derive(Debug, Clone, Copy, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each stands for a field of its own")]
 pub(crate) struct PresentFields {
@@ -43,8 +42,8 @@ pub(crate) struct PresentFields {
 impl<'a> RequestHead<'a> {
     /// Creates a request head from its method, target URI and headers.
     ///
-    /// `target` is the target URI (RFC 9110 §7.1). Only the storing of `POST` responses and invalidation look at it. If it has no
-    /// scheme and host, no absolute URI in a response is taken for one of the same origin.
+    /// `target` (RFC 9110 §7.1) is used only for invalidation and for storing `POST` responses. If `target` has no scheme and host, every
+    /// absolute URI in a response is treated as cross-origin.
     pub fn new(method: &'a Method, target: &'a Uri, headers: &'a HeaderMap) -> Self {
         let mut has = PresentFields::default();
         for name in headers.keys() {

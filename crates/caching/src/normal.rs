@@ -15,8 +15,8 @@ const MAX_UNORDERED: usize = 16;
 /// The normalisation rules for a header: which differences between two values to ignore.
 #[derive(Debug, Clone, Copy)]
 struct Rules {
-    /// Whether the field negotiates content. If so, space around `;` and `=`, case, the weight 1
-    /// and empty members are ignored.
+    /// Whether the header is `Accept`, `Accept-Encoding` or `Accept-Language`. If so, comparisons ignore spaces around `;` and `=`, the
+    /// case of names, `q=1` and empty list members.
     negotiates: bool,
     unordered: bool,
 }

@@ -7,7 +7,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, HeaderMap};
 use crate::etag::{Comparison, EntityTag};
 use crate::{ResponseHead, Stored};
 
-/// The bytes that a 206 carries, and the length of the whole representation.
+/// A `Content-Range` value: the byte range in a 206 response, and the length of the whole representation.
 ///
 /// ```
 /// use straightway_caching::ContentRange;
@@ -31,7 +31,7 @@ impl ContentRange {
         valid.then_some(Self { start: bytes.start, end: bytes.end, complete_len })
     }
 
-    /// Parses `Content-Range`. `None`: it is invalid, has another unit than bytes, or does not tell the complete length.
+    /// Parses a `Content-Range` value. Returns `None` if the value is invalid, its unit is not `bytes`, or the complete length is unknown.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
         let (unit, text) = text.trim().split_once(' ')?;
@@ -80,7 +80,7 @@ pub(crate) fn number(text: &str) -> Option<u64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
 
-/// The `ETag`, if it is strong. Only a strong tag proves that parts belong together (RFC 9110
+/// Returns the `ETag` if there is exactly one and it is strong. A weak tag cannot prove that two ranges come from the same body (RFC 9110
 /// §15.3.7.3).
 pub(crate) fn strong_tag(headers: &HeaderMap) -> Option<EntityTag<'_>> {
     let mut lines = headers.get_all(ETAG).iter();
@@ -89,15 +89,15 @@ pub(crate) fn strong_tag(headers: &HeaderMap) -> Option<EntityTag<'_>> {
 }
 
 impl Stored {
-    /// Whether equal validators prove equal bytes, so that parts of the body can be combined: the `ETag` is strong, or it is not
-    /// marked weak and `Last-Modified` is a strong validator (RFC 9110 §8.8.2.2).
+    /// Whether the response has a strong validator, so that separately fetched ranges of its body can be combined. This requires a strong
+    /// `ETag`, or a strong `Last-Modified` and no weak `ETag` (RFC 9110 §8.8.2.2).
     pub fn has_safe_validator(&self) -> bool {
         let is_weak = self.etag().is_some_and(|tag| tag.as_bytes().starts_with(b"W/"));
         strong_tag(&self.headers).is_some() || self.has_strong_date && !is_weak
     }
 
-    /// The range that a 206 adds to this partially stored response. `None` if the 206 belongs to
-    /// another version or cannot be compared, so that the two must not be combined (RFC 9111 §3.4).
+    /// Returns the byte range of `response` if it is a 206 that can be combined with this stored response. Both must have the same strong
+    /// `ETag` and complete length (RFC 9111 §3.4).
     pub fn combines_with(&self, response: &ResponseHead<'_>) -> Option<ContentRange> {
         let range = ContentRange::of(response.headers)?;
         let stored = strong_tag(self.headers())?;
@@ -108,7 +108,7 @@ impl Stored {
     }
 }
 
-/// The ranges of `wanted` that are not in `held`, in order. The ranges held may touch, overlap and stand in any order.
+/// Returns the parts of `wanted` that no range in `held` covers, in ascending order. `held` may be unsorted and contain overlaps.
 ///
 /// ```
 /// use straightway_caching::missing;

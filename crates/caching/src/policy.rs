@@ -32,7 +32,7 @@ pub struct Policy {
     /// The heuristic lifetime for responses without an explicit lifetime, as a percentage of the time since `Last-Modified` (RFC 9111
     /// §4.2.2). Default: 10.
     pub heuristic_percent: u32,
-    /// Longest lifetime that follows from `heuristic_percent`. Default: one day.
+    /// Maximum freshness lifetime that is estimated from `Last-Modified`. Default: one day.
     pub heuristic_max: Duration,
     /// The lifetime for successful responses and redirects without an explicit lifetime. Default: `None`, which uses the heuristic.
     pub default_lifetime: Option<Duration>,
@@ -55,10 +55,10 @@ pub struct Policy {
     /// Whether the cache keeps `Set-Cookie`. Default: false, so that one client's cookie
     /// is not given to others.
     pub keep_set_cookie: bool,
-    /// Whether a response that varies by `Accept-Language` also fits requests that prefer its `Content-Language` to all other
-    /// languages. This saves requests, but goes beyond RFC 9111 §4.1, which wants equal fields. Default: false.
+    /// Whether a response with `Vary: Accept-Language` also matches any request whose most preferred language is the response's
+    /// `Content-Language`. This saves origin requests, but RFC 9111 §4.1 requires equal headers. Default: false.
     pub match_language: bool,
-    /// Whether a response that varies by `Accept-Encoding` also fits requests that word the field differently and would get the same
+    /// Whether a response with `Vary: Accept-Encoding` also matches a request whose `Accept-Encoding` differs but selects the same content
     /// coding ([`Stored::shared_coding`](crate::Stored::shared_coding)). Default: false.
     pub match_encoding: bool,
 }

@@ -14,11 +14,12 @@ const MERGE_GAP: u64 = 80;
 /// The response to a `Range` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// The whole object, with 200: no usable `Range` header.
+    /// Send the whole object with status 200, because there is no usable `Range` header.
     Whole,
-    /// One range, with 206.
+    /// Send this range with status 206.
     Single(Range<u64>),
-    /// At least two ranges that neither touch nor overlap, in the order of the request, with 206 and `multipart/byteranges`.
+    /// Send these ranges as `multipart/byteranges` with status 206. There are at least two, in request order, and they neither touch nor
+    /// overlap.
     Multi(Vec<Range<u64>>),
     /// No requested range is satisfiable: 416.
     Unsatisfiable,
@@ -68,7 +69,7 @@ pub fn decide(header: &[u8], len: u64) -> Decision {
     }
 }
 
-/// The range set after `bytes=`, which is matched without regard to case. `None` for another unit.
+/// Strips the case-insensitive prefix `bytes=` from a `Range` value. Returns `None` if the prefix is missing.
 fn ranges_specifier(header: &[u8]) -> Option<&[u8]> {
     let (unit, set) = header.split_at_checked(6)?;
     unit.eq_ignore_ascii_case(b"bytes=").then_some(set)

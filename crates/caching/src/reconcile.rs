@@ -14,8 +14,9 @@ use crate::{
 /// The action to take for a response of the origin.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome<'a, V = Stored> {
-    /// The stored response is still right: replace its head by [`Stored::updated`], and send it. If it was chosen by
-    /// [`offer_variants`](crate::offer_variants), add the new head as a variant with the same body instead.
+    /// The origin confirmed this stored response. Refresh its headers with [`Stored::updated`], and send it. If the origin picked it from
+    /// the tags that [`offer_variants`](crate::offer_variants) sent, store the refreshed headers as an additional variant with the same
+    /// body.
     Unchanged(&'a V),
     /// The response carries missing bytes of this partially stored response. Store the bytes, and replace the head with
     /// [`Stored::updated`].
@@ -27,8 +28,8 @@ pub enum Outcome<'a, V = Stored> {
     Replaced,
     /// Send the response, and [invalidate](Stored::invalidated) the stored one, which has changed at the origin.
     Outdated(&'a V),
-    /// Send the response, and keep everything that is stored as it is. This includes a 206 that may not be stored, if it carries
-    /// exactly the range that the client asked for with `If-Range`.
+    /// Forward the origin's response to the client, and leave the stored responses unchanged. One such case is an unstorable 206 that has
+    /// exactly the range that the client requested with `If-Range`.
     Unrelated,
     /// Retry the client's request without the preconditions and range that the cache added. This happens if the origin confirmed a response
     /// that is not stored, if updates made the stored head too long, or if a partial response neither satisfies the client nor may be
@@ -39,8 +40,8 @@ pub enum Outcome<'a, V = Stored> {
 impl Policy {
     /// Decides what the response to a `GET` or `HEAD` request does to the stored responses.
     ///
-    /// `request` is the request of the client, with its own conditions. `asked` are the stored responses whose validators were
-    /// sent, or none. Use [`invalidated_uris`](crate::invalidated_uris) for other methods.
+    /// `request` is the client's original request, including its preconditions. `asked` lists the stored responses whose validators were
+    /// sent to the origin, and may be empty. Use [`invalidated_uris`](crate::invalidated_uris) for other methods.
     ///
     /// ```
     /// use http::{HeaderMap, HeaderValue, StatusCode, header::ETAG};
@@ -94,7 +95,7 @@ impl Policy {
         }
     }
 
-    /// Decides on a 206 whose bytes belong to a stored response.
+    /// Decides how to handle a 206 that carries a range of the stored response `variant`: store it, only forward it, or retry the request.
     fn partial<'a, V: AsRef<Stored>>(
         &self,
         request: &RequestHead<'_>,
@@ -173,7 +174,8 @@ impl Policy {
     }
 }
 
-/// Whether a 304 refers to a stored response that fits the request.
+/// Whether the validators in the 304 `response` identify `stored`. A 304 without validators counts if `is_only_one` is true, meaning that
+/// only `stored` was being revalidated.
 fn is_confirmed(stored: &Stored, response: &ResponseHead<'_>, is_only_one: bool) -> bool {
     let modified = response.headers.get(LAST_MODIFIED);
     let is_same_date = stored.headers().get(LAST_MODIFIED) == modified;
@@ -216,7 +218,7 @@ fn concerns_the_request(status: StatusCode) -> bool {
         )
 }
 
-/// Compares tags weakly. Tags without quotes are equal if all bytes are.
+/// Whether two `ETag` values are equal, ignoring `W/`. Malformed tags are compared byte for byte.
 pub(crate) fn is_same_weakly(left: &HeaderValue, right: &HeaderValue) -> bool {
     match (EntityTag::parse(left.as_bytes()), EntityTag::parse(right.as_bytes())) {
         (Some(left), Some(right)) => left.matches(&right, Comparison::Weak),

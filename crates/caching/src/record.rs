@@ -11,14 +11,15 @@ use crate::{Stored, Times, Timestamp};
 
 const VERSION: u8 = 1;
 const FIXED_BYTES: usize = 64;
-/// The sentinel that encodes an absent timestamp. Absent durations and header values likewise use a number too large to be real.
+/// The sentinel that encodes an absent timestamp.
 const NO_TIME: u64 = u64::MAX;
+/// The sentinel that encodes an absent duration or header value.
 const NONE: u32 = u32::MAX;
 
 const MUST_VALIDATE: u8 = 1;
 const NEVER_STALE: u8 = 2;
 const IMMUTABLE: u8 = 4;
-/// The flag for `Vary: *` or an equivalent: the response matches no other request.
+/// The flag for `Vary: *` or an equivalent, which prevents the response from matching any request.
 const VARIES_BY_ALL: u8 = 8;
 const STRONG_DATE: u8 = 16;
 const CREDENTIALS: u8 = 32;
@@ -26,7 +27,8 @@ const HTTP: u8 = 64;
 const HTTPS: u8 = 128;
 
 impl Stored {
-    /// Serialises the head for storage next to the body. The result is about the size of the response headers.
+    /// Serialises the status, headers and caching metadata for storage next to the body. The result is about the size of the response
+    /// headers.
     pub fn to_bytes(&self) -> Vec<u8> {
         let times = self.times();
         let freshness = self.freshness();
@@ -73,7 +75,7 @@ impl Stored {
     /// Other damage goes unnoticed, such as a flipped bit in a value. So the caller must keep a checksum with the bytes and verify
     /// it first.
     ///
-    /// The values of the fields stay in the buffer and share it.
+    /// Header values share the `bytes` buffer and are not copied.
     pub fn from_bytes(mut bytes: Bytes) -> Option<Self> {
         if bytes.len() < FIXED_BYTES || bytes.get_u8() != VERSION {
             return None;

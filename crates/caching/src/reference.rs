@@ -2,7 +2,8 @@
 use http::Uri;
 use http::uri::PathAndQuery;
 
-/// Resolves a reference such as `../b?x`. `None`: it cannot be resolved, or leads to another origin (RFC 9110 §4.3.1).
+/// Resolves a URI reference such as `../b?x` against `target`. Returns `None` if the reference is invalid or cross-origin (RFC 9110
+/// §4.3.1).
 pub(crate) fn resolve_same_origin(target: &Uri, reference: &[u8]) -> Option<Uri> {
     let resolved =
         resolve_reference(target, reference).filter(|_| !reference.trim_ascii().contains(&b' '))?;
@@ -12,8 +13,8 @@ pub(crate) fn resolve_same_origin(target: &Uri, reference: &[u8]) -> Option<Uri>
     with_path(target, path_and_query(&resolved))
 }
 
-/// Resolves a URI reference against `target`, allowing any origin, and drops the fragment. Otherwise only removes dot segments and
-/// percent-encodes spaces, so signed URLs stay valid.
+/// Resolves a URI reference against `target`, allowing any origin. Normalisation is minimal, so that signed URLs stay valid: it removes the
+/// fragment and dot segments, and percent-encodes spaces.
 #[doc(hidden)]
 pub fn resolve_reference(target: &Uri, reference: &[u8]) -> Option<Uri> {
     let text = std::str::from_utf8(reference).ok()?.trim();

@@ -36,19 +36,20 @@ pub enum NotStored {
     /// counts as `*`.
     #[error("the response varies by more than header fields")]
     Varies,
-    /// Nothing in the response allows storing, and the status code does not imply it.
+    /// The response has neither an explicit lifetime nor `public`, and its status code is not cacheable by default.
     #[error(
         "the response does not say how long it is fresh, and its status code does not allow a guess"
     )]
     NotExplicit,
-    /// The 206 has several parts, no valid `Content-Range` or no [safe validator](crate::Stored::has_safe_validator) (RFC 9111 §3.4).
+    /// The 206 cannot be combined with other ranges (RFC 9111 §3.4). It answers an `If-Range` request, is multipart, or lacks a valid
+    /// `Content-Range` or a [strong validator](crate::Stored::has_safe_validator).
     #[error("the partial response cannot be combined with others")]
     Part,
     /// The response must be validated before its first use, and has no validator.
     #[error("the response must be validated before each use, and has no validator")]
     Useless,
-    /// The request has [credentials](RequestHead::has_credentials), and nothing says that the response is the same for other users: its
-    /// lifetime is guessed, or it is never fresh and not `public`.
+    /// The request has [credentials](RequestHead::has_credentials), so the response may be specific to one user. Such a response is stored
+    /// only with an explicit or configured lifetime. If it always needs revalidation, it must have `public` or `s-maxage`.
     #[error("the request has credentials; a lifetime in the response would allow storing")]
     Credentials,
     /// The body is a live stream of events, which must not be replayed to a later client.

@@ -8,8 +8,8 @@ use crate::structured::members;
 /// Maximum number of header names in `Vary`. A longer list counts as `*`.
 const MAX_NAMES: usize = 32;
 
-/// The headers listed in `Vary`, each with its value in the original request. `None` if `Vary` contains `*` or an invalid name, so that the
-/// response matches no other request.
+/// The headers listed in `Vary`, each with its value in the original request. `None` if `Vary` contains `*`, an invalid name or more than
+/// [`MAX_NAMES`] names. Such a response matches no request.
 pub(crate) type SelectingFields = Option<Box<[(HeaderName, Option<HeaderValue>)]>>;
 
 /// Extracts the request's values for the headers listed in the response's `Vary`.
@@ -21,7 +21,7 @@ pub(crate) fn selecting(request: &HeaderMap, response: &HeaderMap) -> SelectingF
     Some(names(response)?.into_iter().map(with_value).collect())
 }
 
-/// Returns the distinct header names in `Vary`, or `None` if `Vary` is `*` or counts as `*`.
+/// Returns the distinct header names in `Vary`, or `None` if it contains `*`, an invalid name or more than [`MAX_NAMES`] names.
 fn names(response: &HeaderMap) -> Option<Vec<HeaderName>> {
     let mut names = Vec::new();
     let listed = response.get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
@@ -38,7 +38,7 @@ fn names(response: &HeaderMap) -> Option<Vec<HeaderName>> {
     Some(names)
 }
 
-/// Whether `selecting` holds the fields that `Vary` names.
+/// Whether `selecting` has exactly the header names that the response's `Vary` lists, in the same order.
 pub(crate) fn are_named(selecting: &SelectingFields, response: &HeaderMap) -> bool {
     let selecting = selecting.as_ref();
     if response.keys().all(|name| name != VARY) {
@@ -47,7 +47,7 @@ pub(crate) fn are_named(selecting: &SelectingFields, response: &HeaderMap) -> bo
     selecting.map(|fields| fields.iter().map(|(name, _)| name.clone()).collect()) == names(response)
 }
 
-/// The value of a field, its lines joined if there are several (RFC 9110 §5.3).
+/// Returns the value of header `name`, joining multiple lines with commas (RFC 9110 §5.3).
 fn value_of(request: &HeaderMap, name: &HeaderName) -> Option<HeaderValue> {
     let mut lines = request.get_all(name).iter();
     let first = lines.next()?;
@@ -74,8 +74,7 @@ pub(crate) fn is_equal(
     }
 }
 
-/// Whether the request to the origin states that the client uses HTTPS. `None` if it states no
-/// scheme.
+/// Whether the request's `X-Forwarded-Proto` is `https`. Returns `None` if the header is absent.
 pub(crate) fn is_https(request: &HeaderMap) -> Option<bool> {
     // Comparing a few names is cheaper than hashing this one.
     let (_, scheme) = request.iter().find(|(name, _)| name.as_str() == "x-forwarded-proto")?;

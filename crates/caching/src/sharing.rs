@@ -8,10 +8,10 @@ use crate::{Policy, RequestHead, Stored, Timestamp};
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Occasion<'a> {
-    /// The request arrived after the response head. [`Policy::look_up`] or [`Policy::may_serve_on_error`] has already accepted the
-    /// response's age.
+    /// The request did not wait for the fetch, because the response headers had already arrived. The caller has checked the response's age
+    /// with [`Policy::look_up`] or [`Policy::may_serve_on_error`].
     Later,
-    /// The request waited while this other request fetched or validated the response.
+    /// The request waited for a concurrent request, given here, to fetch or revalidate the response.
     Waited(RequestHead<'a>),
 }
 
@@ -68,19 +68,20 @@ impl Policy {
 }
 
 impl Stored {
-    /// Whether the response must be validated before each use: it says so, or it had no lifetime left when it arrived.
+    /// Whether the response has no period of freshness, because it requires validation before each use or was already stale on arrival.
     pub fn is_never_fresh(&self) -> bool {
         self.freshness.must_validate || self.freshness.lifetime <= self.freshness.initial_age
     }
 }
 
 impl RequestHead<'_> {
-    /// Whether the origin gets credentials of the client: `Cookie`, or a field whose name contains `auth`, `token`, `key` or `secret`.
+    /// Whether client credentials are forwarded to the origin. Credentials are `Cookie` and any header whose name contains `auth`, `token`,
+    /// `key` or `secret`.
     pub fn has_credentials(&self) -> bool {
         self.credentials().next().is_some()
     }
 
-    /// Whether the origin gets the same credentials with both requests, or none with either.
+    /// Whether both requests forward the same client credentials to the origin. Also true if neither has credentials.
     pub fn has_same_credentials(&self, other: &RequestHead<'_>) -> bool {
         let is_equal = |name| self.sent().get_all(name) == other.sent().get_all(name);
         self.credentials().chain(other.credentials()).all(is_equal)

@@ -8,10 +8,10 @@ use crate::selecting::is_https;
 use crate::selecting::{SelectingFields, selecting};
 use crate::{Freshness, Policy, RequestHead, Times, Timestamp};
 
-/// The head of a stored response: everything that decisions need. The caller keeps the body.
+/// The head of a stored response: its status, headers and caching metadata. The caller stores the body separately.
 ///
-/// [`Policy::store`] makes one and reads the directives of the response while it does so. [`to_bytes`](Self::to_bytes) writes it
-/// with their meaning, and [`from_bytes`](Self::from_bytes) reads it without parsing them again.
+/// Created by [`Policy::store`], which parses the cache directives. [`to_bytes`](Self::to_bytes) saves the parsed values, so
+/// [`from_bytes`](Self::from_bytes) need not parse the directives again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
     pub(crate) status: StatusCode,
@@ -28,8 +28,7 @@ pub struct Stored {
     pub(crate) freshness: Freshness,
     /// Whether the request that fetched or last validated the response had credentials.
     pub(crate) had_credentials: bool,
-    /// Whether the request to the origin stated that the client uses HTTPS. `None` if it stated no
-    /// scheme.
+    /// Whether the request to the origin had `X-Forwarded-Proto: https`. `None` if the header was absent.
     pub(crate) is_https: Option<bool>,
 }
 
@@ -37,8 +36,7 @@ impl Stored {
     /// Rebuilds a stored head from its status and headers, computing the lifetime with `policy`. In contrast,
     /// [`from_bytes`](Self::from_bytes) keeps the originally computed lifetime.
     ///
-    /// `request` are the fields of the request, as for a [`RequestHead`]. Only those that `Vary` names are
-    /// kept.
+    /// `request` holds the original request's headers, prepared as [`RequestHead`] describes. Only the headers listed in `Vary` are kept.
     ///
     /// ```
     /// use straightway_caching::{Policy, Stored};
@@ -102,8 +100,7 @@ impl Stored {
         self.status
     }
 
-    /// The stored fields of the response, `Age` as it was when the response arrived.
-    /// [`headers_at`](Self::headers_at) returns the fields to send.
+    /// The stored response headers. Their `Age` is not kept current, so use [`headers_at`](Self::headers_at) for the headers to send.
     pub fn headers(&self) -> &HeaderMap {
         &self.headers
     }
@@ -138,10 +135,11 @@ impl Stored {
         Self { times, freshness, ..self.clone() }
     }
 
-    /// Returns a copy that is stale from `time` on at the latest, and is validated before its next
-    /// use unless the origin fails.
+    /// Returns a copy that is stale no later than `time`, with `stale-while-revalidate` disabled. It can still be served if the origin
+    /// fails.
     ///
-    /// Its age is raised and its lifetime stays, so that it may be shared as before, and other caches see that it is stale.
+    /// This raises the age instead of zeroing the lifetime, because stricter sharing rules apply to responses that were never fresh. The
+    /// higher `Age` also tells downstream caches that the response is stale.
     #[doc(hidden)]
     #[must_use]
     pub fn stale_since(&self, time: Timestamp) -> Self {

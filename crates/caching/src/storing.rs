@@ -139,7 +139,8 @@ fn is_stream(headers: &HeaderMap, has_lifetime: bool) -> bool {
             || !has_lifetime && is_any(["application/x-ndjson", "application/stream+json"]))
 }
 
-/// Turns the head of a 206 into that of the whole representation (RFC 9111 §3.3).
+/// Rewrites a 206's headers to describe the whole representation, and returns the 206's range (RFC 9111 §3.3). Returns `None` if
+/// `Content-Range` is invalid or the request was sent with `If-Range`.
 fn part(request: &RequestHead<'_>, headers: &mut HeaderMap) -> Option<ContentRange> {
     // The answer to `If-Range` may lack fields that the client has already (RFC 9110 §15.3.7).
     let range = ContentRange::of(headers).filter(|_| !request.sent().contains_key(IF_RANGE))?;

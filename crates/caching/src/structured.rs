@@ -3,7 +3,7 @@
 
 /// The members of a comma-separated list, without the space around them. A comma inside a quoted string separates nothing.
 ///
-/// A quote that is never closed is an ordinary character, so that it cannot hide the members behind it.
+/// An unclosed quote is treated as an ordinary character, so that it cannot hide the members that follow.
 ///
 /// ```
 /// use straightway_caching::structured::members;
@@ -39,7 +39,7 @@ pub fn split(value: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Length of the quoted string that the text begins with, quotes included. `None`: it is never closed.
+/// Returns the length of the quoted string at the start of `text`, including the quotes, or `None` if the closing quote is missing.
 pub(crate) fn quoted_len(text: &[u8]) -> Option<usize> {
     let mut escaped = false;
     let inside = text.get(1..)?;
@@ -65,9 +65,9 @@ pub enum Value<'a> {
     Other,
 }
 
-/// Parses a dictionary. `None`: it is malformed, and the whole field counts as absent.
+/// Parses a structured-field dictionary. Returns `None` if it is malformed, in which case the whole header must be ignored.
 ///
-/// The last of several members with the same key counts. Join the lines of a field with commas before (RFC 9651 §4.2).
+/// If a key is repeated, the last value wins. Join multiple header lines with commas before calling this (RFC 9651 §4.2).
 ///
 /// ```
 /// use straightway_caching::structured::{Value, dictionary};

@@ -19,7 +19,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub struct Timestamp(u64);
 
 impl Timestamp {
-    /// The time that many milliseconds after the Unix epoch.
+    /// Creates a timestamp from milliseconds since the Unix epoch.
     pub const fn from_unix_ms(ms: u64) -> Self {
         Self(ms)
     }
@@ -29,7 +29,7 @@ impl Timestamp {
         self.0
     }
 
-    /// The time that has passed since an earlier time. Zero if that time is later, as it can be after the clock went back.
+    /// Returns `self - earlier`, or zero if the result would be negative, as after the clock was set back.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
@@ -48,7 +48,7 @@ impl From<SystemTime> for Timestamp {
     }
 }
 
-/// The times that belong to a stored response.
+/// When a stored response was requested, received and last validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Times {
     /// When the cache sent the request that fetched or last validated the response. The response's age counts from this time.

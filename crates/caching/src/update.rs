@@ -50,7 +50,8 @@ impl Stored {
     }
 }
 
-/// Replaces each field that the newer head has, and keeps the others.
+/// Returns the `stored` headers overwritten by the `newer` headers. Ignores hop-by-hop headers, [`NEVER_UPDATED`] and an `ETag` that
+/// differs only in `W/`. The old `Age` and `Date` are always dropped.
 fn merged(stored: &HeaderMap, newer: &HeaderMap) -> HeaderMap {
     let mut newer = newer.clone();
     crate::remove_hop_by_hop(&mut newer);

@@ -40,8 +40,8 @@ impl Stored {
     /// Sets `Range` and `If-Range` in `headers` to fetch the missing `bytes` of this partially stored response. If the representation has
     /// changed, the origin sends the new one in full.
     ///
-    /// `false`: the range is empty, or the response has no strong `ETag`, so parts cannot be combined (RFC 9111 §3.4). The fields
-    /// are unchanged then.
+    /// Returns `false` and leaves `headers` unchanged if `bytes` is empty or the response has no strong `ETag`, which is needed to combine
+    /// ranges (RFC 9111 §3.4).
     pub fn make_partial(&self, bytes: &Range<u64>, headers: &mut HeaderMap) -> bool {
         let tag = self.headers().get(ETAG).filter(|_| strong_tag(self.headers()).is_some());
         let range = bytes.end.checked_sub(1).filter(|last| *last >= bytes.start);
@@ -61,11 +61,11 @@ impl Stored {
 /// Maximum number of entity tags added to `If-None-Match`, so that servers do not reject the request as too long.
 const MAX_OFFERED: usize = 32;
 
-/// Adds the tags of the first 32 variants to `If-None-Match`, when none of them fits the request. The origin can then choose one
-/// of them with a 304 (RFC 9111 §4.3.1).
+/// Adds the entity tags of up to 32 stored variants to `If-None-Match`, so that the origin can select a variant with a 304 (RFC 9111
+/// §4.3.1). Call this when no variant matches the request.
 ///
-/// Only strong tags are added: many servers give all codings of a content the same weak tag. The client's own conditions stay. If
-/// adding a tag would change their meaning, nothing is added. Leave out variants of which only parts are stored (RFC 9111 §4.3.2).
+/// Only strong tags are added, because many servers use one weak tag for all content codings. The client's preconditions are kept, and
+/// nothing is added if that would change their meaning. Do not pass partially stored variants (RFC 9111 §4.3.2).
 pub fn offer_variants<V: AsRef<Stored>>(variants: &[V], headers: &mut HeaderMap) {
     let client_lines: Vec<_> = headers.get_all(IF_NONE_MATCH).iter().cloned().collect();
     let client_lines: Vec<&[u8]> =
@@ -99,8 +99,8 @@ pub fn offer_variants<V: AsRef<Stored>>(variants: &[V], headers: &mut HeaderMap)
 
 /// Whether the `ETag` of `stored` may be offered in `If-None-Match` for a request that does not match its `Vary` headers.
 ///
-/// Not for another `Accept-Encoding`: some servers give two codings the same strong tag, and others would confirm an uncompressed
-/// response for every client.
+/// The tag must be strong. If `Vary` lists `Accept-Encoding`, that header must still match. Otherwise a 304 could select the wrong coding,
+/// because some servers use one tag for two codings, and some confirm an uncompressed response for every client.
 pub(crate) fn can_be_offered(stored: &Stored, request: &HeaderMap) -> bool {
     let mut fields = stored.selecting.iter().flatten();
     let coding = fields.find(|(name, _)| *name == ACCEPT_ENCODING);

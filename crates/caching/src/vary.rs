@@ -12,8 +12,7 @@ use crate::{Policy, Stored, normal};
 /// How well a stored response fits a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
-    /// The response is in the language that the client prefers to all others, or in the coding that
-    /// the client would get.
+    /// `Accept-Language` or `Accept-Encoding` differs from the stored value, but selects the language or coding that the response has.
     Negotiated,
     /// All request headers listed in `Vary` match the stored values.
     Equal,
@@ -90,7 +89,7 @@ pub fn with_preferred_language(request: &HeaderMap) -> Option<HeaderMap> {
 }
 
 impl Stored {
-    /// Whether a request has the same value as the stored one in each field that `Vary` names.
+    /// Whether `request` matches the original request in every header that this response's `Vary` lists.
     ///
     /// [`Policy::select`] also accepts requests that [`Policy::match_language`] allows.
     pub fn is_selected_by(&self, request: &HeaderMap) -> bool {
@@ -106,9 +105,9 @@ impl Policy {
         fit(self, stored, request).is_some()
     }
 
-    /// The stored response that fits the request best. `None`: none fits.
+    /// Returns the stored variant that best matches the request headers, or `None` if no variant matches.
     ///
-    /// One with a `Vary` goes before one without, and a newer one before an older one (RFC 9111 §4.1).
+    /// Exact matches are preferred, then responses with a `Vary` header, then newer responses (RFC 9111 §4.1).
     pub fn select<'a, V: AsRef<Stored>>(
         &self,
         request: &HeaderMap,
@@ -160,7 +159,8 @@ fn is_preferred_language(response: &HeaderMap, request: &HeaderMap) -> bool {
     }
 }
 
-/// Returns the `Accept-Language` entry with the highest weight, or `None` if there is no entry or a tie.
+/// Returns the language with the highest nonzero weight in `Accept-Language`. Returns `None` if there is no single such language, if it is
+/// `*`, or if a weight is malformed.
 fn preferred_language(request: &HeaderMap) -> Option<&[u8]> {
     let lines = request.get_all(ACCEPT_LANGUAGE).iter().flat_map(|line| members(line.as_bytes()));
     let mut best = None;

@@ -36,7 +36,7 @@ pub enum ClusterError {
         /// A description of the damage.
         reason: String,
     },
-    /// A write to the log has failed. It is not known what is on the disk since then, so nothing more is written.
+    /// An earlier write to the Raft log failed. Further writes are refused, because the state on disk is unknown.
     #[error(
         "the log cannot be written since an earlier failure ({first}); check the disk and start the node again"
     )]
@@ -44,10 +44,10 @@ pub enum ClusterError {
         /// The message of the first failure.
         first: String,
     },
-    /// Another process holds a folder.
+    /// Another process has locked the data folder or a file in it.
     #[error("{} is in use by another process; stop that node first, or give this one a data folder of its own", path.display())]
     Locked {
-        /// The folder.
+        /// The locked file or folder.
         path: PathBuf,
     },
     /// The catalogue's database failed.
@@ -74,7 +74,7 @@ pub enum ClusterError {
         /// The reason.
         reason: String,
     },
-    /// A peer refused.
+    /// A peer refused the request.
     #[error("refused: {reason}")]
     Refused {
         /// The peer's reason.
@@ -114,13 +114,13 @@ pub enum ClusterError {
         /// The problem, and how to correct the setting.
         what: String,
     },
-    /// The bytes of an object could not be kept or found.
+    /// An object's body could not be stored, read or transferred.
     #[error("the body of an object could not be stored, read or transferred")]
     Store(#[from] StoreError),
     /// A frame or message broke the wire format.
     #[error("a message between members could not be encoded or decoded")]
     Wire(#[from] straightway_wire::WireError),
-    /// The consensus library refused.
+    /// raft-rs returned an error.
     #[error("consensus: {0}")]
     Raft(String),
 }

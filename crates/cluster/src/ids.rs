@@ -11,7 +11,7 @@ pub type RaftId = u64;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClusterId(pub [u8; 16]);
 
-/// A log's id: random, made with the log. A node that lost its log gets another one, and is another member.
+/// A random ID that is generated when a Raft log is created. A node that loses its log gets a new ID, and must join as a new member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct StorageId(pub [u8; 16]);
 
@@ -30,10 +30,11 @@ pub struct ObjectId {
 }
 
 impl ObjectId {
-    /// The bit of `serial` that marks objects with attributes. Earlier versions treat it as part of the number.
+    /// The bit of `serial` that is set if the object has attributes (metadata stored beside the body). Older releases treat the bit as part
+    /// of the serial number.
     pub(crate) const ATTRIBUTES: u64 = 1 << 39;
 
-    /// Whether the object has attributes: bytes that its holders keep beside the body. A copy without them is not complete.
+    /// Whether the object has attributes (metadata stored beside the body). If so, every copy must include them.
     pub fn has_attributes(self) -> bool {
         self.serial & Self::ATTRIBUTES != 0
     }
@@ -46,7 +47,7 @@ impl ObjectId {
         bytes
     }
 
-    /// The reverse of [`ObjectId::to_bytes`].
+    /// Decodes an ID from 16 bytes: `node`, then `serial`, both little-endian.
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
         let mut node = [0; 8];
         let mut serial = [0; 8];

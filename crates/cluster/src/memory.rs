@@ -25,7 +25,7 @@ impl Observer for NoObserver {
     fn forget(&self, _: Vec<ObjectId>) {}
 }
 
-/// A fault that a test causes.
+/// A fault that a test injects into a [`MemoryStore`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Fault {
     /// No fault.
@@ -35,7 +35,7 @@ pub enum Fault {
     Full(u64),
     /// Each read and write takes this long.
     Slow(Duration),
-    /// Reads and writes do not end until the fault changes.
+    /// Reads and writes block until a different fault is set.
     Held,
     /// Reads return wrong bytes.
     Corrupt,
@@ -81,7 +81,7 @@ impl MemoryStore {
         Self::default()
     }
 
-    /// Causes this fault from now on.
+    /// Injects `fault`, replacing the previous fault.
     pub fn fail(&self, fault: Fault) {
         self.inner.lock().fault = fault;
         self.changed.notify_waiters();
@@ -102,7 +102,7 @@ impl MemoryStore {
         self.inner.lock().objects.get(&id).cloned()
     }
 
-    /// The attributes of an object; empty if it has none here.
+    /// Returns an object's attributes (metadata stored beside the body), or empty bytes if this store has none.
     pub fn attributes(&self, id: ObjectId) -> Bytes {
         self.inner.lock().attributes.get(&id).cloned().unwrap_or_default()
     }
@@ -122,7 +122,7 @@ impl MemoryStore {
         self.inner.lock().held
     }
 
-    /// Stores an object at once, without a sink.
+    /// Stores a complete object synchronously, bypassing injected faults. Returns `info` with the length and digest filled in.
     pub fn insert(&self, id: ObjectId, info: ObjectInfo, body: Bytes) -> ObjectInfo {
         let digest = Some(Sha256::digest(&body).into());
         let info = ObjectInfo { len: Some(body.len() as u64), digest, ..info };

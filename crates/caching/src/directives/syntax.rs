@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use crate::structured::members;
 
-/// The longest duration in a directive. Longer ones are clamped to it (RFC 9111 §1.2.2).
+/// Maximum duration in a cache directive. Larger values are clamped to this limit (RFC 9111 §1.2.2).
 pub(crate) const LONGEST: Duration = Duration::from_secs(1 << 31);
 
 /// Splits a `Cache-Control` line into `(name, argument)` pairs, without changing case or removing quotes.

@@ -19,7 +19,7 @@ const _: () = assert!(
 pub(super) const FORMAT: u8 = 0b0000_1011;
 
 thread_local! {
-    /// Reused, so that encoding allocates nothing after the first time.
+    /// Scratch memory for rkyv's serializer, reused to avoid an allocation per value.
     static ARENA: RefCell<Arena> = RefCell::new(Arena::with_capacity(4096));
 }
 
@@ -34,8 +34,8 @@ impl<T> Archivable for T where
 {
 }
 
-/// Appends the archive of `value`. This fails only if memory runs out, because plain types have no conditions. The appended
-/// bytes are then no valid archive, and reading them returns an error.
+/// Serializes `value` with rkyv and appends the bytes to `into`. No error is returned, because the catalogue's types can fail to serialize
+/// only if memory runs out. Such a failure leaves an invalid archive, which is rejected when read.
 pub(super) fn append<T: Archivable>(value: &T, into: &mut Vec<u8>) {
     let mut write = |arena: &mut Arena| {
         let done = to_bytes_in_with_alloc::<_, _, Failure>(value, &mut *into, arena.acquire());

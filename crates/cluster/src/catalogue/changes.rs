@@ -11,7 +11,7 @@ use crate::ids::{ObjectId, RaftId};
 /// The new value of each changed row, with `None` for a removed row. A row that changes twice is written once.
 #[derive(Debug, Default)]
 pub(super) struct ChangedRows {
-    /// Whether all earlier entries were removed.
+    /// Whether the table of object entries must be emptied before these changes are written, because everything was purged.
     pub(super) cleared: bool,
     pub(super) entries: BTreeMap<Arc<str>, Option<Arc<ObjectEntry>>>,
     pub(super) members: BTreeMap<RaftId, Option<Arc<Member>>>,
@@ -67,21 +67,22 @@ pub(super) enum RemainingWork {
     Prefix(Arc<str>),
     /// Remove the entries with this tag.
     Tag(Arc<str>),
-    /// Remove the member from the holder list of each entry, resuming after the given key.
+    /// Remove this member from each object's list of members that store a copy, resuming after the given key.
     Holder(RaftId, Option<Arc<str>>),
 }
 
-/// The effects of one command besides the changed state.
+/// Collects the side effects of one command, such as rows to write, events to report and objects to delete.
 #[derive(Debug)]
 pub(super) struct CommandEffects<'a> {
     pub(super) changes: &'a mut ChangedRows,
     pub(super) events: Vec<Event>,
     pub(super) forget: Vec<ObjectId>,
-    /// The rest of the command; see [`CatalogueState::go_on`](super::state::CatalogueState::go_on).
+    /// The command's unfinished work, which [`CatalogueState::go_on`](super::state::CatalogueState::go_on) runs in batches. `None` if no
+    /// work remains.
     pub(super) rest: Option<RemainingWork>,
-    /// Entries that [`CatalogueState::go_on`](super::state::CatalogueState::go_on) has removed for a purge.
+    /// Number of entries that a prefix or tag purge has removed so far.
     pub(super) purged: u64,
-    /// The old index, if everything was purged. It is walked and freed after the lock on the state has been released.
+    /// The entries that a purge of everything has removed. They are freed after the state is unlocked, so that readers do not wait.
     pub(super) retired: Option<EntryIndex>,
 }
 

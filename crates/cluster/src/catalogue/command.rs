@@ -23,8 +23,8 @@ use crate::error::ClusterError;
 pub const HEADER_BYTES: usize = 8;
 const MAGIC: u8 = 0xC7;
 
-/// The marker before an attachment (application data that is carried in a command). Other commands have a string or a member ID at this
-/// offset. The marker is valid as neither, so a purge key cannot forge it.
+/// The marker after a command's header that announces attached application data. In a command without an attachment, a string or member ID
+/// is at this offset. The marker is invalid as either, so a user-supplied purge key cannot imitate it.
 const ATTACHED: &[u8] = b"\xffattach\xff";
 /// The version of commands that this build writes and reads.
 pub const VERSION: u8 = 1;
@@ -34,7 +34,8 @@ pub const VERSION: u8 = 1;
 pub(super) enum UnreadableCommand {
     /// The bytes are invalid for every build of this command version, so all members reject them alike.
     Malformed(&'static str),
-    /// Another build may understand the command. If this node skipped it, its state would differ from the others'.
+    /// The command has a version or layout that this build does not support. It must not be skipped, because members that support it would
+    /// apply it and the states would diverge.
     Foreign(String),
 }
 
@@ -53,7 +54,7 @@ thread_local! {
 }
 
 impl Command {
-    /// Encodes header and archive into memory of exactly their size, because the log and the entry cache keep it.
+    /// Encodes the command for the Raft log. The buffer has no spare capacity, because it stays in memory with the log entry.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`], if a part is over its limit.
@@ -61,7 +62,7 @@ impl Command {
         self.encode_with(&[])
     }
 
-    /// Like [`Self::encode`], but also embeds `attachment`, which is opaque application data, unless it is empty.
+    /// Encodes the command for the Raft log, together with the opaque application data in `attachment`. An empty attachment is omitted.
     pub(crate) fn encode_with(&self, attachment: &[u8]) -> Result<Bytes, ClusterError> {
         SCRATCH.with(|scratch| match scratch.try_borrow_mut() {
             Ok(mut scratch) => self.encode_by(attachment, &mut scratch),
@@ -100,7 +101,8 @@ impl Command {
         Ok(bytes)
     }
 
-    /// Reads a command in place and checks it and its limits. Call this for proposals of peers before they enter the log.
+    /// Validates an encoded command, including its size limits, and returns a zero-copy view. Call this on a peer's proposal before it
+    /// enters the log.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`].
@@ -175,8 +177,8 @@ impl Command {
     }
 }
 
-/// A checksum of the commands' format. It changes with the layout of any operation and with any limit, because members that refuse
-/// different commands would get different states. A test keeps it constant.
+/// A checksum of the commands' binary layout and size limits, used to detect incompatible builds. The limits are included because members
+/// with different limits would reject different commands and diverge. A test pins the value.
 static FINGERPRINT: LazyLock<u32> = LazyLock::new(|| {
     let mut bytes = Vec::new();
     for limit in limits::ALL {

@@ -130,7 +130,7 @@ fn sync_folder(folder: &Path) -> Result<(), ClusterError> {
         .map_err(ClusterError::file("flush", folder))
 }
 
-/// Converts an error of redb.
+/// Returns a closure that converts a redb error to [`ClusterError::Catalogue`]. `act` names the failed operation, such as `"written"`.
 pub(super) fn failed<E: Into<redb::Error>>(act: &'static str) -> impl Fn(E) -> ClusterError {
     move |error| ClusterError::Catalogue { act, reason: error.into().to_string() }
 }
@@ -159,7 +159,7 @@ impl Drop for GuardedDatabase {
     }
 }
 
-/// The database in use.
+/// The catalogue's open database, and the changes that are waiting to be written to it.
 #[derive(Debug)]
 pub(super) struct CatalogueDisk {
     db: Arc<GuardedDatabase>,
@@ -167,7 +167,7 @@ pub(super) struct CatalogueDisk {
     row: RowEncoder,
     /// Changes that are applied in memory but not written yet.
     pending: ChangedRows,
-    /// The first failure. Memory may be ahead of the disk since then, so nothing more is written.
+    /// The error message of a failed write. Once set, further writes are refused, because the disk may be missing earlier changes.
     failure: Option<String>,
 }
 
@@ -196,7 +196,7 @@ impl CatalogueDisk {
         Ok((disk, state))
     }
 
-    /// Switches to a database that has replaced the one in use.
+    /// Switches to `db`, the database of a newly installed snapshot. Discards unwritten changes and any recorded failure.
     pub(super) fn swap(&mut self, db: GuardedDatabase) {
         self.db = Arc::new(db);
         // These changes belong to the replaced state.
@@ -228,7 +228,7 @@ impl CatalogueDisk {
         }
     }
 
-    /// Records a failure. Nothing more is written after it.
+    /// Records a disk error, so that later writes are refused.
     pub(super) fn fail(&mut self, error: &ClusterError) {
         self.failure = Some(error.to_string());
     }
@@ -313,7 +313,7 @@ impl CatalogueDisk {
 /// A table of rows that is open for writing.
 pub(super) type WritableTable<'a> = redb::Table<'a, &'static [u8], &'static [u8]>;
 
-/// Begins to write.
+/// Begins a write transaction with the given durability.
 pub(super) fn begin(
     db: &GuardedDatabase,
     durability: Durability,
@@ -346,11 +346,11 @@ pub(super) fn put(
     .map_err(failed("written"))
 }
 
-/// The error for a file whose pages made redb panic.
+/// The error message for a database file whose corrupt pages made redb panic.
 const TORN: &str = "its pages do not hold together";
 
-/// Runs `work` and turns a panic into an error. redb trusts its pages and panics if they are damaged. The file is input from outside, so
-/// that must be an ordinary error. After a panic, nothing that `work` changed may be used again.
+/// Runs `work` and converts a panic into an error, because redb panics on a corrupt file and that must not crash the node. After a panic,
+/// do not use any state that `work` modified.
 pub(super) fn guarded<T>(work: impl FnOnce() -> T) -> Result<T, &'static str> {
     catch_unwind(AssertUnwindSafe(work)).map_err(|_| TORN)
 }

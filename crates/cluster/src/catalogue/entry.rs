@@ -12,7 +12,7 @@ use crate::store::ObjectInfo;
 pub struct ObjectEntry {
     /// The key.
     pub key: Arc<str>,
-    /// The object that holds the bytes.
+    /// The ID under which the body is stored.
     pub object: ObjectId,
     /// Body length in bytes.
     pub len: u64,
@@ -22,13 +22,13 @@ pub struct ObjectEntry {
     pub content_type: Arc<str>,
     /// Content coding, empty if none.
     pub content_encoding: Arc<str>,
-    /// Tags.
+    /// The tags by which the object can be purged.
     pub tags: Arc<[Arc<str>]>,
     /// When the object stops being served, in milliseconds since the Unix epoch, or 0 for never.
     pub expires_ms: u64,
     /// When the object was last changed, in milliseconds since the Unix epoch.
     pub last_modified_ms: u64,
-    /// The members that hold the bytes, in the order of their numbers; at least one.
+    /// The IDs of the members that store the body, in ascending order. Never empty.
     pub holders: Arc<[RaftId]>,
     /// The number of copies that was requested when the object was stored.
     pub copies: u8,
@@ -70,7 +70,7 @@ impl From<&ObjectEntry> for ObjectInfo {
     }
 }
 
-/// An [`ObjectEntry`] on the disk. The key is the row's key.
+/// The on-disk form of an [`ObjectEntry`]. It omits the object's key, which is stored as the database key.
 #[derive(Debug, Archive, Serialize)]
 pub(super) struct EntryRecord<'a> {
     #[rkyv(with = ObjectIdDef)]
@@ -108,7 +108,7 @@ impl<'a> From<&'a ObjectEntry> for EntryRecord<'a> {
 }
 
 impl ArchivedEntryRecord<'_> {
-    /// Builds the entry. `share` returns shared text for values that many entries have in common.
+    /// Converts the record into an [`ObjectEntry`]. `share` interns the content type, content encoding and tags.
     pub(super) fn entry(
         &self,
         key: Arc<str>,

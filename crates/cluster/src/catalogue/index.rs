@@ -25,17 +25,17 @@ fn memory_of(entry: &ObjectEntry) -> u64 {
     entry_memory(texts, entry.tags.iter().map(|tag| tag.len()))
 }
 
-/// All entries by key, object, age, tag, expiry and missing copies.
+/// The in-memory object entries, indexed by key, object ID, age, tag, expiry time and under-replication.
 #[derive(Debug, Default)]
 pub(super) struct EntryIndex {
     by_key: BTreeMap<Arc<str>, Arc<ObjectEntry>>,
-    /// All entries in a hash map, in which an exact lookup takes a third of the time. Never iterated over.
+    /// The entries by key, for exact lookups, which are three times faster here than in the ordered map. Never iterated over.
     by_name: HashMap<Arc<str>, Arc<ObjectEntry>>,
-    /// Pairs of tag and key. A set for each tag would take 200 bytes more for a tag that only one object has.
+    /// The tag index, as `(tag, key)` pairs. A separate key set per tag would cost 200 more bytes for each tag that is used only once.
     by_tag: BTreeSet<(Arc<str>, Arc<str>)>,
     /// The objects by the log index of the command that put them.
     by_age: BTreeMap<u64, ObjectId>,
-    /// The key of each object. Never iterated over, because its order differs from member to member.
+    /// Maps each object ID to its key. Never iterated over, because hash order differs between members and commands must be deterministic.
     by_object: HashMap<ObjectId, Arc<str>>,
     by_expiry: BTreeSet<(u64, ObjectId)>,
     /// Under-replicated objects, keyed by the log index at which they were stored.
@@ -60,7 +60,7 @@ impl EntryIndex {
         self.by_key.len()
     }
 
-    /// Body bytes of all entries.
+    /// The total body size of all entries, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -108,7 +108,7 @@ impl EntryIndex {
         from.take_while(move |(found, _)| *found == tag).map(|(_, key)| key)
     }
 
-    /// Expired objects, the longest expired first.
+    /// Iterates over the objects that have expired by `now_ms`, earliest expiry first.
     pub(super) fn expired(&self, now_ms: u64) -> impl Iterator<Item = ObjectId> {
         self.by_expiry
             .iter()
@@ -184,7 +184,7 @@ impl EntryIndex {
         Some(entry)
     }
 
-    /// Replaces the holders of an entry, and its number of evicted copies.
+    /// Updates which members store a copy of `entry` and how many copies were evicted. Returns the updated entry.
     pub(super) fn hold(
         &mut self,
         entry: &Arc<ObjectEntry>,

@@ -12,9 +12,9 @@ pub const KEY: usize = 2048;
 pub const TAGS: usize = 64;
 /// Maximum tag length in bytes. A tag cannot be empty.
 pub const TAG: usize = 256;
-/// Maximum length in bytes of any other text: a name, an address, a content type.
+/// Maximum length in bytes of a member name, address, content type or content encoding.
 pub const TEXT: usize = 256;
-/// Maximum number of a member's cluster addresses, and separately of its mesh addresses.
+/// Maximum length of each of a member's two address lists: cluster listener addresses and [mesh](crate::mesh) (UDP) addresses.
 pub const ADDRESSES: usize = 16;
 /// Maximum number of members that are recorded as holding a copy of one object.
 pub const HOLDERS: usize = 64;
@@ -23,7 +23,7 @@ const _: () = assert!(HOLDERS >= MEMBERS);
 pub const IDS: usize = 4096;
 /// Maximum number of members of a cluster, and of a Raft configuration.
 pub const MEMBERS: usize = 64;
-/// Maximum number of tickets that are remembered at a time.
+/// Maximum number of join tickets in the catalogue.
 pub const TICKETS: usize = 256;
 /// Maximum number of request outcomes that are remembered per node to detect duplicate requests.
 pub const WINDOW: usize = 4096;
@@ -34,7 +34,8 @@ pub const CONF_STATE: usize = 4096;
 /// Maximum length in bytes of a command, header included.
 pub const COMMAND: usize = 256 * 1024;
 
-/// All limits that decide the outcome of a command. Members with different limits refuse each other's commands.
+/// The limits that affect a command's outcome. They are hashed into each command's header, so that builds with different limits reject each
+/// other's commands.
 pub(super) const ALL: [usize; 12] =
     [KEY, TAGS, TAG, TEXT, ADDRESSES, HOLDERS, IDS, MEMBERS, TICKETS, WINDOW, CONF_STATE, COMMAND];
 

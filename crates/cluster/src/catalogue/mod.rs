@@ -63,7 +63,7 @@ use crate::ids::{ClusterId, NodeKey, ObjectId, RaftId, StorageId};
 /// The content of an entry of the log.
 #[derive(Debug, Clone, Copy)]
 pub enum What<'a> {
-    /// Nothing: a new leader's empty entry.
+    /// The empty entry that a newly elected leader appends.
     Empty,
     /// A command.
     Command(&'a [u8]),
@@ -90,7 +90,7 @@ pub struct Bootstrap {
     pub cluster: ClusterId,
     /// The cluster's first Raft configuration, encoded.
     pub conf_state: Bytes,
-    /// The first member's key.
+    /// The first member's public key.
     pub key: NodeKey,
     /// The id of the first member's log.
     pub storage: StorageId,
@@ -98,9 +98,9 @@ pub struct Bootstrap {
     pub name: String,
     /// The addresses of the first member's cluster listener.
     pub addresses: Vec<String>,
-    /// The addresses of the first member's mesh socket.
+    /// The first member's UDP addresses for the [mesh](crate::mesh).
     pub mesh: Vec<String>,
-    /// Address of the first member's data listener.
+    /// The address at which the first member serves HTTP clients.
     pub http: String,
 }
 
@@ -127,14 +127,14 @@ struct Inner {
     receiving: Arc<AtomicBool>,
 }
 
-/// The catalogue. Clones share it.
+/// A handle to the cluster's replicated record of objects and members. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Catalogue {
     shared: Arc<Inner>,
 }
 
 impl Catalogue {
-    /// Opens the catalogue in a folder; an empty one, if there is none.
+    /// Opens the catalogue in `folder`, creating an empty catalogue if none exists.
     ///
     /// # Errors
     /// [`ClusterError::Corrupt`], if it is damaged or of another version; [`ClusterError::Locked`], if another process
@@ -190,9 +190,9 @@ impl Catalogue {
         Ok(1)
     }
 
-    /// Applies committed entries in the order of the log. The effects are visible to all readers at once, but not on the disk before
-    /// [`Self::write`]. Returns an [`Applied`] for each command; empty entries, changes of members and entries that were applied before
-    /// give none. Entries before an error are applied, and their results must be reported.
+    /// Applies committed entries in log order. Readers see the changes immediately, and [`Self::write`] later writes them to disk. Returns
+    /// an [`Applied`] for each command, but not for empty entries, Raft configuration changes or already applied entries. If an entry
+    /// fails, the preceding entries stay applied, and the caller must still report their results.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`], if an entry is missing, or of a release that this build does not know, and
@@ -220,9 +220,10 @@ impl Catalogue {
         (applied, stopped)
     }
 
-    /// Writes the applied changes in one transaction, if they have at least `rows` rows. Not durable before [`Self::sync`].
+    /// Writes the pending changes to the database in one transaction, if at least `rows` rows have changed. The write is not durable until
+    /// [`Self::sync`].
     ///
-    /// Blocks on the disk, as [`Self::sync`] does, so it must not run on a thread of the runtime.
+    /// Does blocking I/O, so it must not run on a runtime thread.
     ///
     /// # Errors
     /// [`ClusterError::Catalogue`]. The node must stop.
@@ -356,11 +357,12 @@ impl Catalogue {
         SnapshotReader::new(SnapshotSlot { place, receiving, _open: self.shared.clone() })
     }
 
-    /// Replaces the state by a snapshot. After a crash, the old or the new state is there completely.
+    /// Replaces the catalogue's state with a received snapshot. The replacement is atomic, even across a crash.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`], if it is of another cluster, or older than the applied index;
-    /// [`ClusterError::Corrupt`], if it cannot be read; [`ClusterError::File`]: then the node must stop.
+    /// [`ClusterError::Invalid`] if the snapshot belongs to another cluster or is not newer than the applied index.
+    /// [`ClusterError::Corrupt`] if it cannot be read. [`ClusterError::File`] if the database file cannot be replaced, in which case the
+    /// node must stop.
     pub fn install(&self, snapshot: Verified) -> Result<Installed, ClusterError> {
         let mark = snapshot.manifest().mark.clone();
         let Verified { cluster, db, slot, .. } = snapshot;

@@ -5,7 +5,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 use super::archive::{NodeKeyDef, ObjectIdDef, StorageIdDef};
 use crate::ids::{NodeKey, ObjectId, RaftId, StorageId};
 
-/// The id of a request. It takes effect once, even if it is proposed several times.
+/// Identifies a request, so that it takes effect only once even if it is proposed several times.
 #[derive(
     Debug,
     Clone,
@@ -30,9 +30,9 @@ pub struct RequestId {
     pub serial: u64,
 }
 
-/// The boot counter that marks a request as a soft purge, which only makes cached data stale. Real boot counters start at 1, so every
-/// release's state machine rejects the command and leaves the catalogue unchanged. Members still apply the purge to data outside the log.
-/// Releases without soft purges delete that data instead.
+/// A reserved value of [`RequestId::boot`] that marks a soft purge, which makes cached data stale instead of deleting it. Real boot
+/// counters start at 1, so the catalogue rejects the request as outdated and stays unchanged. Members still apply the purge to cached data
+/// that the catalogue does not track. Releases without soft purges delete that data instead.
 pub(crate) const SOFT_BOOT: u64 = 0;
 
 impl ArchivedRequestId {
@@ -73,13 +73,13 @@ pub enum Op {
     Holders(Holders),
     /// Remove objects whose lifetime has ended.
     Expire(Expire),
-    /// A ticket was issued.
+    /// Record a newly issued join ticket.
     TicketIssued(TicketIssued),
-    /// A node with a ticket becomes a member.
+    /// Admit a node that presents a join ticket as a member.
     Join(Join),
-    /// A member has another name or other addresses.
+    /// Update a member's name and addresses.
     MemberChanged(MemberChanged),
-    /// A member is removed.
+    /// Remove a member from the cluster.
     Forget(Forget),
 }
 
@@ -148,7 +148,7 @@ impl From<&ArchivedPurgeScope> for PurgeScope {
     }
 }
 
-/// The role that a member is to have.
+/// A member's intended Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug, Clone, Copy))]
 #[repr(u8)]
@@ -168,13 +168,13 @@ impl From<&ArchivedRole> for Role {
     }
 }
 
-/// Puts an object under a key. Its bytes are already with the holders.
+/// Records an object under a key. The body must already be stored on the members in `holders`.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Put {
     /// The key.
     pub key: String,
-    /// The object. Each request must name a new one, because the object of a failed request is deleted.
+    /// The ID of the stored body. Each request needs a new ID, because the body is deleted if the request fails.
     #[rkyv(with = ObjectIdDef)]
     pub object: ObjectId,
     /// Body length in bytes.
@@ -185,7 +185,7 @@ pub struct Put {
     pub content_type: String,
     /// Content coding, empty if none.
     pub content_encoding: String,
-    /// Tags.
+    /// The tags by which the object can be purged.
     pub tags: Vec<String>,
     /// When the object stops being served, in milliseconds since the Unix epoch, or 0 for never.
     pub expires_ms: u64,
@@ -195,9 +195,9 @@ pub struct Put {
     pub now_ms: u64,
     /// The precondition.
     pub condition: Condition,
-    /// The members that hold the bytes.
+    /// The members that store a copy of the body.
     pub holders: Vec<RaftId>,
-    /// The number of holders that the object should have ([`ObjectEntry::copies`]).
+    /// The number of members that should store a copy ([`ObjectEntry::copies`]).
     ///
     /// [`ObjectEntry::copies`]: super::ObjectEntry::copies
     pub copies: u8,
@@ -211,7 +211,7 @@ pub struct Remove {
     pub key: String,
     /// The precondition.
     pub condition: Condition,
-    /// The proposer's clock, as in [`Put`].
+    /// The proposer's current time, in milliseconds since the Unix epoch. Decides whether the existing object has expired.
     pub now_ms: u64,
 }
 
@@ -232,14 +232,13 @@ pub struct Purge {
 pub struct Holders {
     /// The member.
     pub node: RaftId,
-    /// Objects that the member holds now.
+    /// Objects of which the member has newly stored a copy.
     #[rkyv(with = Map<ObjectIdDef>)]
     pub gained: Vec<ObjectId>,
-    /// Objects that the member evicted. An object without holders leaves the catalogue.
+    /// Objects that the member evicted. An object is removed from the catalogue when its last copy is gone.
     #[rkyv(with = Map<ObjectIdDef>)]
     pub lost: Vec<ObjectId>,
-    /// Objects whose copy on the member is damaged. The member is removed from their holders as after an eviction, but repair makes another
-    /// copy.
+    /// Objects whose copy on the member is damaged. The copy is removed from the catalogue, and repair replaces it if another copy exists.
     #[rkyv(with = Map<ObjectIdDef>)]
     pub damaged: Vec<ObjectId>,
 }
@@ -255,7 +254,7 @@ pub struct Expire {
     pub objects: Vec<ObjectId>,
 }
 
-/// Announces a ticket by the hash of its secret.
+/// Registers a new join ticket. Only the hash of the ticket's secret is recorded.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct TicketIssued {
@@ -277,7 +276,7 @@ pub struct TicketIssued {
 pub struct Join {
     /// Hash of the ticket's secret.
     pub ticket: [u8; 32],
-    /// The node's key.
+    /// The node's public key.
     #[rkyv(with = NodeKeyDef)]
     pub key: NodeKey,
     /// The id of the node's log.
@@ -287,9 +286,9 @@ pub struct Join {
     pub name: String,
     /// The addresses of the node's cluster listener.
     pub addresses: Vec<String>,
-    /// The addresses of the node's mesh socket.
+    /// The node's UDP addresses for the [mesh](crate::mesh).
     pub mesh: Vec<String>,
-    /// Address of the node's data listener.
+    /// The address at which the node serves HTTP clients.
     pub http: String,
     /// The proposer's clock. Decides whether the ticket has expired.
     pub now_ms: u64,
@@ -305,9 +304,9 @@ pub struct MemberChanged {
     pub name: String,
     /// The addresses of the member's cluster listener.
     pub addresses: Vec<String>,
-    /// The addresses of the member's mesh socket.
+    /// The member's UDP addresses for the [mesh](crate::mesh).
     pub mesh: Vec<String>,
-    /// Address of the member's data listener.
+    /// The address at which the member serves HTTP clients.
     pub http: String,
 }
 
@@ -319,7 +318,8 @@ pub struct Forget {
     pub id: RaftId,
 }
 
-/// One example of each operation. Every field differs from its default and from its neighbours.
+/// Returns a sample of each operation, for fingerprinting the binary layout. Fields have distinct values, so that a layout change alters
+/// the encoded bytes.
 pub(super) fn examples() -> [Op; 10] {
     let object = |serial| ObjectId { node: 4, serial };
     let text = |what: &str| format!("{what} that is longer than what is kept in place");

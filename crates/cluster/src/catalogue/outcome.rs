@@ -15,7 +15,7 @@ pub enum Outcome {
     Done,
     /// The object was put under its key.
     Put {
-        /// Whether the new object replaced an object that could be served.
+        /// Whether an unexpired object was replaced.
         replaced: bool,
     },
     /// The command's condition did not hold.
@@ -62,7 +62,7 @@ pub enum Refusal {
     /// The ticket was never issued, or it has expired and was dropped.
     #[error("the ticket is not known here; ask for a new one with `straightway cluster ticket`")]
     TicketUnknown,
-    /// Another node joined with the ticket.
+    /// The join ticket has no uses left, or an identical ticket was already issued.
     #[error(
         "the ticket has been used by another node; ask for a new one with `straightway cluster ticket`"
     )]
@@ -87,7 +87,7 @@ pub enum Refusal {
     /// The cluster has the maximum number of tickets.
     #[error("the limit of 256 unused tickets is reached; wait until some expire")]
     TooManyTickets,
-    /// There is no member of this number.
+    /// No member has the given ID. For a put, none of the nodes that store the body is a member.
     #[error("there is no such member")]
     UnknownMember,
     /// The last member cannot be removed.
@@ -104,7 +104,7 @@ pub enum Event {
     Removed(Arc<ObjectEntry>),
     /// An object's lifetime had ended, and it was removed.
     Expired(Arc<ObjectEntry>),
-    /// The last holder of the object evicted it or was removed.
+    /// The object was removed because its last copy was evicted, was damaged, or was on a removed member.
     Evicted(Arc<ObjectEntry>),
     /// A key, a prefix, a tag or everything was purged.
     Purged {
@@ -117,7 +117,7 @@ pub enum Event {
     },
     /// A node became a member.
     Joined(Arc<Member>),
-    /// A member has another name or other addresses.
+    /// A member's name or addresses changed.
     Changed(Arc<Member>),
     /// A member was removed.
     Left(Arc<Member>),

@@ -14,12 +14,12 @@ use super::state::Mark;
 use crate::ids::{ClusterId, NodeKey, ObjectId, RaftId};
 
 impl Catalogue {
-    /// The last entry that has been applied.
+    /// Returns the index and term of the last applied log entry.
     pub fn applied(&self) -> Mark {
         self.shared.state.read().meta.applied
     }
 
-    /// Notifies of the applied index: `wait_for(|index| *index >= wanted)`.
+    /// Returns a watch channel that holds the index of the last applied log entry. Use it to wait until a given entry is applied.
     pub fn applied_watch(&self) -> watch::Receiver<u64> {
         self.shared.applied.subscribe()
     }
@@ -89,7 +89,7 @@ impl Catalogue {
         self.len() == 0
     }
 
-    /// Body bytes of all entries.
+    /// The total body size of all entries, in bytes.
     pub fn bytes(&self) -> u64 {
         self.shared.state.read().index.bytes()
     }
@@ -104,32 +104,32 @@ impl Catalogue {
         self.shared.state.read().index.oldest(memory).take(limit).cloned().collect()
     }
 
-    /// All members, in the order of their numbers.
+    /// Returns all members, ordered by ID.
     pub fn members(&self) -> Vec<Arc<Member>> {
         self.shared.state.read().members.values().cloned().collect()
     }
 
-    /// The member of that number.
+    /// Returns the member with this ID, if any.
     pub fn member(&self, id: RaftId) -> Option<Arc<Member>> {
         self.shared.state.read().members.get(&id).cloned()
     }
 
-    /// The member with that key.
+    /// Returns the member with this public key, if any.
     pub fn member_by_key(&self, key: &NodeKey) -> Option<Arc<Member>> {
         self.shared.state.read().members.values().find(|member| member.key == *key).cloned()
     }
 
-    /// All tickets that are remembered.
+    /// Returns all recorded join tickets, which may include expired and used ones.
     pub fn tickets(&self) -> Vec<Ticket> {
         self.shared.state.read().tickets.values().copied().collect()
     }
 
-    /// The ticket of that hash.
+    /// Returns the join ticket whose secret has this hash, if any.
     pub fn ticket(&self, hash: &[u8; 32]) -> Option<Ticket> {
         self.shared.state.read().tickets.get(hash).copied()
     }
 
-    /// BLAKE3 of all rows: equal on all nodes that have applied the same entries. Walks over everything.
+    /// Hashes the whole state with BLAKE3. The hash is equal on all nodes that have applied the same log entries.
     #[cfg(test)]
     pub(super) fn state_digest(&self) -> [u8; 32] {
         let _still = self.shared.disk.lock();

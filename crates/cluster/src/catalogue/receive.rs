@@ -24,7 +24,8 @@ const COMMIT_BYTES: usize = 8 << 20;
 pub(super) struct SnapshotSlot {
     pub(super) place: disk::DatabaseLocation,
     pub(super) receiving: Arc<AtomicBool>,
-    /// Keeps the catalogue open and locked, so that the snapshot file cannot belong to another process.
+    /// Keeps the catalogue open and thus locked. Otherwise another process could open the folder, and dropping this guard would delete that
+    /// process's snapshot file.
     pub(super) _open: Arc<dyn Any + Send + Sync>,
 }
 
@@ -40,7 +41,7 @@ impl Drop for SnapshotSlot {
 
 /// Receives a snapshot. Blocks on the disk, so it must not run on a thread of the runtime.
 pub struct SnapshotReader {
-    /// Declared first, so that the transaction is aborted before the slot removes the file.
+    /// The open write transaction. Declared first, so that it is aborted on drop before `slot` deletes the database file.
     txn: Option<WriteTransaction>,
     db: GuardedDatabase,
     slot: SnapshotSlot,
@@ -94,8 +95,8 @@ impl SnapshotReader {
     /// Consumes the next chunk of the snapshot. Chunks need not end on a row boundary.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`], if they are no snapshot of this version; [`ClusterError::Catalogue`], if they cannot be
-    /// written. Drop it then.
+    /// [`ClusterError::Invalid`] if the data is corrupt or has another format version, and [`ClusterError::Catalogue`] if it cannot be
+    /// written. Drop the reader after an error.
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), ClusterError> {
         let mut bytes = std::mem::take(&mut self.pending);
         bytes.extend_from_slice(chunk);
@@ -253,7 +254,7 @@ impl SnapshotReader {
     /// Ends the snapshot and makes it durable.
     ///
     /// # Errors
-    /// [`ClusterError::Invalid`], if it is not whole; [`ClusterError::Catalogue`], if it cannot be written.
+    /// [`ClusterError::Invalid`] if the snapshot is incomplete, and [`ClusterError::Catalogue`] if it cannot be written.
     pub fn finish(mut self) -> Result<Verified, ClusterError> {
         let Some((mark, cluster)) = self.found.take().filter(|_| self.ended) else {
             return Err(invalid(format!("it ends after {} bytes, in the middle", self.taken)));
@@ -267,7 +268,7 @@ impl SnapshotReader {
     }
 }
 
-/// A complete snapshot that is not in use yet. Dropping it removes it.
+/// A fully received snapshot with a valid checksum, ready to be installed. Dropping it deletes its file.
 pub struct Verified {
     manifest: Manifest,
     pub(super) cluster: Option<ClusterId>,
@@ -282,7 +283,7 @@ impl std::fmt::Debug for Verified {
 }
 
 impl Verified {
-    /// The snapshot's description, to be compared with the announcement.
+    /// The snapshot's log position, length and checksum, for comparison with the values that the sender announced.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }

@@ -10,7 +10,7 @@ use crate::ids::{NodeKey, RaftId, StorageId};
 pub struct Member {
     /// The member's ID, never given to another one.
     pub id: RaftId,
-    /// The member's key.
+    /// The member's public key.
     #[rkyv(with = NodeKeyDef)]
     pub key: NodeKey,
     /// The id of the member's log.
@@ -20,11 +20,11 @@ pub struct Member {
     pub name: String,
     /// The addresses of the member's cluster listener.
     pub addresses: Vec<String>,
-    /// The addresses of the member's mesh socket.
+    /// The member's UDP addresses for the [mesh](crate::mesh).
     pub mesh: Vec<String>,
-    /// Address of the member's data listener.
+    /// The address at which the member serves HTTP clients.
     pub http: String,
-    /// The role that the member is to have.
+    /// The member's intended Raft role.
     pub role: Role,
     /// Hash of the ticket that the member joined with; zeros for the first member.
     pub ticket: [u8; 32],
@@ -50,7 +50,7 @@ pub struct Ticket {
 /// The range of a member's requests whose outcomes are remembered to detect duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub(super) struct AnswerWindow {
-    /// The member's boot counter in the remembered requests.
+    /// The member's boot counter when it sent the remembered requests. Requests from earlier boots are refused.
     pub(super) boot: u64,
     /// The lowest request serial number whose outcome is still remembered.
     pub(super) floor: u64,

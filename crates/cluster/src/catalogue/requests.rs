@@ -1,7 +1,7 @@
-//! Remembers the answers of requests, so that a request that is proposed twice takes effect once.
+//! Remembers the outcomes of requests, so that a request that is proposed twice takes effect once.
 //!
-//! For each member, the newest [`limits::WINDOW`] answers of its present start are kept. An older request is refused, because it is not
-//! known whether it took effect.
+//! For each member, the newest [`limits::WINDOW`] outcomes since its last restart are kept. An older request is refused, because it may
+//! already have taken effect.
 use std::collections::BTreeMap;
 
 use super::changes::ChangedRows;
@@ -23,14 +23,14 @@ pub(super) struct AnsweredRequests {
     nodes: BTreeMap<RaftId, Answers>,
 }
 
-/// The state of a request.
+/// The result of checking whether a request is a duplicate.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RequestState {
     /// The request is unknown, so it may take effect.
     New,
     /// The request was answered before, with this outcome.
     Answered(Outcome),
-    /// The request is too old.
+    /// The request is too old to check for a duplicate, or was sent before its member restarted.
     Refused(Refusal),
 }
 

@@ -16,7 +16,7 @@ use super::records::{
 use super::state::{CatalogueMeta, CatalogueState, Mark};
 use crate::ids::{ClusterId, RaftId};
 
-/// Version of the rows; another one is refused.
+/// The version of the row format. A database with a different version is rejected.
 pub(super) const VERSION: u16 = 1;
 /// Key of the row that names the format.
 pub(super) const FORMAT_KEY: &[u8] = b"format";
@@ -62,7 +62,8 @@ impl Table {
     }
 }
 
-/// The row count of each table except the first. Used to detect a lost database page, after which the remaining rows still look valid.
+/// The row count of each table except [`Table::Meta`]. Used to detect rows lost with a database page, which per-row checksums cannot
+/// reveal.
 pub(super) type RowCounts = [u64; 5];
 
 #[derive(Debug, Archive, Serialize, Deserialize)]
@@ -75,7 +76,7 @@ struct MetaRecord {
     conf_state: Vec<u8>,
 }
 
-/// The format of this build's rows. It changes with the layout of any row.
+/// Returns the identifier of this build's row format: magic bytes, the version, and a checksum that changes with the layout of any row.
 pub(super) fn format() -> [u8; 10] {
     let mut bytes = Vec::new();
     let [_, Op::Put(put), ..] = examples() else {
@@ -189,7 +190,7 @@ impl RowEncoder {
     }
 }
 
-/// The row key of a member: its number in big-endian, so that the rows are sorted by number.
+/// Encodes a member ID as a database key. The key is big-endian, so that rows sort by ID.
 pub(super) fn node_key(node: RaftId) -> [u8; 8] {
     node.to_be_bytes()
 }
@@ -202,7 +203,7 @@ pub(super) fn request_key((node, serial): (RaftId, u64)) -> [u8; 16] {
 }
 
 impl CatalogueState {
-    /// How many rows there are.
+    /// Returns the row count of each table except [`Table::Meta`].
     pub(super) fn counts(&self) -> RowCounts {
         let (windows, answers) = self.requests.counts();
         [self.index.len(), self.members.len(), self.tickets.len(), windows, answers]
@@ -252,7 +253,7 @@ pub(super) struct StateLoader {
 }
 
 impl StateLoader {
-    /// Takes one row.
+    /// Verifies a row's checksum, decodes the row and adds it to the state.
     pub(super) fn row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), RowError> {
         let archive = open(key, value)
             .ok_or_else(|| format!("the checksum of a row of table {} is wrong", table.name()))?;
@@ -313,7 +314,7 @@ impl StateLoader {
         Some(Ok(()))
     }
 
-    /// The state, if no row was missing.
+    /// Returns the loaded state. Fails if the metadata is missing or the row counts differ from the recorded counts.
     pub(super) fn finish(self) -> Result<CatalogueState, RowError> {
         let found = self.state.counts();
         match self.expected {

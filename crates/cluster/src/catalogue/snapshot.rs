@@ -17,7 +17,7 @@ use super::rows::{self, STATE_KEY, Table};
 use super::state::CatalogueMeta;
 use crate::error::ClusterError;
 
-/// Bytes of a chunk; only the last one is shorter.
+/// The size of a snapshot chunk in bytes. The last chunk may be shorter.
 pub const CHUNK: usize = 64 * 1024;
 pub(super) const MAGIC: [u8; 8] = *b"SWCATSNP";
 pub(super) const VERSION: u16 = 1;
@@ -42,7 +42,7 @@ pub struct CatalogueMark {
 pub struct Manifest {
     /// The last log position that the snapshot includes.
     pub mark: CatalogueMark,
-    /// The snapshot's length in bytes, sum included.
+    /// The snapshot's length in bytes, including the checksum.
     pub len: u64,
     /// BLAKE3 of the snapshot, without the checksum at its end.
     pub blake3: [u8; SUM_BYTES],
@@ -63,7 +63,7 @@ type Range = redb::Range<'static, &'static [u8], &'static [u8]>;
 pub struct SnapshotWriter {
     rows: Option<(Table, Range)>,
     txn: ReadTransaction,
-    /// Keeps the database open for this reader, even after another one has replaced it.
+    /// Keeps the database open while the snapshot is read, even if the catalogue switches to a new database.
     _db: Arc<GuardedDatabase>,
     mark: CatalogueMark,
     ready: Vec<u8>,
@@ -114,12 +114,12 @@ impl SnapshotWriter {
         &self.mark
     }
 
-    /// The description of the sent snapshot; `None` before the end.
+    /// Returns the snapshot's log position, length and checksum, or `None` until all rows have been serialized.
     pub fn manifest(&self) -> Option<&Manifest> {
         self.manifest.as_ref()
     }
 
-    /// The next [`CHUNK`] bytes; the last chunk is shorter, then comes `None`.
+    /// Returns the next [`CHUNK`] bytes of the snapshot, or `None` at the end. The last chunk may be shorter.
     ///
     /// # Errors
     /// [`ClusterError::Catalogue`], if the database cannot be read.

@@ -32,14 +32,14 @@ pub struct Mark {
     pub term: u64,
 }
 
-/// The catalogue's single values, such as the applied index and the Raft configuration.
+/// Catalogue-wide metadata, such as the applied log index and the Raft configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CatalogueMeta {
     pub(super) cluster: Option<ClusterId>,
     pub(super) applied: Mark,
     /// Encoded Raft configuration.
     pub(super) conf_state: Bytes,
-    /// The number that the next member gets.
+    /// The ID to assign to the next member that joins.
     pub(super) next_id: RaftId,
 }
 
@@ -53,7 +53,7 @@ impl Default for CatalogueMeta {
 #[derive(Debug)]
 pub(super) struct StartedCommand {
     pub(super) request: RequestId,
-    /// The request was answered before, so nothing was done.
+    /// Whether the request had already been applied, so that the command was skipped.
     pub(super) duplicate: bool,
     /// Whether to record the command's outcome for duplicate detection.
     record: bool,
@@ -237,7 +237,7 @@ impl CatalogueState {
         Outcome::Removed(live)
     }
 
-    /// Removes the entry of a key, and its object.
+    /// Removes and returns the entry for `key`, and schedules its body for deletion.
     fn take(&mut self, key: &str, effects: &mut CommandEffects<'_>) -> Option<Arc<ObjectEntry>> {
         let entry = self.index.unlink(key)?;
         effects.changes.removed(&entry.key);
@@ -343,8 +343,8 @@ impl CatalogueState {
         Outcome::Done
     }
 
-    /// Removes a member from an object's holders, and removes the entry if no holder is left. If `no_room` is true, the copy was evicted
-    /// and is not replaced. Otherwise repair makes a new copy.
+    /// Records that member `node` no longer has a copy of `entry`, and removes the entry if no copy is left. If `no_room` is true, the copy
+    /// was evicted and is not replaced. Otherwise repair makes a new copy.
     fn release(
         &mut self,
         entry: &Arc<ObjectEntry>,

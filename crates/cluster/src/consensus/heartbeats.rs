@@ -29,7 +29,7 @@ pub(super) fn drop_needless(raft: &mut Raft<RaftStorage>) {
     raft.msgs = messages;
 }
 
-/// Lets a learner get all heartbeats until it answers, because it may have restarted and forgotten its leader.
+/// Resumes heartbeats to an idle learner until it responds, because it may have restarted and forgotten its leader.
 pub(super) fn resume(raft: &mut Raft<RaftStorage>, member: RaftId) {
     if is_idle_learner(raft, member)
         && let Some(progress) = raft.mut_prs().get_mut(member)
@@ -38,9 +38,8 @@ pub(super) fn resume(raft: &mut Raft<RaftStorage>, member: RaftId) {
     }
 }
 
-/// Whether a member is a learner that needs no heartbeat now. A learner neither confirms reads nor stands for election, so it needs
-/// heartbeats only to catch up. The library clears `recent_active` after each election timeout, so an idle learner still gets one in that
-/// time.
+/// Whether `member` is a recently active learner that has caught up. Its heartbeats can be skipped, because learners neither confirm reads
+/// nor start elections. It still gets one heartbeat per election timeout, when raft-rs resets `recent_active`.
 fn is_idle_learner(raft: &Raft<RaftStorage>, member: RaftId) -> bool {
     raft.prs().conf().learners().contains(&member)
         && raft.prs().get(member).is_some_and(|progress| {

@@ -3,8 +3,8 @@ use std::fmt::Write as _;
 
 use slog::{Drain, KV as _, Key, Level, Logger, Never, OwnedKVList, Record, Serializer};
 
-/// A logger that writes to `tracing`. Its lines are about elections and configurations, so all but warnings and errors get the level
-/// `debug`.
+/// Returns a slog logger that forwards raft-rs messages to `tracing`. Warnings and errors are logged as `warn`, info as `debug`, and the
+/// rest as `trace`.
 pub(super) fn tracing() -> Logger {
     Logger::root(ToTracing, slog::o!())
 }

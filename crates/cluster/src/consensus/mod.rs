@@ -24,8 +24,7 @@ use crate::log::RaftStorage;
 use reads::PendingReads;
 pub use reads::ReadToken;
 
-/// Ticks without a message from a leader before a follower stands for election. The library draws a random number between this and twice
-/// this.
+/// The minimum election timeout in ticks. raft-rs picks a random timeout between this value and twice this value.
 pub const ELECTION_TICKS: usize = 10;
 /// Ticks between two heartbeats.
 pub const HEARTBEAT_TICKS: usize = 2;
@@ -37,7 +36,7 @@ pub(crate) const MAX_APPEND_BYTES: u64 = 256 << 10;
 const MAX_INFLIGHT: usize = 32;
 /// Maximum number of bytes of entries proposed and not yet committed; further proposals are refused as busy.
 const MAX_UNCOMMITTED_BYTES: u64 = 64 << 20;
-/// Maximum number of bytes of committed entries handed out at a time.
+/// Maximum total size of the committed entries in one raft-rs `Ready`, in bytes.
 const MAX_COMMITTED_BYTES: u64 = 4 << 20;
 
 /// The role of a member.
@@ -48,7 +47,7 @@ pub enum Role {
     Follower,
     /// Stands for election.
     Candidate,
-    /// Leads.
+    /// The member is the Raft leader.
     Leader,
 }
 
@@ -63,14 +62,15 @@ pub struct Leadership {
     pub role: Role,
 }
 
-/// Data that must reach the disk, in the order of `number`. After that, call [`Core::persisted`] with `number` and send `messages`.
+/// A write to the Raft log. Perform writes in `number` order. Once a write is durable, call [`Core::persisted`] with its `number` and send
+/// its `messages`.
 #[derive(Debug, Default)]
 pub struct Persist {
     /// The sequence number of this write.
     pub number: u64,
     /// A snapshot to be installed first, replacing the log.
     pub snapshot: Option<Snapshot>,
-    /// Entries to append; the first may replace a tail.
+    /// The entries to append. They replace any existing entries from their first index onward.
     pub entries: Vec<Entry>,
     /// Term, vote and commit index. Included whenever anything is written.
     pub hard_state: Option<HardState>,
@@ -85,14 +85,14 @@ impl Persist {
     }
 }
 
-/// The work to be done.
+/// The work that [`Core::poll`] hands to its caller, such as messages to send, data to persist and entries to apply.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// Messages that may be sent at once.
+    /// Messages that may be sent immediately, without waiting for a disk write.
     pub messages: Vec<Message>,
     /// Data to be persisted.
     pub persist: Vec<Persist>,
-    /// Committed entries, to be applied in order. A change of members includes the configuration that it leads to.
+    /// Committed entries, to be applied in order. A membership change includes the resulting Raft configuration.
     pub committed: Vec<Committed>,
     /// Finished linearizable reads, each with the log index to wait for, or `None` if the read failed.
     pub reads: Vec<(ReadToken, Option<u64>)>,
@@ -123,12 +123,13 @@ pub enum Committed {
     },
 }
 
-/// Why a proposal was not taken.
+/// Why a proposal or a linearizable read was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotProposed {
-    /// Another member leads; 0: no leader is known.
+    /// This member is not the leader. Holds the leader's ID, or 0 if no leader is known.
     NotLeader(RaftId),
-    /// Too much is in progress, or leadership is being handed over: try again.
+    /// The leader cannot accept the request yet, so retry later. It has too many uncommitted entries, is transferring leadership, or (for a
+    /// read) has not yet committed an entry in its term.
     Busy,
 }
 
@@ -138,7 +139,7 @@ pub struct Core {
     storage: RaftStorage,
     leadership: Leadership,
     reads: PendingReads,
-    /// Followers that were offered a snapshot, and the number of ticks since their last message.
+    /// For each follower that is waiting for a snapshot, the number of ticks since the snapshot was last offered.
     offered: BTreeMap<RaftId, usize>,
     /// The last [`Persist::number`] that was reported as persisted.
     persisted: u64,
@@ -154,8 +155,8 @@ impl fmt::Debug for Core {
 }
 
 impl Core {
-    /// Creates the Raft core for member `id`. `applied` is the state machine's last applied index. `election_ticks` is the base election
-    /// timeout, which simulations vary per member.
+    /// Creates the Raft core for member `id`. `applied` is the state machine's last applied index. `election_ticks` overrides the `(min,
+    /// max)` election timeout, which simulations vary per member.
     pub fn new(
         id: RaftId,
         storage: RaftStorage,
@@ -229,12 +230,12 @@ impl Core {
         prs.iter().map(|(id, pr)| (*id, pr.matched, *id == local_id || pr.recent_active)).collect()
     }
 
-    /// The present configuration.
+    /// The current Raft configuration (voters and learners).
     pub fn conf_state(&self) -> ConfState {
         self.raw.raft.prs().conf().to_conf_state()
     }
 
-    /// Lets one tick pass.
+    /// Advances Raft's logical clock by one tick.
     pub fn tick(&mut self) {
         // An only voter wins its election at once. The library asserts that its log is on the disk then.
         let log = &self.raw.raft.raft_log;
@@ -245,7 +246,8 @@ impl Core {
         self.offer_snapshots_again();
     }
 
-    /// Offers a snapshot again to followers that are silent. They may have missed the offer, and the library would wait for ever.
+    /// Repeats the snapshot offer to each follower that has been waiting for [`OFFER_TICKS`] ticks. If an offer is lost, raft-rs would
+    /// otherwise wait forever.
     fn offer_snapshots_again(&mut self) {
         if !self.is_leader() {
             return self.offered.clear();
@@ -267,12 +269,12 @@ impl Core {
         }
     }
 
-    /// Checks a message from `peer` on one of its lanes. A message that passes cannot make [`Core::step`] panic.
+    /// Validates a Raft message that arrived from `peer` on the connection type `lane`. A valid message cannot make [`Core::step`] panic.
     pub fn judge(&self, message: &Message, peer: RaftId, lane: Lane) -> Result<(), Refusal> {
         validate(message, &Facts::of(&self.raw, peer, lane))
     }
 
-    /// Takes a message of a peer that [`Core::judge`] has just accepted.
+    /// Passes a peer's message to Raft. Validate the message with [`Core::judge`] immediately before this call.
     pub fn step(&mut self, message: Message) {
         if let Err(error) = self.raw.step(message) {
             tracing::debug!(%error, "Raft rejected a message");
@@ -346,14 +348,14 @@ impl Core {
         self.raw.report_snapshot(peer, SnapshotStatus::Failure);
     }
 
-    /// Records that everything through `number` has reached the disk.
+    /// Tells Raft that all writes up to and including this [`Persist::number`] are durable.
     pub fn persisted(&mut self, number: u64) {
         self.persisted = self.persisted.max(number);
         self.raw.on_persist_ready(number);
     }
 
-    /// Records that the state machine has applied the log through `index`. Call this repeatedly, because an index takes effect only once
-    /// the local log has persisted it, which can lag behind a snapshot installation.
+    /// Tells Raft that the state machine has applied the log through `index`. The value is capped at the committed and persisted indexes,
+    /// which can lag after a snapshot is installed, so call this again when they advance.
     pub fn applied(&mut self, index: u64) {
         let log = &self.raw.raft.raft_log;
         let index = index.min(log.committed).min(log.persisted);
@@ -362,7 +364,7 @@ impl Core {
         }
     }
 
-    /// Returns the work to be done now.
+    /// Collects Raft's pending work, such as messages to send, data to persist and entries to apply.
     pub fn poll(&mut self) -> Result<Output, ClusterError> {
         let mut output = Output::default();
         // If this node has lost leadership, pending reads fail in `note_leadership`; raft-rs would forward them to the new leader.

@@ -32,7 +32,8 @@ impl PendingReads {
         Some(self.last_round.to_le_bytes().to_vec())
     }
 
-    /// Records that a majority has answered this round, which also confirms all earlier ones.
+    /// Completes the reads of the heartbeat round that `context` identifies, and of all earlier rounds, after a majority has confirmed
+    /// leadership. Appends each read to `done` with the read index `index`.
     pub(super) fn confirmed(
         &mut self,
         context: &[u8],

@@ -4,10 +4,10 @@ use rustix::time::clock_gettime;
 use super::BootTime;
 use crate::sys::BOOT_CLOCK;
 
-/// The time since the machine was started, its sleep included. Reads a page that the kernel shares, no system call.
+/// Returns the time since boot, including time spent suspended. Reads the clock through the vDSO, without a system call.
 ///
-/// A virtual machine that is stopped from outside and continued does not see the time between, unless its host corrects the clock. This is
-/// the only kind of pause that makes a lease unsafe.
+/// The clock stops while a hypervisor pauses the virtual machine, unless the host corrects it. This is the only kind of pause after which a
+/// node can mistake an expired lease for a valid one.
 pub fn boot_clock() -> BootTime {
     let now = clock_gettime(BOOT_CLOCK);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);

@@ -9,18 +9,19 @@ use std::time::Duration;
 use super::sync::{AtomicU64, Ordering};
 use super::time::BootTime;
 
-/// The read side of a [`LeaseHolder`](super::LeaseHolder): may this node serve now?
+/// Lets readers check, without locking, whether this node holds a valid lease to serve objects. Updated by a
+/// [`LeaseHolder`](super::LeaseHolder).
 #[derive(Debug)]
 pub struct LeaseGate {
-    /// End of the lease in nanoseconds; 0: no lease yet.
+    /// The lease's expiry time in nanoseconds since boot, or 0 if no lease has taken effect or the lease was revoked.
     until: AtomicU64,
 }
 
-/// Proof that a lease was in force. Only [`LeaseGate::may_serve`] makes one.
+/// Proof that this node's lease to serve objects was valid when [`LeaseGate::may_serve`] checked it.
 ///
-/// Obtain it *before* the key is looked up. Then the node may be paused in between for any time: the entry that it finds was current at
-/// some moment after the request arrived. In the other order, the entry may have been purged long before the request, and the lease may be
-/// a new one.
+/// Obtain the proof *before* looking up the key. The lookup then sees every purge acknowledged before the request arrived, however long the
+/// node pauses between the two steps. In the reverse order, the node could read a purged entry without a lease, and then pass the check
+/// with a renewed lease.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub struct LeaseHeld(());
@@ -30,7 +31,7 @@ pub struct LeaseHeld(());
 pub enum NoLease {
     /// The node never had a lease since it started, or gave it up.
     Never,
-    /// The node's lease has expired: it hears no leader, or has not applied the index that the leader requires.
+    /// The lease has expired, because the node cannot reach a leader or has not applied the log entries that a renewal requires.
     Expired {
         /// Time since the lease expired.
         ago: Duration,
@@ -60,7 +61,7 @@ impl LeaseGate {
     /// Whether this node may serve at `now`, which must be read after the request arrived. Costs one atomic load.
     ///
     /// # Errors
-    /// [`NoLease`]: ask the leader for the current index and wait until it is applied, or do not serve.
+    /// [`NoLease`] if there is no valid lease. To serve anyway, get the current commit index from the leader and wait until it is applied.
     #[inline]
     pub fn may_serve(&self, now: BootTime) -> Result<LeaseHeld, NoLease> {
         let until = BootTime(self.until.load(Ordering::Acquire));
@@ -70,7 +71,7 @@ impl LeaseGate {
         Err(if until.0 == 0 { NoLease::Never } else { NoLease::Expired { ago: now.since(until) } })
     }
 
-    /// When the lease expires, or `None` if no lease is held.
+    /// Returns the lease's expiry time, which may be in the past. Returns `None` if no lease has taken effect yet or the lease was revoked.
     pub fn until(&self) -> Option<BootTime> {
         Some(BootTime(self.until.load(Ordering::Acquire))).filter(|until| until.0 > 0)
     }

@@ -6,12 +6,13 @@ use std::time::Duration;
 use super::gate::{LeaseGate, LeaseHeld, NoLease};
 use super::{Ask, BootTime, Grant};
 
-/// Maximum number of remembered lease requests, and separately of granted leases whose required log index is not applied yet.
+/// The capacity of each of two queues: unanswered lease requests, and granted leases that wait for a log entry to be applied.
 const REMEMBERED: usize = 8;
-/// The longest time for which a member uses a grant. A shorter lease is always safe.
+/// Maximum lease duration. A longer lease from the leader is shortened to this limit, which is always safe.
 const LONGEST: Duration = Duration::from_mins(1);
 
-/// Requests leases and holds them. Every member has one, even the leader, which asks itself.
+/// Requests and tracks the lease that allows a member to serve objects. Every member has a holder, including the leader, which grants its
+/// own lease.
 ///
 /// ```
 /// use std::time::Duration;
@@ -97,7 +98,8 @@ impl LeaseHolder {
         true
     }
 
-    /// Records that the log is applied up to `index`: every lookup from now on sees the effects.
+    /// Records that the log is applied up to `index`, and activates the leases that were waiting for it. Call this only once lookups can
+    /// see the applied changes.
     pub fn applied(&mut self, index: u64) {
         self.applied = self.applied.max(index);
         let applied = self.applied;
@@ -111,7 +113,7 @@ impl LeaseHolder {
         });
     }
 
-    /// Like [`LeaseGate::may_serve`].
+    /// Checks that this node holds a valid lease to serve objects at `now`. Read `now` after the request has arrived.
     ///
     /// # Errors
     /// [`NoLease`].
@@ -119,14 +121,14 @@ impl LeaseHolder {
         self.gate.may_serve(now)
     }
 
-    /// Gives up the lease and all requests, because this node stops or cannot go on. It may ask again later.
+    /// Gives up the current lease, and discards pending lease requests and grants. The node may request a new lease later.
     pub fn revoke(&mut self) {
         self.gate.close();
         self.asks.clear();
         self.waiting.clear();
     }
 
-    /// When the lease expires, or `None` if no lease is held.
+    /// Returns the lease's expiry time, which may be in the past. Returns `None` if no lease has taken effect yet or the lease was revoked.
     pub fn until(&self) -> Option<BootTime> {
         self.gate.until()
     }

@@ -15,7 +15,7 @@ pub struct Ask {
 /// A leader grants a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Grant {
-    /// The number of the request.
+    /// The sequence number of the lease request that this grant answers.
     pub seq: u64,
     /// The lease's length in milliseconds, counted from the request.
     pub length_ms: u32,
@@ -37,7 +37,7 @@ impl Ask {
         bytes
     }
 
-    /// The reverse of [`Ask::encode`].
+    /// Decodes a lease request of exactly [`Ask::BYTES`] bytes.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`] for any other length.
@@ -70,7 +70,7 @@ impl Grant {
         bytes
     }
 
-    /// The reverse of [`Grant::encode`].
+    /// Decodes a lease grant of exactly [`Grant::BYTES`] bytes.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`] for any other length.

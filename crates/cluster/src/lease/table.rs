@@ -9,7 +9,8 @@ use crate::ids::RaftId;
 const MAX_ROUNDS: usize = 4;
 /// Maximum number of lease grants that are tracked separately per member. This covers all renewals within one lease duration.
 const MAX_GRANTS: usize = 16;
-/// The timeout for a majority to confirm leadership. Members have repeated their lease requests by then.
+/// The timeout for a majority to confirm leadership before leases are granted. Lease requests that time out are dropped, because members
+/// resend them at a shorter interval.
 const ROUND_LASTS: Duration = Duration::from_secs(1);
 
 /// The leader's record of serve leases: grants them, knows how long they last, and says when no member can serve purged objects any more.
@@ -24,7 +25,7 @@ pub struct LeaseTable {
     next_round: u64,
     /// The log index of the latest recorded membership change.
     members_at: u64,
-    /// Changes of members are known up to this index.
+    /// The log index up to which all membership changes have been recorded.
     scanned: u64,
     /// The latest time at which a removed member may still hold a lease from this or an earlier leader.
     removed_until: BootTime,
@@ -33,7 +34,7 @@ pub struct LeaseTable {
 #[derive(Debug)]
 struct Member {
     id: RaftId,
-    /// `false`: the member was removed, and is recorded only until its lease is over.
+    /// Whether the node is still a member. A removed member stays in the table at least until its lease expires.
     current: bool,
     /// The applied index that the member reported last.
     applied: u64,
@@ -86,9 +87,9 @@ impl Member {
         }
     }
 
-    /// Until when the member may serve objects that the entry at `index` removed, unless it reports that it has applied that entry. Grants
-    /// issued after that entry require it to be applied first, so a member that is catching up cannot delay the purge by renewing its
-    /// lease.
+    /// Returns the time until which the member's leases let it serve without having applied the purge at log index `index`. Leases granted
+    /// after the purge do not count, because they take effect only once the purge is applied. A lagging member therefore cannot delay the
+    /// purge by renewing its lease.
     fn serves_without(&self, index: u64) -> BootTime {
         let grants = self.grants.iter().filter(|(min_applied, _)| *min_applied < index);
         grants.map(|(_, until)| *until).max().unwrap_or_default()
@@ -103,13 +104,13 @@ pub enum Wait {
     Released,
     /// The purge must wait until this time, unless all members report earlier that they have applied it.
     Until(BootTime),
-    /// This node does not lead: ask the one that does.
+    /// This node is not the leader, so the caller must ask the leader.
     NotLeader,
 }
 
 impl LeaseTable {
-    /// A table of a node that starts. `removed_before`: whether the starting state may already include the removal of
-    /// a member. Always true for a snapshot; pass `false` only if no member was ever removed.
+    /// Creates an empty table at node startup. Set `removed_before` if a member may have been removed earlier, because that member could
+    /// still hold a lease. Always pass `true` when starting from a snapshot.
     pub fn new(now: BootTime, removed_before: bool) -> Self {
         Self {
             length: LENGTH,
@@ -123,9 +124,9 @@ impl LeaseTable {
         }
     }
 
-    /// Records the members from `index` of the log on: voters, those of both halves during a joint change, and learners. Call this on every
-    /// node, in the order of the log, as soon as a change is in force, and at the start. A change that is older than the recorded one is
-    /// ignored.
+    /// Records the membership that takes effect at log index `index`. `members` must list all learners and voters, including outgoing
+    /// voters during joint consensus. Call this on every node at startup and as soon as each change takes effect, in log order. A change
+    /// older than the recorded membership is ignored.
     pub fn members(&mut self, members: &[RaftId], index: u64, now: BootTime) {
         if index < self.members_at {
             return;
@@ -149,14 +150,14 @@ impl LeaseTable {
         self.scanned(index);
     }
 
-    /// Records the members of a snapshot at `index`. Other members may have come and gone in the entries that it replaces. A snapshot that
-    /// is older than the recorded members, and so will not be installed, changes nothing.
+    /// Records the membership from a snapshot at `index`, unless a newer membership is known. A snapshot can hide a member's removal, so
+    /// the table always assumes that a removed member may hold a lease for one more lease duration.
     pub fn restored(&mut self, members: &[RaftId], index: u64, now: BootTime) {
         self.members(members, index, now);
         self.removed_until = self.removed_until.max(now.after(recorded(self.length)));
     }
 
-    /// Records that changes of members are known up to `index`, which is committed.
+    /// Records that all membership changes up to the committed log index `index` have been reported to this table.
     pub fn scanned(&mut self, index: u64) {
         self.scanned = self.scanned.max(index);
     }
@@ -170,7 +171,7 @@ impl LeaseTable {
         self.leading = Some(Leading { term, since: now });
     }
 
-    /// Records that this node leads no longer. The next leader, perhaps this node again, waits until the grants have expired.
+    /// Records that this node is no longer the leader, and drops the pending lease requests. Leases already granted stay recorded.
     pub fn stepped_down(&mut self) {
         self.leading = None;
         self.rounds.clear();
@@ -190,7 +191,7 @@ impl LeaseTable {
         }
     }
 
-    /// Whether all waiting requests renew leases that have at least three quarters of their length left.
+    /// Whether the pending lease requests can be delayed, because every requesting member has at least three quarters of its lease left.
     pub(crate) fn can_wait(&self, now: BootTime) -> bool {
         let mut asking = self.members.iter().filter(|member| member.asked.is_some());
         asking.all(|member| member.until.since(now) >= self.length * 3 / 4)
@@ -213,10 +214,11 @@ impl LeaseTable {
         Some(self.next_round)
     }
 
-    /// A majority has confirmed that this node led after [`Self::confirm_wanted`] returned this number. `read_index` was committed at that
-    /// time, `commit` is committed now, as far as this node knows. Returns the grants to be sent; each is recorded as lasting from now on.
+    /// Grants the leases requested in `round` (from [`Self::confirm_wanted`]) after a majority has confirmed this node's leadership.
+    /// Returns the grants to send, and records them as starting at `now`. `read_index` is the confirmed commit index, and `commit` is the
+    /// current commit index.
     ///
-    /// Grants nothing until all changes of members up to `read_index` are known. The requests then wait for the next round.
+    /// If membership changes up to `read_index` are not all recorded yet, the requests are queued for the next round instead.
     pub fn confirmed(
         &mut self,
         round: u64,
@@ -253,14 +255,16 @@ impl LeaseTable {
         }
     }
 
-    /// Records that a member (or this node) has applied the log up to `index`, so it serves no object that was purged before.
+    /// Records that `member`, which may be this node, has applied the log up to `index`. Purges up to that index need not wait for its
+    /// lease to expire.
     pub fn applied(&mut self, member: RaftId, index: u64) {
         if let Some(member) = self.find(member) {
             member.applied = member.applied.max(index);
         }
     }
 
-    /// Whether the committed purge at `index` may be acknowledged. Call it again after every report, and at the time that it returns.
+    /// Decides whether the committed purge at `index` may be acknowledged. After [`Wait::Until`], call this again at the returned time, and
+    /// whenever a member reports its applied index.
     pub fn wait_for(&self, index: u64, now: BootTime) -> Wait {
         let Some(leading) = self.leading else { return Wait::NotLeader };
         let behind = self.members.iter().filter(|member| member.applied < index);

@@ -1,4 +1,4 @@
-//! The header of a segment: 64 bytes with the log's id, the segment's generation, and the secret that its records' checksums cover.
+//! The 64-byte header of a log segment, with the log's ID, the segment's sequence number (generation) and the salt for record checksums.
 use std::path::Path;
 
 use straightway_wire::crc32c;
@@ -10,9 +10,9 @@ use crate::ids::StorageId;
 pub(super) const VERSION: u32 = 1;
 /// Bytes of a segment before its first record.
 pub(super) const HEADER: usize = 64;
-/// Shortest segment in bytes. A shorter one would hold little besides its own state.
+/// Minimum segment size in bytes. In a smaller segment, metadata would leave little room for entries.
 pub(super) const MIN_SEGMENT: u64 = 4096;
-/// Longest segment in bytes, because the length field of a record has 32 bits.
+/// Maximum segment size in bytes, chosen so that any record's length fits its 32-bit field.
 pub(super) const MAX_SEGMENT: u64 = 1 << 31;
 const MAGIC: &[u8; 8] = b"SwRaftLg";
 const RECYCLED: u32 = 1;
@@ -20,14 +20,14 @@ const RECYCLED: u32 = 1;
 /// The header of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
-    /// Number of the segment in the order of use. A recycled file gets a new one.
+    /// The segment's sequence number. A reused file gets a new number.
     pub(super) generation: u64,
     pub(super) storage: StorageId,
     /// A random value that is mixed into the segment's record checksums and never exposed outside the file.
     pub(super) salt: u64,
     /// Length of the file.
     pub(super) len: u64,
-    /// Whether old records, instead of zeros, may follow the last one.
+    /// Whether the file was reused from an older segment, so that its unused space may contain stale records instead of zeros.
     pub(super) recycled: bool,
 }
 
@@ -47,7 +47,8 @@ impl SegmentHeader {
         out
     }
 
-    /// Reads the header of the segment in the file `path`, whose name says `generation`.
+    /// Parses the header of `segment`, and checks it against the log ID `storage` and the sequence number `generation` from the file name.
+    /// `path` is used in errors.
     pub(super) fn read(
         segment: &[u8],
         path: &Path,

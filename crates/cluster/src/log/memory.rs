@@ -84,7 +84,7 @@ impl MemoryLog {
         Ok(Synced::through(self.shape.last()))
     }
 
-    /// Makes the next flush fail, and all later calls.
+    /// Injects a fault: the next flush fails, and so do all writes and flushes after it.
     pub fn fail_sync(&mut self) {
         self.failing = true;
     }
@@ -94,12 +94,12 @@ impl MemoryLog {
         self.staged.len()
     }
 
-    /// The content that survives every crash.
+    /// The flushed content of the log, which survives any simulated crash.
     pub fn synced(&self) -> &Recovered {
         &self.synced
     }
 
-    /// Simulates a crash: the flushed batches survive, and the first `keep` of the others.
+    /// Simulates a crash and returns the surviving content: all flushed batches and the first `keep` unflushed batches.
     pub fn crash(self, keep: usize) -> Recovered {
         let mut image = self.synced;
         for staged in self.staged.iter().take(keep) {

@@ -41,9 +41,9 @@ pub trait LogStore: Send + Debug {
 /// One write to the Raft log. The snapshot position is written first, then the entries, then the hard state.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Batch<'a> {
-    /// Each entry follows the one before it, or replaces an earlier one.
+    /// The entries to append, without gaps. An entry whose index already exists first truncates the log from that index onward.
     pub entries: &'a [Entry],
-    /// Term, vote and commit.
+    /// The new term, vote and commit index, if they are to be written.
     pub hard_state: Option<&'a HardState>,
     /// A new compaction point. If the log has an entry with the same index and term, later entries are kept. Otherwise the whole log is
     /// discarded, because a snapshot was installed.
@@ -61,11 +61,11 @@ impl Batch<'_> {
 /// those entries.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct LogMark {
-    /// The index of the marked entry.
+    /// The index of the last entry that the log may drop.
     pub index: u64,
-    /// The term of the marked entry.
+    /// The term of the last entry that the log may drop.
     pub term: u64,
-    /// The Raft configuration as of this entry or a later entry.
+    /// The Raft configuration at the compaction point, or a newer configuration.
     pub conf_state: ConfState,
 }
 
@@ -76,7 +76,7 @@ impl LogMark {
         Self { index: meta.index, term: meta.term, conf_state: meta.get_conf_state().clone() }
     }
 
-    /// A snapshot without data.
+    /// Returns a Raft snapshot that has this index, term and configuration, but no data.
     pub fn to_snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
         let meta = snapshot.mut_metadata();
@@ -99,7 +99,7 @@ impl Synced {
         Self { last_index }
     }
 
-    /// The last entry of the log. It and all before it are on the disk.
+    /// The index of the log's last entry. All entries up to and including this index are durable.
     pub fn last_index(self) -> u64 {
         self.last_index
     }
@@ -112,7 +112,8 @@ pub struct LogOptions {
     pub storage: StorageId,
     /// Length of a segment in bytes. A longer batch gets a segment of its own.
     pub segment_bytes: u64,
-    /// Whether a missing log is an error. A member that lost its log must not return as the same member.
+    /// Whether opening fails if the log is missing. A member that lost its log has forgotten its votes and entries, so it must not resume
+    /// under the same ID.
     pub must_exist: bool,
 }
 
@@ -122,8 +123,8 @@ impl LogOptions {
         Self { storage, segment_bytes: 64 << 20, must_exist: false }
     }
 
-    /// Returns the options for a cluster member, which use small segments. Entries are small because object bodies are not logged, and the
-    /// first start must wait for two segments to be zeroed.
+    /// Returns the options for a cluster member, with 8 MiB segments. Small segments speed up the first start, which must zero two of them.
+    /// They suffice because the log holds no object bodies.
     pub(crate) fn of_member(storage: StorageId) -> Self {
         Self { segment_bytes: 8 << 20, ..Self::new(storage) }
     }
@@ -138,7 +139,7 @@ pub struct Recovered {
     pub snapshot: Option<LogMark>,
     /// All entries after the compaction point, without gaps.
     pub entries: Vec<Entry>,
-    /// Bytes of an incomplete batch that a crash left, and that was dropped.
+    /// The number of bytes that recovery discarded because a crash had interrupted their write.
     pub torn_bytes: u64,
 }
 
@@ -174,7 +175,7 @@ impl Recovered {
 pub struct LogStats {
     /// Batches written.
     pub batches: u64,
-    /// Flushes. As many as batches, unless one failed.
+    /// Number of flushes to disk. Normally there is one per batch.
     pub syncs: u64,
     /// System calls that wrote the batches.
     pub writes: u64,
@@ -184,13 +185,13 @@ pub struct LogStats {
     pub payload_bytes: u64,
     /// Bytes written, including the records' headers.
     pub file_bytes: u64,
-    /// Segments with records.
+    /// Number of segments that currently contain records.
     pub segments: u64,
     /// Number of times that a new segment was begun.
     pub rolled: u64,
     /// Number of new segments that reused the file of an old one.
     pub recycled: u64,
-    /// Number of batches that waited for a segment.
+    /// Number of batches that had to wait for a new segment file to be prepared.
     pub waited: u64,
     /// Whether writing failed.
     pub poisoned: bool,

@@ -1,4 +1,4 @@
-//! Creates segments ahead: one is ready while another is filled, so that no batch waits until room is found or zeroed.
+//! Creates the next log segment in the background, so that writes need not wait for a file to be allocated and zeroed.
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use super::volume::{SegmentFile, Volume, write_all};
 use crate::error::ClusterError;
 use crate::ids::StorageId;
 
-/// The name of a file that is being created.
+/// The temporary name of a segment file while it is being created.
 const UNFINISHED: &str = "unfinished";
 /// The suffix of files that are kept to be used again.
 const SPARE: &str = ".spare";
 /// Maximum number of files kept to be used again.
 const MAX_SPARES: usize = 2;
-/// Maximum number of segments that are queued for removal, and separately of segments whose removal has failed.
+/// The capacity of the channel of segments to remove, and of the background thread's removal backlog.
 const MAX_ORDERS: usize = 64;
 
-/// The name of the segment of a generation.
+/// Returns the file name of the segment with sequence number `generation`.
 pub(super) fn segment_name(generation: u64) -> String {
     format!("{generation:016x}.log")
 }
@@ -58,7 +58,7 @@ struct State {
 }
 
 impl SegmentFactory {
-    /// Creates segments from generation `next` on. Files that an earlier process left are reused or removed.
+    /// Creates a factory for segments of `len` bytes, numbered from `next`. Deletes unfinished and spare files left by an earlier process.
     pub(super) fn new(
         volume: Arc<dyn Volume>,
         storage: StorageId,
@@ -89,7 +89,7 @@ impl SegmentFactory {
         ClusterError::file(act, self.volume.path(name))
     }
 
-    /// Creates a segment of the usual length.
+    /// Creates a segment of the configured size.
     pub(super) fn make_usual(&self) -> Result<PreparedSegment, ClusterError> {
         self.make(self.len)
     }
@@ -167,7 +167,7 @@ impl SegmentFactory {
         !self.state.lock().spares.is_empty()
     }
 
-    /// Removes the newest segment, which must have no records, so that the next segment reuses its generation number.
+    /// Removes the newest segment, which must have no records. The next segment reuses its sequence number.
     pub(super) fn withdraw(&self, header: &SegmentHeader) -> Result<(), ClusterError> {
         self.retire(header)?;
         self.state.lock().next = header.generation;
@@ -179,7 +179,8 @@ impl SegmentFactory {
 #[derive(Debug)]
 pub(super) struct SegmentPreparer {
     maker: Arc<SegmentFactory>,
-    /// Requests for a new segment, and segments to be retired.
+    /// The channels to the background thread: the first requests a new segment, and the second queues a segment for removal. `None` during
+    /// drop.
     orders: Option<(Sender<()>, Sender<SegmentHeader>)>,
     ready: Receiver<Result<PreparedSegment, ClusterError>>,
     /// Whether a segment is being created or waits in `ready`.
@@ -227,7 +228,7 @@ impl SegmentPreparer {
             self.ordered || self.orders.as_ref().is_some_and(|(make, _)| make.try_send(()).is_ok());
     }
 
-    /// The next segment, and whether the caller had to wait for it.
+    /// Takes the next prepared segment, blocking until it is ready. The flag is `true` if the call had to wait.
     pub(super) fn take(&mut self) -> (Result<PreparedSegment, ClusterError>, bool) {
         self.order();
         let gone = || {
@@ -267,14 +268,13 @@ impl Drop for SegmentPreparer {
     }
 }
 
-/// The state of the thread.
+/// The state of the background thread that creates and removes segments.
 struct Thread {
     maker: Arc<SegmentFactory>,
     to_make: Receiver<()>,
     to_retire: Receiver<SegmentHeader>,
     done: Sender<Result<PreparedSegment, ClusterError>>,
-    /// Segments whose retirement has failed or was not tried. They are retired in their order, so that there is never a gap between
-    /// segments.
+    /// Segments waiting to be removed from the log. They are removed in order, so that the remaining segments have no gap.
     retiring: VecDeque<SegmentHeader>,
 }
 
@@ -306,7 +306,8 @@ impl Thread {
         while self.retire() {}
     }
 
-    /// Retires the first segment. If that fails, the next start reads the segment again, which does no harm.
+    /// Removes the oldest queued segment from the log. Returns `false` if the queue is empty or the removal fails. After a failure, the
+    /// segment stays queued for a retry.
     fn retire(&mut self) -> bool {
         let Some(header) = self.retiring.front() else { return false };
         if let Err(error) = self.maker.retire(header) {

@@ -12,7 +12,7 @@ use super::LogMark;
 pub(super) const HEAD: usize = 40;
 /// Alignment of records.
 pub(super) const ALIGN: usize = 8;
-/// Length of the prefix with the lengths of data and context, if there is a context.
+/// The size of the payload prefix that stores the length of a Raft entry's `context`. Entries with an empty `context` have no prefix.
 const LENGTHS: usize = 8;
 
 /// Flag of the last record of a batch. A batch without it is incomplete.
@@ -33,7 +33,7 @@ pub(super) enum RecordKind {
     Entry = 2,
     /// Term, vote and commit.
     HardState = 3,
-    /// The state machine has stored everything through this entry.
+    /// A compaction point: the state machine has durably stored all entries up to and including the record's index.
     Mark = 4,
     /// Discards the entries from the record's index onward.
     Truncate = 5,
@@ -61,13 +61,13 @@ pub(super) const fn padded(payload: usize) -> usize {
     (HEAD + payload).next_multiple_of(ALIGN)
 }
 
-/// The payload's length of the record of `entry`.
+/// Returns the payload length of the record that stores `entry`.
 pub(super) fn entry_len(entry: &Entry) -> usize {
     let lengths = if entry.context.is_empty() { 0 } else { LENGTHS };
     lengths + entry.data.len() + entry.context.len()
 }
 
-/// The payload's length of a hard state.
+/// The payload length of a hard state record, in bytes.
 pub(super) const HARD_STATE_LEN: usize = 8;
 
 /// Encodes the record payload for a compaction point.
@@ -124,7 +124,7 @@ pub(super) struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// Builds the header for a position and payload, and returns the checksum.
+    /// Encodes the header of a record with `payload` at segment offset `at`. Returns the header bytes and the record's checksum.
     fn seal(&self, salt: u64, at: u64, payload: &[&[u8]]) -> ([u8; HEAD], u32) {
         let len: usize = payload.iter().map(|part| part.len()).sum();
         let mut head = [0; HEAD];
@@ -162,13 +162,14 @@ fn sum(salt: u64, at: u64, head: &[u8; HEAD], payload: &[&[u8]]) -> u32 {
     crc.sum()
 }
 
-/// The records of a batch: one buffer with headers and short payloads. The entries' bytes are inserted when it is written.
+/// A batch of log records, encoded for a vectored write. Holds the record headers and small payloads. Entry data is not copied here, but is
+/// interleaved during the write.
 #[derive(Debug, Default)]
 pub(super) struct EncodedBatch {
     pub(super) heads: Vec<u8>,
-    /// Positions in `heads` where the bytes of an entry are inserted.
+    /// The offsets in the header buffer `heads` at which entry data is interleaved during the write.
     pub(super) cuts: Vec<usize>,
-    /// Bytes of the inserted entries so far.
+    /// The total size of the batch's entry data, which is written directly from the entries' own buffers.
     pub(super) threaded: usize,
     salt: u64,
     at: u64,
@@ -211,7 +212,7 @@ impl EncodedBatch {
         self.heads.resize(self.heads.len() + (len.next_multiple_of(ALIGN) - len), 0);
     }
 
-    /// Adds a record without an entry.
+    /// Appends a metadata record (any kind but a Raft entry), copying `payload` into the buffer.
     pub(super) fn plain(
         &mut self,
         kind: RecordKind,

@@ -16,7 +16,7 @@ use super::volume::Volume;
 use super::{LogOptions, Recovered};
 use crate::error::ClusterError;
 
-/// A page to which nothing was written.
+/// A page of zeros, used to recognise unwritten parts of a segment.
 const UNWRITTEN: [u8; 4096] = [0; 4096];
 
 /// A segment with records.
@@ -41,7 +41,7 @@ pub(super) struct ScannedLog {
     pub(super) unused: Vec<SegmentHeader>,
     pub(super) chain: u32,
     pub(super) batch: u64,
-    /// The first unused generation.
+    /// The sequence number for the next new segment.
     pub(super) next: u64,
 }
 
@@ -62,7 +62,7 @@ impl ScannedLog {
     }
 }
 
-/// The generations of all segments, in order.
+/// Lists the sequence numbers of all segment files, in ascending order.
 pub(super) fn generations(volume: &dyn Volume) -> Result<Vec<u64>, ClusterError> {
     let names = volume.list().map_err(ClusterError::file("list", volume.path("")))?;
     let mut generations: Vec<u64> = names.iter().filter_map(|name| generation_of(name)).collect();
@@ -267,7 +267,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Applies the records in order.
+/// Rebuilds the log's state during recovery by replaying its records in order.
 #[derive(Default)]
 struct Replay {
     shape: Option<LogOutline>,

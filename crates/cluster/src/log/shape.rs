@@ -9,7 +9,7 @@ use crate::error::ClusterError;
 /// The log's index range, terms and hard state, without the entries' data.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LogOutline {
-    /// The index of the entry before the first one that is kept.
+    /// The index of the last compacted entry. The log starts at `base + 1`.
     base: u64,
     base_term: u64,
     last: u64,
@@ -110,7 +110,7 @@ impl LogOutline {
         }
     }
 
-    /// Checks that the batch fits the log.
+    /// Checks that `batch` leaves no gap in the log, overwrites no compacted entry, and does not move the compaction point backwards.
     pub(super) fn check(&self, batch: &Batch<'_>) -> Result<(), ClusterError> {
         let invalid =
             |reason: String| ClusterError::Invalid { what: "a batch for the log", reason };

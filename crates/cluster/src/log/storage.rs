@@ -12,7 +12,7 @@ use straightway_buffer::{Reason, count_copied};
 use super::{LogMark, Recovered};
 use crate::error::ClusterError;
 
-/// The entries after the last cut, the hard state and the members, for [`raft::RawNode`]. Clones share them.
+/// In-memory storage for [`raft::RawNode`]: the uncompacted log entries, the hard state and the membership. Clones share the same storage.
 ///
 /// The bytes of entries are shared, not copied. Entries are added when Raft returns them, before they are on the disk; Raft is notified of
 /// that separately.
@@ -23,13 +23,14 @@ pub struct RaftStorage(Arc<RwLock<Tail>>);
 struct Tail {
     hard_state: HardState,
     conf_state: ConfState,
-    /// The index of the entry before the first one that is kept, and its term.
+    /// The index of the last compacted entry. The log starts at `base + 1`.
     base: u64,
+    /// The term of the last compacted entry.
     base_term: u64,
     entries: VecDeque<Entry>,
     bytes: u64,
     snapshot: Option<Snapshot>,
-    /// Raft requested a snapshot, and there was none.
+    /// Whether Raft has requested a snapshot while no recent enough snapshot was available.
     wanted: bool,
 }
 
@@ -44,7 +45,7 @@ impl RaftStorage {
     /// Creates storage from a recovered log. `applied` is the state machine's last applied position and membership, or `None` if nothing
     /// was applied.
     ///
-    /// The commit index on the disk may be too low, because it is not written at every change. Applied entries were committed.
+    /// Raises the commit index to at least the applied index. The stored commit index can lag, because it is not written at every change.
     pub fn recover(recovered: Recovered, applied: Option<LogMark>) -> Result<Self, ClusterError> {
         let Recovered { hard_state, snapshot, entries, .. } = recovered;
         let mark = snapshot.unwrap_or_default();
@@ -153,7 +154,7 @@ impl RaftStorage {
         self.0.write().snapshot = Some(snapshot);
     }
 
-    /// The index of the first entry that is kept, or will be.
+    /// The index of the first uncompacted entry. If the log is empty, this is the index that the next entry gets.
     pub fn first(&self) -> u64 {
         self.0.read().base + 1
     }
@@ -190,7 +191,7 @@ fn held(entry: &Entry) -> u64 {
     (size_of::<Entry>() + entry.data.len() + entry.context.len()) as u64
 }
 
-/// The encoded length of an entry, which Raft's limits count.
+/// Returns the protobuf-encoded size of `entry`, which is the size that Raft's byte limits apply to.
 fn encoded_len(entry: &Entry) -> u64 {
     let varint = |value: u64| u64::from((value | 1).ilog2() / 7 + 1);
     let number = |value: u64| if value == 0 { 0 } else { 1 + varint(value) };
@@ -306,9 +307,8 @@ impl Storage for RaftStorage {
 /// Copies the entries' data out of their network frame if it totals less than `frame_len / 8` bytes, so that small entries do not keep a
 /// large buffer alive. Returns the number of bytes copied.
 ///
-/// The entries of a frame are judged together, because they are cut from the log at about the same time. So 64 entries that fill their
-/// frame waste nothing without a copy. `Bytes` does not know how much memory it keeps alive, so the receiver of the frame passes
-/// `frame_len`.
+/// The threshold applies to the total, because entries from one frame are compacted at about the same time. The caller passes `frame_len`,
+/// because `Bytes` does not expose the size of its underlying buffer.
 pub fn detach(entries: &mut [Entry], frame_len: usize) -> usize {
     let parts = |entry: &Entry| entry.data.len() + entry.context.len();
     let len: usize = entries.iter().map(parts).sum();

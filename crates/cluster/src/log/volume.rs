@@ -16,7 +16,7 @@ pub(super) trait Volume: Send + Sync + Debug {
     fn path(&self, name: &str) -> PathBuf;
     /// The names of all files.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// Reads a whole file as it is on the medium: data that a process wrote but never flushed is flushed first, or is missing.
+    /// Reads a whole file, returning only durable data. Unflushed writes are either flushed first or left out.
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
     /// Creates a file of `len` zeros, durable and with allocated space. Replaces a file of the same name.
     fn create(&self, name: &str, len: u64) -> io::Result<Box<dyn SegmentFile>>;
@@ -36,12 +36,13 @@ pub(super) trait SegmentFile: Send + Debug {
     fn write_at(&self, parts: &[IoSlice<'_>], at: u64) -> io::Result<usize>;
     /// Makes everything written durable.
     fn sync_data(&self) -> io::Result<()>;
-    /// Drops the file from the system's page cache. The cache keeps data that was written or read together as one piece of up to 1 MiB, and
-    /// a flush writes whole pieces. So a short batch within it would cost a flush of the whole piece.
+    /// Evicts the file from the page cache, to keep later flushes small. After a large read or write, the kernel caches the file in folios
+    /// of up to 1 MiB, and flushing a small change writes its whole folio.
     fn forget(&self) {}
 }
 
-/// Writes all of `parts`. An error includes the number of bytes that were written before it.
+/// Writes all of `parts` at offset `at`, and returns the number of write calls. On failure, returns the number of bytes already written
+/// with the error.
 pub(super) fn write_all(
     file: &dyn SegmentFile,
     parts: &mut [IoSlice<'_>],
@@ -74,10 +75,11 @@ pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
-/// Writes zeros durably. The first write to space that was only allocated would be journaled by the file system.
+/// Durably fills `from..to` with zeros. This speeds up later log writes, because the first write to allocated but unwritten space costs a
+/// file system journal update.
 pub(super) fn zero(file: &dyn SegmentFile, from: u64, to: u64) -> io::Result<()> {
     const STEP: usize = 256 << 10;
-    /// Bytes of zeros between two flushes: few enough that a flush of the log never waits long for them.
+    /// How many bytes are zeroed between flushes. Kept small, so that zeroing does not delay a concurrent flush of the log for long.
     const FLUSH: u64 = 4 << 20;
     let zeros = vec![0; usize::try_from(to.saturating_sub(from)).map_or(STEP, |len| len.min(STEP))];
     let mut at = from;
@@ -99,7 +101,7 @@ pub(super) fn zero(file: &dyn SegmentFile, from: u64, to: u64) -> io::Result<()>
 pub(super) struct LockedFolder {
     path: PathBuf,
     names: File,
-    /// Keeps the lock.
+    /// The open lock file. Closing it releases the folder's lock.
     _lock: File,
 }
 

@@ -108,7 +108,7 @@ impl SegmentLog {
         Ok((log, found.recovered))
     }
 
-    /// Opens the segment in which writing continues. The rest of an incomplete batch is removed from all segments.
+    /// Opens the segment to append to after recovery. Erases any partially written batch, and removes the unused segments that follow.
     fn reopen(
         volume: &dyn Volume,
         maker: &SegmentFactory,
@@ -148,7 +148,7 @@ impl SegmentLog {
         }
     }
 
-    /// Records a failure. Nothing more is written after it.
+    /// Records an I/O failure on the file `name`, so that all later writes are refused. Returns the error to report.
     fn poison(&mut self, act: &str, name: &str, error: &io::Error) -> ClusterError {
         let first = format!("cannot {act} {}: {error}", self.volume.path(name).display());
         self.poison_with(first)
@@ -159,8 +159,8 @@ impl SegmentLog {
         ClusterError::Poisoned { first: self.poisoned.insert(first).clone() }
     }
 
-    /// Length of the records at the start of a segment. They repeat the log's state, so that earlier segments are needed only for their
-    /// entries.
+    /// Returns the size of the records that begin a new segment. They repeat the last index, hard state and compaction point, so that
+    /// deleting older segments does not lose these values.
     fn opening(&self) -> usize {
         let state =
             self.shape.hard_state.as_ref().map_or(0, |_| record::padded(record::HARD_STATE_LEN));
@@ -192,7 +192,7 @@ impl SegmentLog {
         len + batch.hard_state.map_or(0, |_| record::padded(record::HARD_STATE_LEN))
     }
 
-    /// Makes sure that the segment has room for `len` bytes. A batch is never split, so that one flush is enough.
+    /// Switches to a new segment if the current one has no room for `len` bytes. A batch never spans segments, so it needs only one flush.
     fn make_room(&mut self, len: usize) -> Result<(), ClusterError> {
         let opening = self.opening();
         let full = (HEADER + opening + len) as u64;
@@ -295,7 +295,7 @@ impl SegmentLog {
         }
     }
 
-    /// Writes the records with the entries' bytes, which are not copied, and flushes them.
+    /// Writes the encoded batch and the data of `entries` to the current segment without copying, then flushes the file.
     fn write(&mut self, entries: &[Entry]) -> Result<(), ClusterError> {
         let Some(active) = &self.active else {
             return Err(self.poison_with("there is no segment to write to".to_owned()));
@@ -348,7 +348,7 @@ impl SegmentLog {
         replaced
     }
 
-    /// Retires segments that are not needed any more.
+    /// Queues the oldest segments for removal if they hold no entry after `index`. Always keeps the newest segment that has records.
     fn drop_behind(&mut self, index: u64) {
         // Keep the newest segment with records, which has the hard state and the mark.
         let keep = usize::from(self.active.as_ref().is_none_or(Active::is_empty));

@@ -31,12 +31,12 @@ const VERSION: u8 = 1;
 /// Maximum number of members whose last announced addresses are remembered to suppress duplicate reports.
 const MAX_REMEMBERED: usize = super::MAX_PEERS;
 
-/// The addresses of a node.
+/// A datagram in which a node announces its addresses on the local network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Beacon {
     /// The cluster.
     pub cluster: ClusterId,
-    /// The node.
+    /// The announcing node's public key.
     pub key: NodeKey,
     /// The node's addresses. The first eight are sent.
     pub addresses: Vec<SocketAddr>,
@@ -101,7 +101,7 @@ fn mac(cluster: ClusterId, bytes: &[u8]) -> [u8; MAC_BYTES] {
 /// Unverified addresses of a member, learned from its discovery beacon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hint {
-    /// The member.
+    /// The member's public key.
     pub key: NodeKey,
     /// The addresses in the member's beacon.
     pub addresses: Vec<SocketAddr>,
@@ -117,8 +117,8 @@ impl Drop for Discovery {
     }
 }
 
-/// Opens a socket for beacons. Several nodes of one machine can have one each. On a machine with several networks it uses the one with the
-/// IPv4 address `on`, or the system's choice if `on` is no IPv4 address of the machine.
+/// Opens a UDP socket for discovery beacons sent to `group`. Several nodes on one machine can share the port. For IPv4 multicast, `on`
+/// selects the network interface by its address. The system chooses if `on` is unspecified or IPv6.
 ///
 /// # Errors
 /// [`ClusterError::Config`] when the system refuses it.
@@ -158,8 +158,9 @@ fn unusable(group: SocketAddr, error: &dyn std::error::Error) -> ClusterError {
     ClusterError::Config { what }
 }
 
-/// Sends `local_beacon` to `group` (a multicast, broadcast or plain address) every `period`. Returns the addresses of members that
-/// `is_member` knows, each time that they change. At most 64 hints wait to be received.
+/// Spawns a task that sends `local_beacon` to `group` (a multicast, broadcast or unicast address) every `period`, and listens for other
+/// beacons. The returned channel yields a [`Hint`] whenever a node accepted by `is_member` announces new addresses. It buffers up to 64
+/// hints.
 ///
 /// # Errors
 /// [`ClusterError::Config`] when the socket cannot be used, or outside of a runtime.
