@@ -5,7 +5,7 @@ use crate::format::rule::RuleScope;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Purge {
-    /// The object of this key.
+    /// The object with this key.
     Key(String),
     /// All objects whose keys begin with this prefix.
     Prefix(String),

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CacheStats {
-    /// Objects in the index. Expired objects count until a reader or the reclaimer drops them.
+    /// Number of objects in the index. Includes expired objects that no lookup or eviction has removed yet.
     pub objects: u64,
-    /// Bytes of live extents, headers included.
+    /// Disk space used by the stored objects in bytes, including their headers.
     pub bytes: u64,
-    /// Bytes that the data area holds.
+    /// Total size in bytes of the cache file's data area, where objects are stored.
     pub capacity: u64,
     /// Lookups that found a live object.
     pub hits: u64,
@@ -29,9 +29,9 @@ pub struct CacheStats {
     pub expired: u64,
     /// Objects that were copied to a new location instead of being evicted, because they had been used.
     pub reinsertions: u64,
-    /// Objects dropped because their bytes did not match their checksum.
+    /// Objects dropped because they failed their checksum or could not be read.
     pub checksum_failures: u64,
-    /// Reads or writes that the system refused.
+    /// Disk operations that failed with an I/O error.
     pub io_errors: u64,
     /// Stores that found no space.
     pub no_space: u64,
@@ -43,7 +43,7 @@ pub struct CacheStats {
     pub scrubbed_bytes: u64,
 }
 
-/// How bytes left the cache, and how many were copied on the way.
+/// Counts reads and bytes per serving method (`mmap`, `sendfile`, `pread`), and the bytes copied in user space.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ZeroCopyStats {
@@ -55,7 +55,7 @@ pub struct ZeroCopyStats {
     pub sendfile_transfers: u64,
     /// Bytes of the transfers in `sendfile_transfers`.
     pub sendfile_bytes: u64,
-    /// Reads that did not use the mapping because the object is below the threshold.
+    /// Reads that used `pread` instead of the memory mapping, because the object is smaller than `mmap_threshold`.
     pub mmap_skipped: u64,
     /// Transfers by `writev` from the memory-mapped file or the RAM cache.
     pub writev_transfers: u64,
@@ -71,7 +71,7 @@ pub struct ZeroCopyStats {
     pub bytes_served: u64,
     /// Number of body ranges that had to be read from disk before they could be served.
     pub cold_reads: u64,
-    /// Extents pinned at this moment.
+    /// Number of pins currently held. A pin stops disk space from being reused while it is read or written.
     pub pins_held: u64,
 }
 

@@ -6,7 +6,7 @@ pub(crate) use parking_lot::Mutex;
 #[cfg(not(loom))]
 pub(crate) use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-/// loom's lock, with the interface of the lock that it replaces.
+/// Wraps loom's mutex in the interface of `parking_lot::Mutex`.
 #[cfg(loom)]
 #[derive(Debug)]
 pub(crate) struct Mutex<T>(loom::sync::Mutex<T>);

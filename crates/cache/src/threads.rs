@@ -26,7 +26,7 @@ pub(crate) struct CacheThreads {
     scrub: Arc<ScrubControl>,
 }
 
-/// The ends of the queues that the threads drain.
+/// The receiving ends of the work queues for the commit thread and the small-object writer thread.
 #[derive(Debug)]
 pub(crate) struct ThreadQueues {
     pub(crate) commits: CommitQueue,
@@ -99,7 +99,7 @@ impl CacheThreads {
         Ok(())
     }
 
-    /// Stops the threads that produce changes first, then the committer, and writes a last checkpoint.
+    /// Stops all background threads, and writes a final checkpoint. The commit thread is stopped after the threads that send it changes.
     pub(crate) fn stop(&self, engine: &Engine) -> Result<(), CacheError> {
         let Some(running) = self.running.lock().take() else { return Ok(()) };
         engine.writes.packer.stop();

@@ -24,8 +24,8 @@ pub enum ReadPath {
     Pread,
     /// A slice of the mapping, written with `writev`: no copy in user space.
     Mapped,
-    /// `sendfile` from the file to the socket: the bytes never enter user space. [`try_sendfile`]
-    /// fails with [`Unsupported`] where [`CacheInfo::sendfile`] is false, because bytes in the socket's queue could change.
+    /// `sendfile` from the file to the socket, so the bytes never enter user space. If [`CacheInfo::sendfile`] is false, [`try_sendfile`]
+    /// fails with [`Unsupported`], because reusing disk space could change bytes still queued on a socket.
     ///
     /// [`Unsupported`]: std::io::ErrorKind::Unsupported
     /// [`try_sendfile`]: crate::RawDiskCache::try_sendfile
@@ -84,8 +84,8 @@ pub(crate) struct ZeroCopyCounters {
 static BLOCKED_SENDS: AtomicU64 = AtomicU64::new(0);
 
 impl ZeroCopyManager {
-    /// Number of sends that waited for the disk, because the system dropped a page right after it was found in memory.
-    /// Counts all caches of this process; waits within one timer tick (1 to 10 ms) are missed.
+    /// Returns the number of sends that blocked on a disk read, because the OS evicted a page between the residency check and the send.
+    /// Covers all caches in this process. Waits shorter than a timer tick (1 to 10 ms) may be missed.
     pub fn blocked_sends() -> u64 {
         BLOCKED_SENDS.load(Ordering::Relaxed)
     }
@@ -127,8 +127,8 @@ impl ZeroCopyManager {
         self.choose_by(self.config(), len)
     }
 
-    /// The same as [`Self::choose`]; `_local` is ignored. [`Object::way_to_send`](crate::Object::way_to_send) also takes memory pressure
-    /// into account.
+    /// Chooses how to send a body of `len` bytes. Equivalent to [`Self::choose`], since `_local` is ignored. Use
+    /// [`Object::way_to_send`](crate::Object::way_to_send) to take memory pressure into account too.
     pub fn choose_for(&self, len: u64, _local: bool) -> ReadPath {
         self.choose(len)
     }
@@ -171,8 +171,8 @@ impl ZeroCopyManager {
         self.class(len).observe(path, cost_ns);
     }
 
-    /// Like [`Self::observe`], for a `pread` that took `copy_ns`. Adds the cost of the socket write, estimated from the cost of
-    /// [`ReadPath::Mapped`].
+    /// Records the cost of serving `len` bytes with `pread`, for the adaptive mode. The cost is the read time `copy_ns` plus the socket
+    /// write, which is estimated as the average cost of [`ReadPath::Mapped`].
     pub(crate) fn observe_copy(&self, len: u64, copy_ns: u64) {
         let class = self.class(len);
         let write_ns = class.cost_ns[ReadPath::Mapped as usize].load(Ordering::Relaxed);
@@ -212,7 +212,7 @@ impl ZeroCopyManager {
         self.counters.cold_reads.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The counters. `pins_held` is filled in by the cache.
+    /// Returns a snapshot of the counters. `pins_held` is always 0 here, because only the cache knows that value.
     pub fn stats(&self) -> ZeroCopyStats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let c = &self.counters;
@@ -239,7 +239,8 @@ impl ZeroCopyManager {
     }
 }
 
-/// Bodies of at least this length always use `sendfile` where allowed, because copying them costs far more than the extra system call.
+/// From this body length on, the adaptive mode tries no alternatives to `sendfile`, because a copy costs far more than the extra system
+/// call.
 const LONG_BYTES: u64 = 256 * 1024;
 /// The number of size classes, which cover bodies of up to 2^47 bytes.
 const SIZE_CLASSES: usize = 48;

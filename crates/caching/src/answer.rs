@@ -10,7 +10,7 @@ use crate::parts::strong_tag;
 use crate::range::{self, Decision};
 use crate::{RequestHead, Stored, Timestamp, date};
 
-/// The answer to build from a stored response.
+/// The kind of response to send for a cached response, given the request's preconditions and ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// 304 with the fields of [`Stored::not_modified_headers_at`].
@@ -23,8 +23,8 @@ pub enum Answer {
     Parts(Vec<Range<u64>>),
     /// 416: no requested range overlaps the body.
     Unsatisfiable,
-    /// Forward the request unchanged, and do not store the response. The request has a precondition that only the origin may reject (RFC
-    /// 9111 §4.3.2).
+    /// Forward the request unchanged, and do not store the response. The cached response fails `If-Match` or `If-Unmodified-Since`, and
+    /// only the origin may reject a request for that reason (RFC 9111 §4.3.2).
     Forward,
 }
 

@@ -2,7 +2,7 @@
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, StatusCode};
 
-/// The name of the field; `http` has no constant for it.
+/// The `Cache-Status` header name, for which the `http` crate has no constant.
 pub const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
 /// Why a request goes to the origin (RFC 9211 §2.2).
@@ -23,7 +23,7 @@ pub enum Forward {
     Request,
     /// The stored response is stale or must be validated.
     Stale,
-    /// The stored parts do not hold all bytes that are wanted.
+    /// A partial response is stored, but it lacks some of the requested bytes.
     Partial,
 }
 
@@ -69,14 +69,14 @@ enum Kind {
 }
 
 impl CacheStatus {
-    /// The answer came from the cache without asking the origin.
+    /// Creates the status for a cache hit. `ttl` is the response's remaining freshness lifetime in seconds.
     ///
     /// [`Freshness::ttl_seconds`](crate::Freshness::ttl_seconds) returns the `ttl`.
     pub fn hit(ttl: i64) -> Self {
         Self { kind: Kind::Hit { ttl }, detail: None }
     }
 
-    /// The request went to the origin.
+    /// Creates the status for a request that was forwarded to the origin for the reason `why`.
     pub fn forwarded(why: Forward) -> Self {
         let kind = Kind::Forwarded { why, status: None, stored: false, collapsed: None };
         Self { kind, detail: None }
@@ -151,7 +151,7 @@ impl CacheStatus {
     }
 }
 
-/// The largest number of a structured field (RFC 9651 §3.3.1).
+/// The largest integer allowed in an HTTP structured field (RFC 9651 §3.3.1).
 const MAX_INTEGER: i64 = 999_999_999_999_999;
 
 /// Appends `number` in decimal, clamped to the range of a structured field integer.
@@ -172,7 +172,7 @@ fn push_number(to: &mut Vec<u8>, number: i64) {
     }
 }
 
-/// Appends a token if possible, or else a string (RFC 9651 §3.3).
+/// Appends `text` as a structured field token if it is a valid token, and otherwise as a quoted string (RFC 9651 §3.3).
 fn push_word(to: &mut Vec<u8>, text: &str) {
     let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~:/".contains(&byte);
     let begins = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '*');

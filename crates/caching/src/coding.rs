@@ -1,4 +1,5 @@
-//! Requests that word `Accept-Encoding` differently and would get the same bytes ([`Policy::match_encoding`](crate::Policy::match_encoding)).
+//! Lets requests with different `Accept-Encoding` headers share a stored response
+//! ([`Policy::match_encoding`](crate::Policy::match_encoding)).
 use http::HeaderValue;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, ETAG, HeaderMap};
 
@@ -9,12 +10,11 @@ use crate::structured::members;
 const MAX_CODINGS: usize = 12;
 const IDENTITY: &[u8] = b"identity";
 
-/// The content codings that a request accepts, `identity` last. `None` if the list has weights or
-/// `*`, or is too long. The request then matches only an equal `Accept-Encoding`.
+/// Returns the content codings in the request's `Accept-Encoding`, with `identity` last. Returns `None` if the header has weights or `*`,
+/// or is too long. Such a request matches only responses fetched with an equal header.
 ///
-/// A store that finds variants by their [`variant_key`](crate::variant_key) keeps a response under the key for its
-/// [`shared_coding`](Stored::shared_coding) alone,
-/// and tries each of these.
+/// To share variants, store each response under the [`variant_key`](crate::variant_key) for its [`shared_coding`](Stored::shared_coding),
+/// and look up the key for each coding returned here.
 pub fn accepted_codings(request: &HeaderMap) -> Option<Vec<&[u8]>> {
     accepted(request.get_all(ACCEPT_ENCODING).iter())
 }
@@ -29,9 +29,10 @@ fn accepted<'a>(lines: impl Iterator<Item = &'a HeaderValue>) -> Option<Vec<&'a 
 }
 
 impl Stored {
-    /// Returns a copy of this response for a request that accepts its content coding plus additional codings. The copy must be revalidated
-    /// first, because the origin may prefer an additional coding; afterwards it matches both requests. Returns `None` if the response
-    /// cannot be revalidated for this request.
+    /// Returns a copy of this response that also matches the `Accept-Encoding` of `request`. The copy must be revalidated before use,
+    /// because the origin may prefer a coding that only `request` accepts.
+    ///
+    /// Returns `None` if the response has no `ETag`, or its coding cannot be shared with `request`.
     pub fn for_more_codings(&self, request: &HeaderMap) -> Option<Self> {
         let mut offered = self.offered_codings()?;
         let wanted = accepted_codings(request)?;
@@ -48,11 +49,10 @@ impl Stored {
         Some(wider)
     }
 
-    /// The content coding of this response. `None` if the response fits only the `Accept-Encoding`
-    /// of the request that fetched it.
+    /// Returns this response's content coding, if the response can be shared with requests that have a different `Accept-Encoding`.
     ///
-    /// An uncompressed response counts only if it has an `ETag` and the origin was offered `gzip`. A tag may be the same for all codings,
-    /// and would otherwise confirm the uncompressed response although the origin can compress.
+    /// An uncompressed response is shared only if it has an `ETag` and its original request accepted `gzip`. Some origins use one `ETag`
+    /// for all codings, so revalidation alone would not reveal that a compressed version exists.
     pub fn shared_coding(&self) -> Option<&[u8]> {
         let offered = self.offered_codings()?;
         let mut lines = self.headers.get_all(CONTENT_ENCODING).iter().map(HeaderValue::as_bytes);
@@ -62,9 +62,8 @@ impl Stored {
         (was_chosen && offered.contains(&coding) && lines.next().is_none()).then_some(coding)
     }
 
-    /// Whether the request accepts this response's coding, and the origin was offered every coding
-    /// that the request accepts. A response without an `ETag` cannot be validated for further
-    /// codings, so it needs only the first condition.
+    /// Whether this response's content coding suits `request`, which must accept that coding. If the response has an `ETag`, `request` must
+    /// also accept no coding that the origin was not offered, because revalidation could then yield a better coding.
     pub(crate) fn has_coding_for(&self, request: &HeaderMap) -> bool {
         let Some((offered, wanted)) = self.offered_codings().zip(accepted_codings(request)) else {
             return false;

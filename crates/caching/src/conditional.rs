@@ -1,4 +1,4 @@
-//! Whether a conditional request goes ahead (RFC 9110 §13): a pure function of its headers and the stored object.
+//! Evaluates conditional requests (RFC 9110 §13), as a pure function of the request headers and the stored object.
 //!
 //! Conditions are looked at in the order of §13.2.2 and only where the request would otherwise succeed; the caller
 //! answers a GET of a missing object with 404 without asking here.
@@ -39,7 +39,7 @@ pub enum Outcome {
     Failed,
 }
 
-/// The validators of an existing representation: of an object, or of a stored response.
+/// The `ETag` and modification time of an object or cached response, against which preconditions are evaluated.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Validators<'a> {
     pub(crate) etag: Option<&'a [u8]>,
@@ -82,7 +82,7 @@ impl Validators<'_> {
     }
 }
 
-/// Evaluates all preconditions against the stored object, or its absence.
+/// Evaluates the request's preconditions against the stored object. `current` is `None` if the object does not exist.
 pub fn evaluate(action: Action, headers: &HeaderMap, current: Option<Current<'_>>) -> Outcome {
     let Some(current) = current else {
         return if headers.contains_key(IF_MATCH) { Outcome::Failed } else { Outcome::Proceed };

@@ -1,7 +1,7 @@
 //! HTTP dates (RFC 9110 §5.6.7): the three forms that a recipient must accept, and nothing more lenient.
 use crate::Timestamp;
 
-/// An HTTP date of this length is in the preferred form, IMF-fixdate.
+/// Length in bytes of an IMF-fixdate, the preferred HTTP date format: `Sun, 06 Nov 1994 08:49:37 GMT`.
 const FIXDATE_BYTES: usize = 29;
 /// Days from 0000-03-01, the start of a 400-year calendar cycle, to the Unix epoch.
 const DAYS_TO_EPOCH: u64 = 719_468;

@@ -18,7 +18,8 @@ use crate::read::side::ReadSide;
 use crate::state::description::Description;
 use crate::zero_copy::ReadPath;
 
-/// A stored object, pinned: its bytes stay where they are until the last clone of it, or of its [`Bytes`], is dropped.
+/// A handle to a stored object. The handle pins the object, so its disk space is not reused until all clones of the handle, and all
+/// memory-mapped [`Bytes`] obtained from it, are dropped.
 #[derive(Debug, Clone)]
 pub struct Object(pub(super) Arc<PinnedExtent>);
 
@@ -30,17 +31,17 @@ pub(super) struct PinnedExtent {
     pub(super) leader: u32,
     /// Whether readers must stop, because the object is damaged or unreadable, or was pinned too long while writers needed space.
     pub(super) revoked: AtomicBool,
-    /// Whether [`Object::lend`] was called.
+    /// Whether [`Object::lend`] has registered this object as the owner of memory-mapped slices.
     pub(super) lent: AtomicBool,
     pub(super) since: Instant,
     /// Pins that stop the parts of a large body from being overwritten.
     pub(super) hold: Option<PartPins>,
 }
 
-/// If stores find no space, pins that are older than this are revoked.
+/// How long a reader may pin an object before the pin can be revoked. Pins are revoked only while writers are out of space.
 pub(super) const OVERDUE: Duration = Duration::from_secs(10);
 
-/// An object is hot if it is read this often in one timer tick.
+/// Number of reads within one timer tick (1 to 10 ms) at which an object counts as hot.
 pub(super) const HOT_READS: u64 = 8;
 
 impl Drop for PinnedExtent {
@@ -50,7 +51,7 @@ impl Drop for PinnedExtent {
 }
 
 impl Object {
-    /// The object's description.
+    /// Returns the object's metadata.
     pub fn meta(&self) -> &ObjectMeta {
         &self.0.description.meta
     }
@@ -65,13 +66,13 @@ impl Object {
         self.len() == 0
     }
 
-    /// The version of the key.
+    /// Returns the object's version, which distinguishes it from earlier and later objects stored under the same key.
     pub fn version(&self) -> Version {
         self.0.description.version
     }
 
-    /// The bytes given to [`ObjectWriter::set_attributes`](crate::ObjectWriter::set_attributes), or none. Slices of
-    /// them stay valid, whatever happens to the object.
+    /// Returns the bytes given to [`ObjectWriter::set_attributes`](crate::ObjectWriter::set_attributes), which are empty if none were set.
+    /// They stay valid even after the object is removed.
     pub fn attributes(&self) -> &Bytes {
         &self.description().annex.attributes
     }
@@ -89,8 +90,8 @@ impl Object {
         self.0.revoked.load(Ordering::Relaxed)
     }
 
-    /// Whether a keep (eviction exemption) covers this object, and all of its parts are in segments for kept objects. Unpinning such an
-    /// object would free no space.
+    /// Whether this multi-part object is exempt from eviction, and stored entirely in segments set aside for exempt objects. If so,
+    /// revoking its pin would free no space.
     fn lies_among_kept(&self) -> bool {
         let catalog = &self.0.reads.catalog;
         let hold = self.hold().filter(|_| catalog.kept_until(&self.meta().key).is_some());
@@ -102,7 +103,7 @@ impl Object {
         })
     }
 
-    /// Drops the object from the cache: it cannot be served whole any more.
+    /// Removes the object from the cache and tells this handle's readers to stop. Used when the body can no longer be served in full.
     pub(crate) fn give_up(&self, why: Removal) {
         self.0.revoked.store(true, Ordering::Relaxed);
         self.0.reads.catalog.drop_found(&self.0.description, self.0.location, why);
@@ -121,12 +122,12 @@ impl Object {
         &self.0.reads
     }
 
-    /// How the body is divided into parts. `None`: it lies in one extent.
+    /// Returns how the body is split into separately stored parts, or `None` if the body is stored together with its header.
     pub(crate) fn divided(&self) -> Option<DividedBody> {
         self.description().annex.divided
     }
 
-    /// Pins the object at a location of the index, on a thread that may block.
+    /// Pins and opens the object stored at `location`. Blocks if the object's header must be read from disk.
     pub(crate) fn pin_blocking(
         reads: &Arc<ReadSide>,
         hash: u64,
@@ -152,7 +153,8 @@ impl Object {
         Self::try_pin_latest(reads, hash, location).ok()?
     }
 
-    /// Like [`Self::pin_latest`], but returns an error if the read fails and the object remains in the index.
+    /// Pins the object with key hash `hash`, at `location` or wherever it has moved. Returns `None` if the object is gone, and an error if
+    /// a disk read fails but the object remains in the index.
     pub(crate) fn try_pin_latest(
         reads: &Arc<ReadSide>,
         hash: u64,
@@ -171,7 +173,7 @@ impl Object {
         }
     }
 
-    /// The same object with its parts pinned, so that they can be read.
+    /// Returns a handle that also pins the body's parts, so that they can be read. Returns `self` if there are no parts or pinning fails.
     pub(crate) fn holding(self) -> Self {
         let reads = self.reads();
         let description = self.description().clone();
@@ -216,7 +218,7 @@ impl Object {
         self.hand_out(buffer)
     }
 
-    /// Turns a buffer into a reader's bytes, and counts the copy in the cache's statistics.
+    /// Freezes `buffer` into [`Bytes`], and counts it as a copying read in the cache's statistics.
     pub(super) fn hand_out(&self, buffer: PooledBuffer) -> Bytes {
         let len = buffer.len();
         self.0.reads.zero_copy.count_copied(len as u64);
@@ -226,7 +228,7 @@ impl Object {
 }
 
 impl PinGuard<'_> {
-    /// The pinned extent as an object, which takes over the pin.
+    /// Builds an [`Object`] handle that takes over this guard's pin.
     pub(crate) fn into_object(
         self,
         description: Arc<Description>,

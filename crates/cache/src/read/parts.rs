@@ -49,7 +49,7 @@ impl Object {
         Ok((location, Version { unit: location.unit(), seq }))
     }
 
-    /// The part's description, if it is in memory.
+    /// Returns the parsed header of body part number `part`, if that header is cached in memory.
     fn known_part(&self, part: u64) -> Option<Arc<Description>> {
         self.reads().catalog.descriptions.find(self.place(part).ok()?.1)
     }
@@ -155,7 +155,7 @@ impl Object {
         self.place_of_piece(part, &wanted)
     }
 
-    /// Brings a range into memory, verified.
+    /// Loads `range` of a multi-part body into memory, and verifies its checksums.
     pub(crate) async fn prepare_parts(
         &self,
         divided: DividedBody,
@@ -169,7 +169,7 @@ impl Object {
         self.prepare_runs(0..self.len(), |run| self.are_parts_verified(divided, run)).await
     }
 
-    /// Copies a range into a buffer. If it touches several parts, a thread that may block copies them.
+    /// Copies `range` of a multi-part body into a new buffer. A range that spans several parts is copied on the blocking thread pool.
     pub(crate) async fn read_parts(
         &self,
         divided: DividedBody,
@@ -234,7 +234,7 @@ impl Object {
         Ok(())
     }
 
-    /// The part that contains a range of the file. Blocks.
+    /// Opens the body part that contains the start of the file range `range`, if there is such a part. Blocks.
     pub(crate) fn part_with(&self, range: FileRange) -> Result<Option<Object>, CacheError> {
         self.number_of_part_with(range).map(|part| self.part_blocking(part)).transpose()
     }
@@ -250,7 +250,7 @@ impl Object {
         Some(part?.0)
     }
 
-    /// Copies a range that may touch several parts.
+    /// Copies `range` of a multi-part body into `buffer`. Blocks.
     pub(crate) fn fill_from_parts(
         &self,
         divided: DividedBody,
@@ -268,7 +268,7 @@ impl Object {
         Ok(())
     }
 
-    /// The whole body as one slice, for a body of several parts, which are mapped side by side.
+    /// Returns a multi-part body as one slice, by memory-mapping its parts at adjacent addresses. Returns `None` if they cannot be mapped.
     pub(crate) fn joined_bytes(&self, divided: DividedBody) -> Option<Bytes> {
         let whole = 0..self.len();
         let reads = self.reads();
@@ -299,7 +299,7 @@ impl Object {
         CacheError::Corrupt { key: self.meta().key.clone() }
     }
 
-    /// Reports damage to a part as damage to its object, and drops the object.
+    /// Handles an error from reading a body part, and returns the error to report. If the part is damaged, the whole object is removed.
     pub(super) fn spoiled(&self, error: CacheError) -> CacheError {
         match error {
             CacheError::Corrupt { .. } => {

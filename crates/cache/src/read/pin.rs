@@ -1,9 +1,9 @@
-//! Pins that no object owns: on their way to an object, or held by mapped bytes.
+//! Guards that hold a segment pin while an object is being opened, or while memory-mapped bytes are in use.
 use std::sync::Arc;
 
 use crate::read::side::ReadSide;
 
-/// Mapped bytes with the pin that keeps them in place, as the owner of a [`bytes::Bytes`].
+/// The owner of a memory-mapped [`bytes::Bytes`]. Holds the slice, and a pin that stops its disk space from being reused.
 pub(super) struct MappedBody<S, P> {
     pub(super) slice: S,
     pub(super) _pinned: P,

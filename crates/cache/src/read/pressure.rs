@@ -1,14 +1,13 @@
-//! Detects whether memory is short, so that the system drops pages of the cache file that are in use.
+//! Detects memory pressure by noticing when the OS evicts pages of the cache file that are in use.
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How long memory pressure is assumed to last after the OS was seen to evict a page.
 const LASTS_MS: u64 = 60_000;
 
-/// Remembers when the system last dropped a page in use, which is the sign of short memory.
+/// Detects memory pressure by remembering when the OS last evicted a page that the cache was using.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryPressure {
-    /// When a page that had been in memory was last found missing, in milliseconds since the cache was opened; 0:
-    /// never.
+    /// When a page eviction was last noticed, in milliseconds since the cache was opened. Zero means never.
     dropped_ms: AtomicU64,
 }
 

@@ -58,19 +58,19 @@ impl ReadSide {
         }
     }
 
-    /// Whether a range of the file lies in verified pages. Always true without a mapping, because its bytes are then copied, and
-    /// each copy is verified.
+    /// Whether the file range needs no further checksum check before it is sent, because its mapped pages are verified. Always true if the
+    /// file is not memory-mapped, since each read then verifies its own copy.
     pub(crate) fn is_sendable(&self, range: FileRange) -> bool {
         self.disk.mapped_file().is_none_or(|file| file.is_verified(range))
     }
 
-    /// Whether the cache can detect that the OS has evicted a verified page. If it cannot, copying is cheaper than serving from the
-    /// mapping.
+    /// Whether the file is memory-mapped and the cache can detect when the OS evicts a verified page. Without that detection, pages cannot
+    /// be trusted to stay verified.
     pub(crate) fn tracks_pages(&self) -> bool {
         self.disk.mapped_file().is_some_and(CacheFile::tracks_pages)
     }
 
-    /// Whether the system has lately dropped pages that were in use.
+    /// Whether there is memory pressure, meaning that the OS evicted an in-use page of the cache file within the last minute.
     pub(crate) fn is_memory_short(&self) -> bool {
         self.pressure.is_on(|| self.up_ms(Instant::now()))
     }

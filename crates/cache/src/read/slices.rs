@@ -1,11 +1,11 @@
-//! A body in the mapping, slice by slice.
+//! Zero-copy slices of a body in the memory-mapped cache file.
 use std::ops::Range;
 
 use bytes::Bytes;
 
 use super::object::Object;
 
-/// The body of an object in the mapping. Each slice of it pins the object.
+/// Provides zero-copy slices of an object's body from the memory-mapped cache file. Each slice keeps the object pinned.
 #[derive(Clone)]
 pub struct Slices {
     pub(super) object: Object,

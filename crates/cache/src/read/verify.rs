@@ -1,4 +1,4 @@
-//! The way from the disk to a reader through the page cache. The only other one is `window.rs`.
+//! Reads and verifies bodies through the page cache. Reads that bypass the page cache are in `window.rs`.
 //!
 //! That an extent passed its checksums once says nothing about the next read from the disk. So bytes leave only in two ways:
 //!
@@ -57,12 +57,13 @@ impl PinnedExtent {
         Description::windows(range).all(|window| self.description.is_verified(window))
     }
 
-    /// Whether the range can be served without a call of [`Self::warm`].
+    /// Whether the body range is already verified, so that it can be served without first being loaded by [`Self::warm`].
     pub(super) fn is_ready(&self, range: &Range<u64>) -> bool {
         self.has_passed(range) && self.reads.is_sendable(self.place(range))
     }
 
-    /// Verifies a short body on this thread, if it is in memory with its checksums. Returns whether the whole body has passed.
+    /// Verifies a short body without blocking, provided that the body and its checksums are in the page cache. Returns `true` if the whole
+    /// body is now verified.
     pub(super) fn verify_if_in_memory(&self) -> Result<bool, CacheError> {
         let description = &self.description;
         let len = description.meta.len;
@@ -80,8 +81,8 @@ impl PinnedExtent {
         Ok(true)
     }
 
-    /// Copies `range` into `buffer` and verifies it. Returns `false` if that would need [`Self::warm`] first, or a disk read that `wait`
-    /// forbids.
+    /// Copies the body range `range` into `buffer`, and verifies the copy. With [`WaitPolicy::Never`], returns `false` if the range was
+    /// never verified before or is not in memory.
     pub(super) fn copy(
         &self,
         buffer: &mut [u8],
@@ -164,7 +165,7 @@ impl PinnedExtent {
         Ok(had == Some(buffer.len()))
     }
 
-    /// Reads a part of the file that belongs to another object into the page cache.
+    /// Loads the file range `part` into the page cache, without verifying it. Used for ranges outside this object's body.
     pub(super) fn read_through(&self, part: FileRange) -> Result<(), CacheError> {
         let mut buffer = self.reads.disk.short_buffer(CHUNK_BYTES)?;
         let mut at = part.offset;
@@ -211,15 +212,16 @@ impl PinnedExtent {
         Ok(())
     }
 
-    /// Records whether the body ends in the block that the packer (the small-object writer) is still appending to. Such writes evict the
-    /// page, which must not count as memory pressure. Call this before reading and verifying the body.
+    /// Records whether the body ends in the disk block to which small objects are still being appended. Each append evicts that block from
+    /// the page cache, which must not be mistaken for memory pressure. Call this before reading the body.
     fn note_pack_tail(&self) {
         let description = &self.description;
         let mark = self.reads.disk.pack_tail.mark(description.body + description.meta.len);
         description.tail_mark.store(mark.map_or(0, NonZeroU64::get), Ordering::Relaxed);
     }
 
-    /// Records an evicted page as memory pressure, unless a write by the packer (the small-object writer) caused the eviction.
+    /// Reports that a page of this body has left the page cache, which indicates memory pressure. Does nothing if the cache may have
+    /// evicted the page itself, by appending a small object to the same block.
     fn note_dropped(&self) {
         let mark = NonZeroU64::new(self.description.tail_mark.load(Ordering::Relaxed));
         if mark.is_none_or(|mark| !self.reads.disk.pack_tail.is_written_since(mark)) {

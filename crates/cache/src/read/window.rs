@@ -1,4 +1,4 @@
-//! Reads a window of a body in parts from the disk into a frame, past the page cache, and verifies it there.
+//! Reads a range of a multi-part body into the RAM cache with direct I/O, and verifies it there.
 //!
 //! Headers and checksums come with the same call wherever they are adjacent to the bytes, so no state of a part is kept.
 use std::io::{self, IoSliceMut};

@@ -10,9 +10,9 @@ pub(crate) struct SegmentContents {
 
 #[derive(Debug, Default)]
 struct SegmentHashes {
-    /// The hashes of all extents in the segment, and of some that have left it.
+    /// The key hashes of all objects and body parts in the segment, plus stale hashes that are not pruned yet.
     hashes: Vec<u64>,
-    /// The number of hashes whose extents have left the segment.
+    /// Number of stale entries in `hashes`, whose objects were removed or moved out of the segment.
     outdated: usize,
 }
 
@@ -20,7 +20,7 @@ struct SegmentHashes {
 const SLACK: usize = 16;
 
 impl SegmentContents {
-    /// Notes an extent that has entered the index.
+    /// Adds the key hash `hash` to the list of the segment that starts at region `leader`.
     pub(crate) fn add(&mut self, leader: u32, hash: u64) {
         let hashes = &mut self.by_leader.entry(leader).or_default().hashes;
         if hashes.len() == hashes.capacity() {
@@ -31,8 +31,8 @@ impl SegmentContents {
         self.note_changed(leader);
     }
 
-    /// Notes that an extent has left the index. Once half of the list is outdated, it is pruned to the hashes for which
-    /// `is_here` holds. So the lists grow with the index, and not with the number of overwrites.
+    /// Counts one hash as stale in the segment that starts at region `leader`. Once about half of the segment's hashes are stale, retains
+    /// only those for which `is_here` returns true, so that overwrites cannot grow the list without bound.
     pub(crate) fn remove(&mut self, leader: u32, is_here: impl Fn(u64) -> bool) {
         self.note_changed(leader);
         let Some(listed) = self.by_leader.get_mut(&leader) else { return };

@@ -2,10 +2,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// Runs of free regions. No two of them touch.
+/// The free regions of the cache file, stored as runs of consecutive regions. Adjacent runs are always merged.
 #[derive(Debug, Default)]
 pub(super) struct FreeRuns {
-    /// The end of each run, by its start.
+    /// Maps the first region of each free run to the run's exclusive end.
     ends: BTreeMap<u32, u32>,
     /// The length and start of each run.
     by_len: BTreeSet<(u32, u32)>,

@@ -1,4 +1,4 @@
-//! When each segment was last hit. Unlike marks of use, this also ages while nothing is evicted.
+//! Tracks when each segment was last hit. Unlike the index's use counters, these times also age while nothing is evicted.
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ impl LastHits {
         Self { start: Instant::now(), ticks: (0..regions).map(|_| AtomicU64::new(0)).collect() }
     }
 
-    /// Notes a hit in a segment that the caller pins.
+    /// Records a cache hit in the segment that starts at region `leader`. The caller must hold a pin on that segment.
     pub(crate) fn note(&self, leader: u32, at: Instant) {
         let since_start = at.saturating_duration_since(self.start);
         let now = since_start.as_secs() * 1000 + u64::from(since_start.subsec_millis()) + 1;

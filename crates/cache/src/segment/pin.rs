@@ -30,8 +30,8 @@ const SEQ_MASK: u64 = (1 << SEQ_BITS) - 1;
 const PIN_ONE: u64 = 1 << SEQ_BITS;
 const PIN_MASK: u64 = ((1 << PIN_BITS) - 1) << SEQ_BITS;
 const STATE_SHIFT: u32 = SEQ_BITS + PIN_BITS;
-/// Limit on the pins of a segment. It is far below the bit field's maximum, so that transient pins of any number of
-/// threads cannot overflow the field.
+/// Maximum number of pins per segment. A pin attempt increments the count before checking this limit, so the limit is far below the value
+/// at which the count would overflow.
 const MAX_PINS: u64 = 1 << 20;
 
 const FREE: u64 = 0;
@@ -77,7 +77,8 @@ impl PinTable {
         None
     }
 
-    /// Pins a segment that the caller knows to be in use (it holds the allocator's lock). `false`: too many pins.
+    /// Pins the segment that starts at region `leader`. Returns `false` if the segment is free or has too many pins. The caller must hold
+    /// the allocator's lock or another pin, so that the segment cannot have been reused.
     pub(crate) fn pin_leader(&self, leader: u32) -> bool {
         let word = &self.words[leader as usize];
         let before = word.fetch_add(PIN_ONE, Ordering::AcqRel);
@@ -104,7 +105,7 @@ impl PinTable {
         state(word) != FREE && word & ((1 << SEQ_LOW_BITS) - 1) == seq_low
     }
 
-    /// Opens a segment over free regions.
+    /// Registers a new segment with sequence number `seq`, made of `regions` free regions starting at `leader`.
     pub(crate) fn open(&self, leader: u32, regions: u32, seq: u64) {
         self.extend(leader, leader..leader + regions);
         self.update(leader, |word| (OPEN << STATE_SHIFT) | (word & PIN_MASK) | (seq & SEQ_MASK));
@@ -117,7 +118,7 @@ impl PinTable {
         }
     }
 
-    /// Marks a segment that is not filled any further.
+    /// Marks a segment as sealed, which means that no more space is allocated in it.
     pub(crate) fn seal(&self, leader: u32) {
         self.set_state(leader, SEALED);
     }
@@ -127,8 +128,8 @@ impl PinTable {
         self.set_state(leader, DRAINING);
     }
 
-    /// Frees a draining segment if it has no pins, and returns whether it did. Otherwise, this call happens-before the release of the last
-    /// pin.
+    /// Frees a segment that is marked as draining, if it has no pins. Returns whether the segment was freed. If it is still pinned, this
+    /// call happens-before the last unpin, so the unpinning thread sees the caller's earlier writes.
     pub(crate) fn try_free(&self, leader: u32) -> bool {
         let word = &self.words[leader as usize];
         // Changes nothing, but a load could return an older value, and would publish nothing.
@@ -148,7 +149,7 @@ impl PinTable {
         state(self.words[leader as usize].load(Ordering::Acquire)) == DRAINING
     }
 
-    /// Pins held on all segments; the parts of an object are not counted.
+    /// Returns the total number of pins held, excluding the extra pins on the parts of large bodies.
     pub(crate) fn pins_held(&self) -> u64 {
         let all: u64 = self.words.iter().map(|word| pins(word.load(Ordering::Relaxed))).sum();
         all.saturating_sub(self.of_parts.load(Ordering::Relaxed))

@@ -16,7 +16,7 @@ use crate::segment::last_hits::LastHits;
 use crate::segment::pin::PinTable;
 use crate::segment::space::{ExtentReservation, SegmentClass, SegmentOpening, SpaceMap};
 
-/// The segments of the data area: their map, their pins, and the writers that wait for space in them.
+/// Allocates disk space in segments. Tracks which segments exist, which are pinned, and which writers are waiting for space.
 #[derive(Debug)]
 pub(crate) struct SegmentAllocator {
     pub(crate) pins: PinTable,
@@ -33,13 +33,13 @@ pub(crate) struct SegmentAllocator {
 #[derive(Debug)]
 pub(crate) struct AllocatorState {
     pub(crate) map: SpaceMap,
-    /// The openings of segments that are not journaled yet, in order. The committer journals them before any extent in
-    /// those segments.
+    /// The newly opened or extended segments that are not in the journal yet, oldest first. The commit thread journals them before any
+    /// object stored in them.
     pub(crate) opens: Vec<SegmentOpening>,
 }
 
-/// Reserved space, with a pin on its segment. The segment is not reclaimed before this and all guards that
-/// [`Self::keep`] returned are dropped.
+/// A disk space reservation that pins its segment. The segment cannot be reused until this value and all guards from [`Self::keep`] are
+/// dropped.
 #[derive(Debug)]
 pub(crate) struct HeldSpace {
     pinned: Arc<PinnedForWriting>,
@@ -75,7 +75,7 @@ pub(crate) struct Lane {
 pub(crate) struct SpaceDemand {
     state: Mutex<State>,
     changed: Condvar,
-    /// Whether `state` has requests. Changed under its lock, and read without it.
+    /// Whether any writer is waiting for space. Written while `state` is locked, but readable without the lock.
     is_wanted: AtomicBool,
     /// Whether writers are waiting and no space can be freed. Readers should then release long-held pins.
     pressed: AtomicBool,
@@ -91,7 +91,7 @@ struct State {
 #[derive(Debug)]
 struct Request {
     need: SpaceNeed,
-    /// When the request is given up. `None`: the deadline is too far away to represent.
+    /// When the request times out, or `None` if that time would overflow an `Instant`.
     deadline: Option<Instant>,
     reply: oneshot::Sender<HeldSpace>,
 }
@@ -101,7 +101,7 @@ struct Request {
 pub(crate) enum ReclaimWork {
     /// A writer waits for this many bytes.
     Reserve(u64),
-    /// No writer waits: space is freed ahead of need.
+    /// Free space in advance, while no writer is waiting.
     FreeAhead,
 }
 
@@ -111,7 +111,8 @@ const MAX_WAITING: usize = 1024;
 /// thread.
 const DRAIN_POLL: Duration = Duration::from_millis(5);
 
-/// Free regions reserved for the reclaimer, which must copy a segment's live objects before it can reuse the dead space.
+/// Returns how many of the file's `regions` regions are kept free for eviction, which needs somewhere to copy a segment's surviving objects
+/// before it can free the segment.
 fn spare_regions(regions: u32) -> u32 {
     ((regions + 10) / 20).min(3)
 }
@@ -131,7 +132,8 @@ impl SegmentAllocator {
         Arc::new(Self { pins, space, demand: SpaceDemand::default(), last_hits, writers, regions })
     }
 
-    /// Whether a range of the file lies in one segment of large extents, and is not written again before that segment is freed.
+    /// Whether the file range cannot change until its segment is freed. True if the range is in the filled portion of a large-object
+    /// segment that has no write in progress.
     pub(crate) fn is_settled(&self, range: &Range<u64>) -> bool {
         let space = self.space.lock();
         let leader = space.map.filled_segment(range);
@@ -148,7 +150,7 @@ impl SegmentAllocator {
         self.try_meet(&SpaceNeed::shared(kind, len, align))
     }
 
-    /// Like [`Self::try_reserve`], but uses the body's dedicated segments if `need` has a [`Lane`].
+    /// Reserves and pins the space described by `need` without waiting. Returns `None` if too little space is free.
     pub(crate) fn try_meet(self: &Arc<Self>, need: &SpaceNeed) -> Option<HeldSpace> {
         self.try_meet_but(spare_regions(self.regions), need)
     }
@@ -158,7 +160,7 @@ impl SegmentAllocator {
         Arc::new(Lane { segments: self.clone(), body })
     }
 
-    /// As [`Self::try_reserve`], but leaves at least `spare` regions free.
+    /// Reserves and pins `len` bytes without waiting, but does not use the last `spare` free regions. Returns `None` if there is no room.
     pub(crate) fn try_reserve_but(
         self: &Arc<Self>,
         spare: u32,
@@ -273,7 +275,7 @@ impl HeldSpace {
         self.pinned.clone()
     }
 
-    /// Whether a write still has a guard that [`Self::keep`] returned.
+    /// Whether a disk write may still be using this space, because a guard from [`Self::keep`] is still alive.
     pub(crate) fn is_kept(&self) -> bool {
         Arc::strong_count(&self.pinned) > 1
     }
@@ -285,7 +287,7 @@ impl HeldSpace {
 }
 
 impl SpaceDemand {
-    /// Whether writers wait because everything is pinned.
+    /// Whether writers are waiting for space and eviction cannot free any.
     pub(crate) fn is_pressed(&self) -> bool {
         self.pressed.load(Ordering::Relaxed)
     }
@@ -294,7 +296,7 @@ impl SpaceDemand {
         self.pressed.store(is_pressed, Ordering::Relaxed);
     }
 
-    /// Whether no writer is waiting, so that taking space at once is fair.
+    /// Whether no writer is waiting for space, so that a new writer can allocate without jumping the queue.
     pub(crate) fn is_empty(&self) -> bool {
         !self.is_wanted.load(Ordering::Relaxed)
     }
@@ -340,13 +342,13 @@ impl SpaceDemand {
         }
     }
 
-    /// Asks the reclaimer to free space ahead of need.
+    /// Wakes the eviction thread to free space before writers run out of it.
     pub(crate) fn free_ahead(&self) {
         self.state.lock().nudged = true;
         self.changed.notify_all();
     }
 
-    /// Whether writers wait. If so, the reclaimer's next [`Self::wait`] returns at once.
+    /// Whether any writer is waiting for space. If so, also makes the eviction thread's next [`Self::wait`] return immediately.
     pub(crate) fn is_urgent(&self) -> bool {
         let mut state = self.state.lock();
         let is_urgent = !state.requests.is_empty();
@@ -354,7 +356,7 @@ impl SpaceDemand {
         is_urgent
     }
 
-    /// Makes the reclaimer's next [`Self::wait`] return at once if there is more to do.
+    /// If `is_more` is true (eviction has work left), makes the eviction thread's next [`Self::wait`] return immediately.
     pub(crate) fn go_on_if(&self, is_more: bool) {
         self.state.lock().nudged |= is_more;
     }
@@ -390,7 +392,7 @@ impl SpaceDemand {
         )
     }
 
-    /// Ends the reclaimer's thread; waiting writers are rejected.
+    /// Tells the eviction thread to stop, and rejects the writers that are waiting for space.
     pub(crate) fn stop(&self) {
         let mut state = self.state.lock();
         state.stop = true;

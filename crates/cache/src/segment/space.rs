@@ -31,11 +31,11 @@ pub(crate) enum SegmentClass {
     LargeKept,
 }
 
-/// The number of kinds.
+/// Number of [`SegmentClass`] variants.
 const KINDS: usize = 6;
 
 impl SegmentClass {
-    /// The kinds that are stored on disk.
+    /// The segment classes that have their own on-disk code, indexed by that code.
     pub(crate) const ALL: [Self; 4] =
         [Self::SmallProbation, Self::LargeProbation, Self::SmallMain, Self::LargeMain];
 
@@ -61,18 +61,18 @@ impl SegmentClass {
         matches!(self, Self::SmallKept | Self::LargeKept)
     }
 
-    /// The segment kind for objects of this size that a keep (eviction exemption) covers.
+    /// Returns the class for eviction-exempt objects: `SmallKept` for a small class, `LargeKept` for a large one.
     pub(crate) fn kept(self) -> Self {
         if self.is_small() { Self::SmallKept } else { Self::LargeKept }
     }
 
-    /// The kind of segment to which used objects are copied when their segment is reclaimed.
+    /// Returns the class to which objects of this class move when they survive an eviction round: `SmallMain` or `LargeMain`.
     pub(crate) fn promoted(self) -> Self {
         if self.is_small() { Self::SmallMain } else { Self::LargeMain }
     }
 }
 
-/// Space for one extent. The caller of [`SpaceMap::reserve`] pins its segment for the writer.
+/// A file range reserved for one object or body part. It holds no pin, so the caller of [`SpaceMap::reserve`] must pin the segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ExtentReservation {
     pub(crate) leader: u32,
@@ -81,16 +81,16 @@ pub(crate) struct ExtentReservation {
     pub(crate) len: u64,
 }
 
-/// The opening or growth of a segment. It is journaled before any extent in the segment.
+/// Describes a newly opened or extended segment. Must be journaled before any object stored in the new space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentOpening {
     pub(crate) seq: u64,
     pub(crate) first: u32,
     pub(crate) regions: u32,
     pub(crate) kind: SegmentClass,
-    /// The first region that the segment did not have before. It equals `first` for a new segment.
+    /// The first region added to the segment. Equals `first` if the whole segment is new.
     pub(crate) gained_from: u32,
-    /// The segment that was open before, now sealed.
+    /// The first region of the previously open segment, if one was closed to open this segment.
     pub(crate) sealed: Option<u32>,
 }
 
@@ -110,12 +110,12 @@ pub(crate) struct Segment {
     pub(crate) draining: bool,
     /// Whether the journal may already record the segment as freed.
     pub(crate) freeing: bool,
-    /// The bytes of the segment's live extents. Changed only by [`SpaceMap::add_live`] and [`SpaceMap::remove_live`],
-    /// which keep the sum.
+    /// Bytes in the segment that the index still refers to. Change it only through [`SpaceMap::add_live`] and [`SpaceMap::remove_live`],
+    /// which also update the total over all segments.
     pub(crate) live_bytes: u64,
 }
 
-/// The map of the data area.
+/// The allocation map of the cache file. Records which regions are free, and which segment owns each used region.
 #[derive(Debug)]
 pub(crate) struct SpaceMap {
     region_size: u64,
@@ -133,15 +133,16 @@ pub(crate) struct SpaceMap {
     ended_lanes: Vec<u32>,
     next_seq: u64,
     next_age: u64,
-    /// The lowest sequence number of a segment that eviction may have opened for copying live objects. `None` while no copying is in
-    /// progress.
+    /// While eviction copies surviving objects, the next segment sequence number at the time the copying began. Segments from this number
+    /// on may hold the copies. `None` at other times.
     copies_from: Option<u64>,
 }
 
-/// A segment that is extended in place never grows past this many regions, so that pins and evictions stay small.
+/// Maximum number of regions to which a segment is extended, unless a single large reservation needs more. Segments are pinned and evicted
+/// whole, so they should stay small.
 const MAX_EXTENDED_REGIONS: u32 = 4;
-/// A segment is extended only if its unused tail exceeds `size / WORTH_EXTENDING_PART`. Longer segments make eviction coarser, and mix more
-/// hot and cold objects.
+/// When a write does not fit, its segment is extended only if more than `1 / WORTH_EXTENDING_PART` of the segment would otherwise be
+/// wasted. Extending has a cost, because longer segments make eviction coarser and mix hot and cold objects.
 const WORTH_EXTENDING_PART: u64 = 16;
 
 impl SpaceMap {
@@ -165,8 +166,8 @@ impl SpaceMap {
         }
     }
 
-    /// Takes `len` bytes, aligned to `align`, from the open segment of `kind`, from that segment extended, or from a
-    /// new one. `None`: no run of free regions is long enough, or fewer than `spare` would be left.
+    /// Reserves `len` bytes, aligned to `align`, in the open segment of class `kind`. Extends that segment or opens a new one if necessary.
+    /// Returns `None` if no free run is long enough, or fewer than `spare` regions would stay free.
     pub(crate) fn reserve(
         &mut self,
         kind: SegmentClass,
@@ -197,8 +198,8 @@ impl SpaceMap {
         self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)))
     }
 
-    /// Like [`Self::reserve`], but uses segments dedicated to `body` (its lane). Falls back to the shared segment if there are too many
-    /// lanes.
+    /// Reserves `len` bytes in a segment dedicated to the body with ID `body`. Uses the segment shared by all writers if too many bodies
+    /// already have dedicated segments.
     pub(crate) fn reserve_in_lane(
         &mut self,
         body: u64,
@@ -234,16 +235,16 @@ impl SpaceMap {
         self.ended_lanes.extend(self.lanes.remove(&body));
     }
 
-    /// Closes a partly filled segment left by a long body, so that it can be evicted. Does so only if no writer took the segment over while
-    /// a quarter of the file was written. Returns its first region.
+    /// Closes a partly filled segment that a large upload left open, so that the segment can be evicted, and returns its first region. Does
+    /// so only once about a quarter of the file has been written since the segment was opened.
     pub(crate) fn close_stale_lane(&mut self) -> Option<u32> {
         let leader = *self.ended_lanes.first()?;
         let is_stale = self.segment(leader)?.seq + self.owner.len() as u64 / 4 < self.next_seq;
         is_stale.then(|| self.close(leader)).map(|()| leader)
     }
 
-    /// If the shared open segment cannot fit `len` bytes, replaces it with a partly filled segment left by a long body. Returns the first
-    /// region of the replaced, now closed, segment.
+    /// Reuses a partly filled segment left by a large upload, making it the open segment of class `kind` if the current one cannot fit
+    /// `len` bytes. Returns the first region of the segment that this closes, if any.
     pub(crate) fn continue_ended_lane(
         &mut self,
         kind: SegmentClass,
@@ -269,7 +270,7 @@ impl SpaceMap {
         self.copies_from = begins.then_some(self.next_seq);
     }
 
-    /// Gives back the unused end of a reservation, if nothing was reserved behind it.
+    /// Shrinks `reservation` to its first `used` bytes. Has no effect unless it is the last reservation in its segment.
     pub(crate) fn shrink(&mut self, reservation: &ExtentReservation, used: u64) {
         if let Some(segment) = self.segments.get_mut(&reservation.leader) {
             let end = reservation.offset + reservation.len;
@@ -279,7 +280,7 @@ impl SpaceMap {
         }
     }
 
-    /// Opens a segment over free regions, or over those that a reclaim has just freed.
+    /// Opens a new segment on `regions` free regions starting at `first`, and closes the previously open segment of class `kind`.
     pub(crate) fn open_segment(
         &mut self,
         first: u32,
@@ -314,7 +315,7 @@ impl SpaceMap {
         SegmentOpening { seq, first, regions, kind, gained_from: first, sealed }
     }
 
-    /// Inserts a segment from recovery. It replaces all segments that it overlaps.
+    /// Inserts a new or recovered segment into the map, freeing all segments that it overlaps.
     pub(crate) fn install(&mut self, segment: Segment) {
         let run = segment.first..segment.first + segment.regions;
         let overlapped: Vec<u32> =
@@ -340,7 +341,7 @@ impl SpaceMap {
         self.segments.insert(segment.first, segment);
     }
 
-    /// Returns a segment's regions to the free ones.
+    /// Removes the segment that starts at region `leader`, and marks its regions as free.
     pub(crate) fn free(&mut self, leader: u32) {
         self.close(leader);
         self.contents.clear(leader);
@@ -375,7 +376,8 @@ impl SpaceMap {
         }
     }
 
-    /// After a restart, continues the youngest open segment of each kind at the next block, and closes the others.
+    /// Prepares the recovered segments for writing after a restart. The newest open segment of each class stays open, and all others are
+    /// closed. Write positions are rounded up to a multiple of `block`.
     pub(crate) fn resume(&mut self, block: u64) {
         self.open = [None; KINDS];
         let mut youngest: [Option<(u64, u32)>; KINDS] = [None; KINDS];
@@ -400,7 +402,7 @@ impl SpaceMap {
         self.next_seq = self.next_seq.max(seq);
     }
 
-    /// The age of a segment that would be opened now.
+    /// Returns the position in the eviction order that the next new segment will get. Higher values are newer.
     pub(crate) fn next_age(&self) -> u64 {
         self.next_age
     }
@@ -422,14 +424,14 @@ impl SpaceMap {
         self.owner_at(offset).and_then(|leader| self.segments.get_mut(&leader))
     }
 
-    /// The segment of a location. `None`: it was freed since.
+    /// Returns the segment that contains `location`, or `None` if that segment has been freed.
     pub(crate) fn segment_of_mut(&mut self, location: Location) -> Option<&mut Segment> {
         self.segment_at_mut(location.unit() * UNIT_BYTES)
             .filter(|segment| Location::seq_low(segment.seq) == location.seq_bits())
     }
 
-    /// Returns the first region of the large-object segment that contains `range`. Returns `None` if there is none, or if some of `range`
-    /// could still be reserved.
+    /// Returns the first region of the large-object segment that contains the file range `range`. Returns `None` if there is no such
+    /// segment, or if `range` reaches into space that is still open for allocation.
     pub(crate) fn filled_segment(&self, range: &Range<u64>) -> Option<u32> {
         let segment = self.segment(self.owner_at(range.start)?)?;
         let end = if segment.open { segment.cursor } else { self.segment_end(segment) };
@@ -448,7 +450,7 @@ impl SpaceMap {
         self.live_bytes
     }
 
-    /// Counts an extent that has entered the index. `false`: its segment was freed.
+    /// Adds the size of a new index entry to its segment's live bytes. Returns `false` if that segment has been freed.
     pub(crate) fn add_live(&mut self, hash: u64, location: Location) -> bool {
         let Some(segment) = self.segment_of_mut(location) else { return false };
         let bytes = location.size_units() * UNIT_BYTES;
@@ -459,7 +461,8 @@ impl SpaceMap {
         true
     }
 
-    /// Subtracts an extent that has left the index. `find` looks a hash up in the index.
+    /// Subtracts the size of a removed index entry from its segment's live bytes. `find` is an index lookup, used to prune the segment's
+    /// list of key hashes.
     pub(crate) fn remove_live(
         &mut self,
         location: Location,
@@ -479,7 +482,7 @@ impl SpaceMap {
         u32::try_from(len.div_ceil(self.region_size).max(1)).unwrap_or(u32::MAX)
     }
 
-    /// The segments that overlap a run of regions.
+    /// Returns the first region of each segment that overlaps the regions in `run`.
     pub(crate) fn leaders_in(&self, run: Range<u32>) -> Vec<u32> {
         let mut leaders: Vec<u32> =
             run.filter_map(|region| self.owner.get(region as usize).copied().flatten()).collect();
@@ -524,7 +527,8 @@ impl SpaceMap {
         Some(reservation)
     }
 
-    /// Extends the open segment over at most `max_regions` free regions behind it, so that its end is not wasted.
+    /// Extends the open segment of class `kind` into at most `max_regions` following free regions, so that `len` bytes fit without wasting
+    /// the segment's tail. Returns `None` if that is impossible or not worthwhile.
     fn extend_open(
         &mut self,
         kind: SegmentClass,

@@ -27,7 +27,7 @@ pub(crate) struct Catalog {
     pub(crate) layout: FileLayout,
     pub(crate) secret: [u8; 16],
     pub(crate) index: IndexTable,
-    /// Limit on the entries of the index, set by its memory and by the space for a checkpoint.
+    /// Maximum number of index entries, derived from the index's memory limit and the disk space for a checkpoint.
     pub(crate) max_entries: u64,
     pub(crate) segments: Arc<SegmentAllocator>,
     pub(crate) rules: Arc<PurgeRules>,
@@ -49,7 +49,7 @@ impl fmt::Debug for Catalog {
 }
 
 impl Catalog {
-    /// The keyed hash that stands for a key.
+    /// Computes the index hash of `key`, keyed with the cache's secret.
     pub(crate) fn hash(&self, key: &str) -> u64 {
         hash_key(&self.secret, key)
     }
@@ -59,7 +59,7 @@ impl Catalog {
         hash_bytes(&self.secret, &part::key(body, part))
     }
 
-    /// Whether an extent may be moved, but not evicted: the cache's own data, or a part of an unfinished body.
+    /// Whether the entry must not be evicted, because it is internal cache data or part of an upload in progress. It may still be moved.
     pub(crate) fn must_stay(&self, hash: u64, location: Location) -> bool {
         location.role() == ExtentRole::Internal
             || location.role() == ExtentRole::Part && self.claims.has(hash)
@@ -86,12 +86,12 @@ impl Catalog {
         self.rules.has_upload(hash) || self.index.find(hash).is_some()
     }
 
-    /// Whether writers wait because all space is pinned.
+    /// Whether writers are waiting for space and eviction cannot free any.
     pub(crate) fn is_short_of_space(&self) -> bool {
         self.segments.demand.is_pressed()
     }
 
-    /// Wakes the reclaimer when free regions or room in the index run low.
+    /// Wakes the eviction thread if disk space or index capacity is running low.
     pub(crate) fn free_ahead_if_low(&self) {
         if self.segments.is_low() || self.index_is_crowded() {
             self.segments.demand.free_ahead();
@@ -112,14 +112,14 @@ impl Catalog {
         }
     }
 
-    /// Subtracts an extent from the live bytes of its segment.
+    /// Subtracts the size of the removed entry at `location`, if any, from its segment's live bytes.
     pub(crate) fn gone(&self, location: Option<Location>) {
         if let Some(location) = location {
             self.segments.space.lock().map.remove_live(location, |hash| self.index.find(hash));
         }
     }
 
-    /// Whether a location's segment has been freed since.
+    /// Whether `location` is no longer valid, because its segment has been freed.
     pub(crate) fn is_stale(&self, location: Location) -> bool {
         self.region_of(location)
             .is_none_or(|region| !self.segments.pins.is_current(region, location.seq_bits()))
@@ -137,7 +137,8 @@ impl Catalog {
             .filter(|region| *region < self.layout.regions)
     }
 
-    /// Pins the segment of a location, as [`PinTable::try_pin`](crate::segment::pin::PinTable::try_pin).
+    /// Pins the segment that contains `location`, and returns the segment's first region and sequence number. Returns `None` if the segment
+    /// has been freed or has too many pins.
     pub(crate) fn try_pin(&self, location: Location) -> Option<(u32, u64)> {
         self.segments.pins.try_pin(self.region_of(location)?, location.seq_bits())
     }
@@ -154,8 +155,8 @@ impl Catalog {
         }
     }
 
-    /// Drops an object that was found expired or damaged. Expiry is not journaled, because the object is expired after
-    /// a restart too. `false`: the index no longer has the object.
+    /// Removes an object that a reader found expired or unusable. Returns `false` if the index no longer has the object. An expiry is not
+    /// journaled, because the object would still be expired after a restart.
     pub(crate) fn drop_found(
         &self,
         description: &Description,

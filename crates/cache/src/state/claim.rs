@@ -1,4 +1,4 @@
-//! Parts that no record names yet.
+//! Protects the body parts of uploads that are not committed yet.
 //!
 //! A new part is not in the index, and its body pins its segment. If such pins hold too much other space, the reclaimer
 //! enters the parts into the index and releases the pins (`evict/unpin.rs`). From then on it may move the parts,
@@ -17,7 +17,7 @@ use crate::state::orphans::{Orphan, OrphanQueue};
 /// Number of body parts written to the journal in one batch.
 pub(crate) const TOGETHER: usize = 128;
 
-/// A part that is not in the index yet.
+/// A body part that has disk space, but no index entry yet.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NewPart {
     pub(crate) hash: u64,
@@ -25,7 +25,7 @@ pub(crate) struct NewPart {
     pub(crate) units: u64,
 }
 
-/// Consecutive parts of a body in one segment, with the pin on it.
+/// Consecutive body parts stored in one segment, and the pin that stops that segment from being reused.
 #[derive(Debug)]
 pub(crate) struct PinnedRun {
     pub(crate) held: HeldSpace,
@@ -40,11 +40,11 @@ pub(crate) struct BodyClaim {
     pub(crate) divided: DividedBody,
     parts: u64,
     pinned: Vec<PinnedRun>,
-    /// Hashes of the parts that are in the index, and so are no longer pinned.
+    /// Hashes of the parts that the eviction thread added to the index early, so that their segments could be unpinned.
     unpinned: Vec<u64>,
     /// The final batch of parts, which is journaled together with the object's metadata record.
     last: Vec<NewPart>,
-    /// Whether some parts may be in the index.
+    /// Whether any of the upload's parts may be in the index already, so that aborting the upload must remove them.
     is_exposed: bool,
     kept: bool,
 }
@@ -87,7 +87,7 @@ impl BodyClaims {
         self.shared.lock().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Whether an entry of the index is a part of an unfinished body.
+    /// Whether `hash` identifies a body part of an upload in progress that was indexed early and unpinned. Such a part must not be evicted.
     pub(crate) fn has(&self, hash: u64) -> bool {
         self.unpinned.lock().contains(&hash)
     }
@@ -123,7 +123,8 @@ impl BodyClaim {
         }
     }
 
-    /// Releases the pins on segments in which all parts of the body are in the index now.
+    /// Releases this upload's pins on the segments whose first regions are in `leaders`. The upload's parts in those segments must already
+    /// be in the index.
     pub(crate) fn unpin(&mut self, leaders: &HashSet<u32>) {
         let before = self.unpinned.len();
         for run in self.pinned.extract_if(.., |run| leaders.contains(&run.leader())) {
@@ -132,8 +133,8 @@ impl BodyClaim {
         self.claims.unpinned.lock().extend(&self.unpinned[before..]);
     }
 
-    /// Marks the body as complete. Returns the pinned parts that the caller must commit now, which excludes the final batch
-    /// ([`Self::last`]).
+    /// Marks the body as complete, and returns the parts that the caller must now add to the index. The final batch of parts
+    /// ([`Self::last`]) is held back, to be committed together with the object.
     pub(crate) fn close(&mut self) -> Vec<NewPart> {
         self.expose();
         let mut early: Vec<NewPart> =

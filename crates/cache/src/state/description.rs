@@ -1,4 +1,4 @@
-//! Descriptions of stored objects, and the bounded memory that keeps those of recently used ones.
+//! Parsed object headers, and a size-limited cache of the recently used ones.
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,8 +15,7 @@ use crate::meta::{ObjectMeta, Version};
 use crate::state::places::{PLACE_BYTES, PartLocations};
 use crate::state::tick_count::TickCount;
 
-/// An extent's description in memory: where its header, body and checksums lie in the file, and which bytes were
-/// verified.
+/// The parsed header of a stored object or body part. Also tracks which ranges of the body have been verified.
 #[derive(Debug)]
 pub(crate) struct Description {
     pub(crate) meta: ObjectMeta,
@@ -30,24 +29,25 @@ pub(crate) struct Description {
     pub(crate) version: Version,
     /// Absolute offset of the body.
     pub(crate) body: u64,
-    /// Absolute offset of the checksums behind the body.
+    /// File offset of the checksums that follow the body.
     pub(crate) trailer: u64,
     pub(crate) extent_len: u64,
     /// Whether the checksums are followed by a [`ChecksumStamp`], which ties them to this object.
     pub(crate) is_stamped: bool,
-    /// The checksum of each chunk, once a reader has needed them.
+    /// The checksum of each 64 KiB chunk of the body, loaded on first use.
     pub(crate) sums: OnceLock<Box<[[u8; 4]]>>,
     /// Held while a body range is verified, so that other readers wait for the result instead of repeating the work.
     pub(crate) checking: Mutex<()>,
-    /// One bit per 1 MiB of the body, set once that range has passed its checksums. A set bit alone does not allow sending the range (see
-    /// `read/verify.rs`).
+    /// One bit per 1 MiB of the body, set once that range has passed its checksums. The range must still be verified again if it is reread
+    /// from disk (see `read/verify.rs`).
     verified: Box<[AtomicU64]>,
     /// Number of windows (1 MiB body ranges) not verified yet. Makes checking the whole body a single load.
     unverified: AtomicU64,
-    /// The small-object writer's [write counter](super::pack_tail::PackTail::mark), sampled before the body was last verified. 0 if the
-    /// body did not end in the block being appended to.
+    /// A sample of the small-object [write counter](super::pack_tail::PackTail::mark), taken when the body was last verified. Used to tell
+    /// whether the body left the page cache because of an append to its last block, or because of memory pressure. Zero if that block was
+    /// not being appended to.
     pub(crate) tail_mark: AtomicU64,
-    /// The last known locations of the parts of a divided body.
+    /// The last known locations of the body's parts, if the body is stored in parts.
     pub(crate) places: Mutex<Option<Arc<PartLocations>>>,
     /// How often the whole body was copied for encryption in the current timer tick. Used to detect hot objects.
     pub(crate) copied: TickCount,
@@ -92,7 +92,7 @@ impl Description {
         }
     }
 
-    /// The description from a header at `offset`.
+    /// Builds a description from the header `view`, which was read at file offset `offset`. `unit` is that offset in 64-byte units.
     pub(crate) fn from_view(view: &ExtentView<'_>, offset: u64, unit: u64) -> Self {
         let meta = ObjectMeta {
             key: view.key().to_owned(),
@@ -114,7 +114,7 @@ impl Description {
         Self::new(meta, view.key_hash(), view.generation(), version, parts, view.annex())
     }
 
-    /// The location of this extent, as in the index.
+    /// Returns the [`Location`] that the index stores for this object or body part.
     pub(crate) fn location(&self) -> Location {
         let location = Location::new(self.version.unit, self.version.seq, self.units());
         location.with_role(self.role())
@@ -132,14 +132,14 @@ impl Description {
         }
     }
 
-    /// Whether the object appears in listings and purge counts. True if it is unexpired, or if it was stored unexpired with
-    /// `keep_when_expired`.
+    /// Whether the object appears in listings and purge counts. An expired object does so only if it was stored with `keep_when_expired`
+    /// and a non-zero lifetime.
     pub(crate) fn is_listed(&self, now_ms: u64) -> bool {
         let meta = &self.meta;
         !meta.is_expired(now_ms) || (self.annex.outlives && !meta.is_expired(meta.stored_ms))
     }
 
-    /// The extent's length in units of the index.
+    /// Returns the on-disk length, including header and checksums, in 64-byte units.
     pub(crate) fn units(&self) -> u64 {
         self.extent_len / UNIT_BYTES
     }
@@ -169,7 +169,8 @@ impl Description {
         4 * (self.chunks() + usize::from(self.is_stamped))
     }
 
-    /// The checksums at the start of `trailer`. `None`: they do not belong to this extent.
+    /// Parses the chunk checksums from `trailer`, the bytes that follow the body. Returns `None` if the trailer is truncated or was not
+    /// written for this object.
     pub(crate) fn sums_in<'a>(&self, trailer: &'a [u8]) -> Option<&'a [[u8; 4]]> {
         let (sums, rest) = trailer.as_chunks().0.split_at_checked(self.chunks())?;
         let stamp = ChecksumStamp { hash: self.hash, stored_ms: self.meta.stored_ms };

@@ -20,7 +20,7 @@ use crate::io::pool::BlockingPool;
 use crate::state::pack_tail::PackTail;
 use crate::stats::CacheCounters;
 
-/// The cache file, with the means to read and write it. It knows nothing of objects.
+/// Low-level access to the cache file: the device, the I/O backend and the buffer pools. Deals in bytes, not objects.
 pub(crate) struct Disk {
     pub(crate) path: PathBuf,
     pub(crate) layout: FileLayout,
@@ -70,7 +70,7 @@ impl Disk {
         }
     }
 
-    /// The RAM cache for long bodies, shared by all disks of a set.
+    /// Returns the RAM cache for large bodies, which all disks of a multi-disk cache share.
     pub(crate) fn frames(&self) -> &FrameCache {
         &self.memory.frames
     }
@@ -118,20 +118,21 @@ impl Disk {
         CacheError::Io { what, path: self.path.clone(), source }
     }
 
-    /// Number of bytes to read for the header of an extent at `offset`. [`Self::longer_header`] says whether they
-    /// suffice.
+    /// Returns the size of the first read for the header at `offset`: one block, or less at the end of the file. [`Self::longer_header`]
+    /// tells whether a second read is needed.
     pub(crate) fn header_read_len(&self, offset: u64) -> usize {
         usize::try_from((self.layout.size - offset).min(BLOCK_BYTES)).unwrap_or(0)
     }
 
-    /// Number of bytes to read for the header at `offset` if it is longer than `found`.
+    /// Returns the full length of the header at `offset`, if the bytes read so far (`found`) hold only its beginning. Returns `None` if the
+    /// header is complete or invalid.
     pub(crate) fn longer_header(&self, found: &[u8], offset: u64) -> Option<usize> {
         let len = ExtentHeader::len_of(found)?.min(MAX_HEADER_BYTES);
         let inside = len as u64 <= self.layout.size - offset;
         (len > found.len() && inside).then_some(len)
     }
 
-    /// Reads the header of an extent on a thread that may block.
+    /// Reads the header of the object or body part at file offset `offset`. Blocks.
     pub(crate) fn read_header(&self, offset: u64) -> io::Result<PooledBuffer> {
         let mut len = self.header_read_len(offset);
         loop {

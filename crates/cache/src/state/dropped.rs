@@ -1,11 +1,11 @@
 //! [`DroppedEntries`], the entries that readers took out of the index, until the committer journals their removal.
 use parking_lot::Mutex;
 
-/// Limit on the hashes that wait for the committer.
+/// Maximum number of removed index entries that are remembered until the commit thread journals their removal.
 const MAX_WAITING: usize = 4096;
 
-/// The hashes of entries that readers dropped from the index, until their removal is journaled. Otherwise a crash would
-/// bring back such an entry, even after its key was stored again.
+/// The hashes of unusable entries that readers removed from the in-memory index, queued so that the removals get journaled. Without a
+/// journal record, such an entry would reappear after a crash, even if its key had been stored again.
 #[derive(Debug, Default)]
 pub(crate) struct DroppedEntries(Mutex<State>);
 
@@ -17,8 +17,8 @@ struct State {
 }
 
 impl DroppedEntries {
-    /// Notes a hash if `remove` takes it out of the index, and returns whether it did. Both happen under one lock, so a
-    /// thread that misses the entry finds the hash here.
+    /// Runs `remove`, which takes `hash` out of the index, and queues the removal for the journal. Returns the result of `remove`. Both
+    /// steps happen under one lock, so a thread that misses the index entry sees the queued removal.
     pub(crate) fn note(&self, hash: u64, remove: impl FnOnce() -> bool) -> bool {
         let mut state = self.0.lock();
         let is_removed = remove();
@@ -30,7 +30,7 @@ impl DroppedEntries {
         is_removed
     }
 
-    /// Whether the hash may have been dropped since the last [`Self::take`].
+    /// Whether a reader may have removed `hash` from the index without that removal having been collected for the journal yet.
     pub(crate) fn may_have(&self, hash: u64) -> bool {
         let state = self.0.lock();
         state.has_overflowed || state.hashes.contains(&hash)

@@ -5,10 +5,11 @@
 //! key returns very soon, a little more space for the queue that evicted it would have made it a hit, so that queue grows, as in ARC.
 use parking_lot::Mutex;
 
-/// The keys of recently evicted objects (ghosts). Keys that are stored again adjust the size of the probation queue.
+/// Remembers recently evicted keys (ghosts). If such a key is stored again, it was evicted too early, which is used to balance the eviction
+/// queues for new and for reused objects.
 #[derive(Debug)]
 pub(crate) struct GhostTable {
-    /// Bytes of the data area.
+    /// The cache's data capacity in bytes.
     capacity: u64,
     state: Mutex<State>,
 }
@@ -19,17 +20,16 @@ pub(crate) struct EvictedObject {
     pub(crate) hash: u64,
     pub(crate) bytes: u64,
     pub(crate) from_main: bool,
-    /// The age of the object's segment, as an estimate of the object's last use. `None` if the object's use counter is above zero.
+    /// An estimate of when the object was last used: its segment's position in the eviction order. `None` if the object was used recently.
     pub(crate) unused_since: Option<u64>,
 }
 
-/// The state of the two eviction queues: probation (new objects) and main (reused objects). Ages are segment counters, so smaller means
-/// older.
+/// A snapshot of the two eviction queues: probation (new objects) and main (reused objects).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct QueueSnapshot {
-    /// The age of the youngest segment.
+    /// The newest segment's position in the eviction order. Higher values are newer.
     pub(crate) youngest: u64,
-    /// The age of the oldest segment in the main queue. `None`: that queue is empty.
+    /// The eviction-order position of the oldest segment in the main queue (reused objects), or `None` if that queue is empty.
     pub(crate) oldest_in_main: Option<u64>,
     /// The percentage of the used space that is in the probation queue (new objects).
     pub(crate) probation_percent: u64,
@@ -46,11 +46,12 @@ struct State {
     queues: QueueSnapshot,
 }
 
-/// Resolution of an eviction queue's clock: one tick per `capacity / TICKS_PER_CACHE` evicted bytes.
+/// The time since a key's eviction is measured in ticks, where one tick is `capacity / TICKS_PER_CACHE` evicted bytes.
 const TICKS_PER_CACHE: u64 = 64;
-/// How long an evicted key is remembered, in ticks of the eviction clock (see [`TICKS_PER_CACHE`]).
+/// How long an evicted key is remembered: until its queue has evicted four times the cache's capacity. In ticks (see [`TICKS_PER_CACHE`]).
 const LIFE_TICKS: u64 = 4 * TICKS_PER_CACHE;
-/// If an evicted key is stored again within this many ticks (see [`TICKS_PER_CACHE`]), the queue that evicted it grows.
+/// An eviction counts as premature if the key is stored again before its queue has evicted another quarter of the cache's capacity. That
+/// queue's target size may then grow. In ticks (see [`TICKS_PER_CACHE`]).
 const SOON_TICKS: u64 = TICKS_PER_CACHE / 4;
 /// The minimum and maximum target size of the probation queue (new objects), in percent. The target starts at the minimum.
 const PROBATION_PERCENT: (u64, u64) = (10, 90);
@@ -59,13 +60,14 @@ const PROBATION_PERCENT: (u64, u64) = (10, 90);
 const STEP_FACTOR: u64 = 8;
 /// One object changes the target size of the probation queue (new objects) by at most `capacity / LARGEST_STEP`.
 const LARGEST_STEP: u64 = 25;
-/// The main queue counts as having room while the probation queue (new objects) exceeds its target by this many percent. The margin is
-/// needed because many uploads may start before the queue sizes reflect any of them.
+/// If the probation queue (new objects) exceeds its target size by more than this many percentage points, keys evicted from it go directly
+/// to the main queue when stored again. The margin is needed because the measured sizes lag behind running uploads.
 const ROOM_PERCENT: u64 = 10;
 /// The table of evicted keys has one 8-byte slot per this many index entries.
 const ENTRIES_PER_SLOT: u64 = 8;
 
-/// A slot: | upper bits of the hash 23 | age at the last use 22 | tick 12 | logarithm of the size 6 | from main 1 |
+/// Bit offset of the hash prefix in an evicted key's slot. From the highest bit down, a slot holds the hash prefix (23 bits), the segment
+/// age at the last use (22), the eviction tick (12), log2 of the size (6), and whether the main queue evicted the key (1).
 ///
 /// The age and the tick wrap, which at worst puts an object into the wrong queue.
 const TAG_SHIFT: u32 = 41;
@@ -118,7 +120,8 @@ impl GhostTable {
         ghost != 0 && ghost >> TAG_SHIFT == hash >> TAG_SHIFT
     }
 
-    /// Forgets an evicted key that is being stored again. Returns `true` if the object should skip probation and enter the main queue.
+    /// Forgets an evicted key that is being stored again. Returns `true` if the object should enter the main eviction queue (reused
+    /// objects) instead of the probation queue (new objects).
     pub(crate) fn take(&self, hash: u64) -> bool {
         let mut state = self.state.lock();
         let slot = state.slot(hash);

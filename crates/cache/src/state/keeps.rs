@@ -1,4 +1,4 @@
-//! The keeps in force, by the hashes of their stems, and the limits on them.
+//! The active keeps (eviction exemptions), indexed by the hashes of their key prefixes, and the limits on keeps.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -24,7 +24,7 @@ const HEADER_BYTES: u64 = 1024;
 pub struct KeepSummary {
     /// The keep's name.
     pub name: String,
-    /// When the keep ends, as in [`Keep::until_ms`].
+    /// When the eviction exemption expires, in Unix milliseconds. See [`Keep::until_ms`].
     pub until_ms: u64,
     /// The total size declared for the keep's distinct stems (key prefixes), in bytes.
     pub bytes: u64,
@@ -34,10 +34,10 @@ pub struct KeepSummary {
 #[derive(Debug)]
 pub(crate) struct ActiveKeeps {
     pub(crate) limits: KeepLimits,
-    /// Whether `table` has a keep.
+    /// Whether `table` is non-empty. Lets lookups skip the lock when nothing is exempt from eviction.
     is_any: AtomicBool,
     table: RwLock<Arc<KeepTable>>,
-    /// Held by the reclaimer from reading the table until it has finished the evictions that rely on that table.
+    /// Held by the eviction thread while it acts on a snapshot of `table`, so that an update can wait until the old snapshot is out of use.
     pub(crate) evicting: Mutex<()>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct KeepLimits {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeepTable {
     by_end: SharedSet<(u64, Arc<KeepEntry>)>,
-    /// The keeps whose records are written. No two have the same name.
+    /// The keeps (eviction exemptions) that have been written to disk, sorted by their unique names.
     by_name: SharedSet<Arc<KeepEntry>>,
     stem_bytes: SharedSet<StemValue>,
     stem_ends: SharedSet<StemValue>,
@@ -64,10 +64,11 @@ pub(crate) struct KeepTable {
     stem_count: u64,
     /// Total bytes reserved by all keeps. A `u128` cannot overflow here, so removing a keep can subtract exactly.
     claimed_bytes: u128,
+    /// Total index entries reserved by all keeps (eviction exemptions).
     claimed_entries: u128,
 }
 
-/// The room that objects take, as bytes of the file and entries of the index.
+/// The disk space and the number of index entries that objects occupy.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Footprint {
     pub(crate) bytes: u64,
@@ -144,20 +145,20 @@ impl ActiveKeeps {
     }
 }
 
-/// Returns how many bytes per region keeps (eviction exemptions) may reserve: three quarters of the region. In small regions, any unusable
-/// tail beyond a sixteenth of the region is subtracted first.
+/// Returns how many bytes per region may be exempted from eviction: three quarters of the region. The result is lower for small regions
+/// that body parts cannot fill well.
 fn keepable_in_region(layout: &FileLayout) -> u64 {
     let region = layout.region_size;
     (part::bytes_in_region(region) + region / 16).min(region) / 4 * 3
 }
 
 impl KeepLimits {
-    /// The room that an object with a body of `len` bytes takes.
+    /// Estimates the disk space and index entries needed for an object with a body of `len` bytes.
     pub(crate) fn footprint(&self, len: u64) -> Footprint {
         Self::footprint_in(self.layout.region_size, len)
     }
 
-    /// As [`Self::footprint`], for any file whose regions have `region` bytes.
+    /// Estimates the disk space and index entries needed for a body of `len` bytes, in a cache file with a region size of `region` bytes.
     pub(crate) fn footprint_in(region: u64, len: u64) -> Footprint {
         if len < CHUNK_BYTES as u64 {
             return Footprint { bytes: len + HEADER_BYTES, entries: 1 };
@@ -171,8 +172,8 @@ impl KeepLimits {
         Footprint { bytes: padded.max(len) + HEADER_BYTES, entries: parts + 1 }
     }
 
-    /// Fails if `next` exceeds a limit on keeps and also needs more than `before` did. `most_bytes` replaces the byte limit if it is
-    /// higher.
+    /// Checks the proposed table `next` against the limits on keeps (eviction exemptions). Disk space and index entries may exceed their
+    /// limits if they do not grow compared with `before`. `most_bytes` can raise the disk space limit.
     pub(crate) fn check(
         &self,
         next: &KeepTable,
@@ -271,7 +272,7 @@ impl KeepTable {
         earlier
     }
 
-    /// Removes a keep that the table has.
+    /// Removes a keep (eviction exemption), which must be in the table, and releases its reserved space.
     pub(crate) fn remove(&mut self, entry: &Arc<KeepEntry>, limits: &KeepLimits) {
         let KeepEntry { slot, until_ms, .. } = **entry;
         self.protecting.remove(&(until_ms, slot));

@@ -23,7 +23,7 @@ pub(crate) enum Orphan {
 /// The search for body parts that a crash left without an object. It examines the index entries recovered at startup.
 #[derive(Debug, Default)]
 pub(crate) struct OrphanSearch {
-    /// Records of large objects that were not read yet.
+    /// The key hash and location of each multi-part object whose header the search has yet to read.
     pub(crate) records: Vec<(u64, Location)>,
     pub(crate) parts: Vec<(u64, Location)>,
     /// Hashes of the parts known to belong to an object, according to the records read so far.
@@ -47,7 +47,7 @@ struct State {
     stop: bool,
 }
 
-/// A thread that removes many objects waits while the queue is longer than this.
+/// The cleanup queue length above which bulk removals pause, so that the cleanup can catch up.
 const CROWDED: usize = 10_000;
 
 impl OrphanQueue {

@@ -9,11 +9,12 @@ use crate::format::rule::RuleScope;
 
 /// Maximum number of failed prefix and tag purges that are remembered for a retry. Further failed purges are not retried.
 const MAX_SCOPES: usize = 1024;
-/// A failed removal of a key that has no object is remembered for a retry only while fewer than this many removals are pending. Removals of
-/// existing objects are bounded by the index size.
+/// Limit on the retry list of failed removals. It applies only to keys that have no stored object, since the index size already bounds the
+/// number of other keys.
 const MAX_ABSENT_KEYS: usize = 4096;
 /// Maximum number of failed single-key removals that are retried in one commit batch.
 const KEYS_PER_BATCH: usize = 512;
+/// Maximum number of failed prefix and tag purges that are retried in one commit batch.
 const SCOPES_PER_BATCH: usize = 16;
 
 /// The objects that a removal or a purge covers.
@@ -61,7 +62,8 @@ impl OverduePurges {
         }
     }
 
-    /// Forgets `target` now that it is durable. A broader removal of the same key that was added in the meantime stays pending.
+    /// Removes `target` from the retry list, now that it is durable. If `target` covers only one version of a key, a pending removal of
+    /// another version, or of all versions, stays on the list.
     pub(super) fn remove(&mut self, target: &PurgeTarget) {
         match target {
             PurgeTarget::Key { hash, only_at } => {

@@ -1,4 +1,4 @@
-//! [`PackTail`]: tells the pages that the packer's writes drop from those that the system drops for lack of memory.
+//! [`PackTail`] distinguishes page cache evictions caused by small-object writes from those caused by memory pressure.
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,7 +14,7 @@ pub(crate) struct PackTail {
 }
 
 impl PackTail {
-    /// Runs and counts `write`, and records that the packed objects now end at file offset `end`.
+    /// Runs `write`, a disk write of small objects that ends at file offset `end`. Increments the write counter before and after the write.
     pub(crate) fn write<T>(&self, end: u64, write: impl FnOnce() -> T) -> T {
         self.writes.fetch_add(1, Ordering::SeqCst);
         let written = write();
@@ -23,7 +23,8 @@ impl PackTail {
         written
     }
 
-    /// Samples the write counter for [`Self::is_written_since`]. Returns `None` unless file offset `end` is in the partly filled block.
+    /// Returns the current write counter if file offset `end` is in the block to which small objects are being appended. Pass the value to
+    /// [`Self::is_written_since`] to detect later rewrites of that block.
     pub(crate) fn mark(&self, end: u64) -> Option<NonZeroU64> {
         let writes = self.writes.load(Ordering::SeqCst);
         NonZeroU64::new(writes).filter(|_| self.block.load(Ordering::SeqCst) == end / BLOCK_BYTES)

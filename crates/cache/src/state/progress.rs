@@ -28,7 +28,7 @@ pub(crate) struct WrittenPart {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Parts that are on the device, and where in the body they end.
+    /// The parts written to disk so far, each with the body offset at which it ends.
     parts: Vec<(WrittenPart, u64)>,
     outcome: Option<Outcome>,
 }
@@ -37,7 +37,7 @@ struct State {
 enum Outcome {
     /// The whole body is on the device.
     Whole,
-    /// The writer gave up.
+    /// The writer was dropped before the body was complete.
     Broken,
 }
 

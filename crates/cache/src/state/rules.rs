@@ -1,4 +1,4 @@
-//! The rules in force, the generation of new objects, and the uploads that are older than a purge.
+//! Tracks the active purge rules, the purge counter (generation), and the running uploads that a purge must also apply to.
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,22 +19,23 @@ pub(crate) const MAX_RULES: usize = 1024;
 /// How often the purge sweep checks whether the uploads that predate a purge have finished.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// The active purge rules, and the current generation: a counter that each purge increments and each new object records.
+/// The active prefix and tag purges (rules). Each rule increments a counter, the generation. Objects record the generation at which their
+/// upload began, so a rule applies only to older objects.
 #[derive(Debug)]
 pub(crate) struct PurgeRules {
     generation: AtomicU64,
-    /// An object last checked at this purge generation can skip the rule check. Set to [`u64::MAX`] while failed purges await a retry,
-    /// which forces the check. Written only while `overdue` is locked.
+    /// The current purge sequence number. An object that was already checked against this number needs no new purge check. Set to
+    /// [`u64::MAX`] to force the check while failed purges await a retry. Written only while `overdue` is locked.
     to_judge: AtomicU64,
     changes: AtomicU64,
     overdue: RwLock<OverduePurges>,
     live: RwLock<Vec<Arc<LiveRule>>>,
-    /// Bytes that the rules may take in a checkpoint.
+    /// Maximum total encoded size of the purge rules, so that they fit in a checkpoint.
     max_bytes: usize,
     uploads: Mutex<Uploads>,
     wake: Mutex<Wake>,
     changed: Condvar,
-    /// Notified when rules were dropped.
+    /// Notified when finished purge rules are removed, which makes room for new rules.
     room: tokio::sync::Notify,
 }
 
@@ -68,13 +69,14 @@ pub(crate) struct LiveRule {
     swept: AtomicBool,
 }
 
-/// The count of the objects that the sweep has removed for a purge rule.
+/// Counts the objects that the background scan removes for one prefix or tag purge.
 #[derive(Debug, Default)]
 pub(crate) struct PurgeTally {
     pub(crate) objects: AtomicU64,
     /// Turns true once all objects from before the purge are counted.
     pub(crate) counted: watch::Sender<bool>,
-    /// Whether the rule repeats a purge that has failed. Observers are not notified of it, because its caller got an error.
+    /// Whether this is an automatic retry of a failed purge. Observers are not notified of a retry, because the purge was already reported
+    /// as failed.
     pub(crate) is_repeat: bool,
 }
 
@@ -94,7 +96,7 @@ pub(crate) struct UploadTicket {
     /// match only the old tags.
     pub(crate) retags: bool,
     hash: u64,
-    /// The count of the key's purges when the upload began.
+    /// The value of the key's purge counter when the upload began. A different value later means that the key was purged during the upload.
     purges: u64,
 }
 
@@ -150,7 +152,7 @@ impl PurgeRules {
         })
     }
 
-    /// A counter that rises whenever the set of objects that purges hide changes.
+    /// Returns a counter that increases whenever a purge rule is added or the list of failed purges changes.
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
@@ -176,7 +178,7 @@ impl PurgeRules {
         }
     }
 
-    /// The purge generation at which the oldest running upload began, or `u64::MAX` if there is no upload.
+    /// Returns the purge sequence number at which the oldest running upload began, or `u64::MAX` if no upload is running.
     fn oldest_upload(&self) -> u64 {
         self.uploads.lock().by_generation.keys().next().copied().unwrap_or(u64::MAX)
     }
@@ -186,8 +188,10 @@ impl PurgeRules {
         self.uploads.lock().by_key.contains_key(&hash)
     }
 
-    /// Whether the object was purged, even if the purge is not durable yet. Every reader must call either this or
-    /// [`Self::is_removal_overdue`] before its index lookup, because a pending removal is forgotten once the object leaves the index.
+    /// Whether the object was purged, even if the purge is not durable yet.
+    ///
+    /// Readers must call this or [`Self::is_removal_overdue`] before their index lookup. In the opposite order, a pending removal could
+    /// complete between the two steps, and neither step would see it.
     #[inline]
     pub(crate) fn is_purged(&self, description: &Description) -> bool {
         description.judged() < self.to_judge.load(Ordering::Acquire) && self.judge(description)
@@ -287,7 +291,7 @@ impl PurgeRules {
         live.len() + pending.len() < MAX_RULES && used + rule.encoded_len() <= self.max_bytes
     }
 
-    /// Applies a durable rule.
+    /// Activates a purge rule that is already on disk, and wakes the thread that removes the matching objects.
     pub(crate) fn apply(&self, rule: PurgeRule, tally: Arc<PurgeTally>) {
         let generation = rule.generation;
         self.live.write().push(LiveRule::new(rule, tally));
@@ -297,7 +301,7 @@ impl PurgeRules {
         self.changed.notify_all();
     }
 
-    /// The current generation and the rules in force, for a checkpoint.
+    /// Returns the current purge sequence number and the active purge rules, for writing to a checkpoint.
     pub(crate) fn snapshot(&self) -> (u64, Vec<PurgeRule>) {
         let live = self.live.read();
         (self.generation(), live.iter().map(|live| live.rule.clone()).collect())
@@ -313,7 +317,7 @@ impl PurgeRules {
             .collect()
     }
 
-    /// Completes when rules were dropped, so that there may be room for another one.
+    /// Returns a future that completes when finished purge rules are removed, which may make room for a new rule.
     pub(crate) fn room(&self) -> Notified<'_> {
         self.room.notified()
     }
@@ -334,7 +338,8 @@ impl PurgeRules {
         live.len() > MAX_RULES / 4 || bytes > self.max_bytes / 4
     }
 
-    /// Returns the rules that no running upload predates. A full scan started now finds every object that these rules can ever match.
+    /// Returns the unfinished purge rules that are older than all running uploads. No upload can add an object that these rules apply to,
+    /// so one full scan can finish them.
     pub(crate) fn provable(&self) -> Vec<Arc<LiveRule>> {
         // Rules first. An upload that begins after a rule was read is not older than that rule.
         let mut rules = self.unswept();
@@ -343,7 +348,8 @@ impl PurgeRules {
         rules
     }
 
-    /// Marks `rules` as finished. They must come from [`Self::provable`], followed by a full scan that removed all of their objects.
+    /// Marks the purge rules as finished. The caller must have obtained them from [`Self::provable`], and then removed all matching objects
+    /// in a full scan.
     pub(crate) fn proved(rules: &[Arc<LiveRule>]) {
         for live in rules {
             live.swept.store(true, Ordering::Release);

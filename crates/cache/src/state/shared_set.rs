@@ -10,7 +10,7 @@ pub(crate) struct SharedSet<T>(Arc<Node<T>>);
 
 #[derive(Debug, Clone)]
 struct Node<T> {
-    /// The node's items, sorted. A branch has the first item of each child. Only the root may be empty.
+    /// In a leaf, the sorted items. In an inner node, the first item of each child. Only the root may be empty.
     items: Vec<T>,
     /// The subtrees of a branch. Empty in a leaf.
     children: Vec<SharedSet<T>>,
@@ -66,7 +66,7 @@ impl<T: Ord + Clone> SharedSet<T> {
         }
     }
 
-    /// Adds an item that the set does not have.
+    /// Inserts `item`, which must not be in the set yet.
     pub(crate) fn insert(&mut self, item: T) {
         if let Some(upper) = self.insert_and_split(item) {
             *self = Self::branch(vec![std::mem::take(self), upper]);
@@ -121,7 +121,8 @@ impl<T: Ord + Clone> SharedSet<T> {
         })
     }
 
-    /// The index of an item, or of the child to which it belongs.
+    /// Returns the index of this node's last item that is `<= item`, or 0 if there is none. In an inner node, this selects the child to
+    /// search.
     fn position(&self, item: &T) -> usize {
         self.0.items.partition_point(|present| present <= item).saturating_sub(1)
     }

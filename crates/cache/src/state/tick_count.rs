@@ -6,8 +6,8 @@ use crate::sys::residency::tick_ms;
 /// The maximum count. The count is stored in the word's lowest byte, and the timer tick in the other bytes.
 const MAX_COUNT: u64 = 0xff;
 
-/// An approximate event counter that resets on every timer tick. Concurrent increments may be lost. Always 0 on systems without a tick
-/// clock.
+/// An approximate event counter that resets on every timer tick (1 to 10 ms). Concurrent increments may be lost. On systems without a tick
+/// clock, the count never exceeds 1.
 #[derive(Debug, Default)]
 pub(crate) struct TickCount(AtomicU64);
 

@@ -1,4 +1,4 @@
-//! The memory of frames: one range of addresses, of which each frame is a huge page.
+//! The RAM cache's memory: one address range, divided into frames of one huge page each.
 //!
 //! ```text
 //! Arena ── take ──> Frame ── cut ──> FrameSpace ── advance ──> FrameBytes ── lend ──> Bytes
@@ -49,12 +49,12 @@ struct FreeSlots {
     in_use: usize,
 }
 
-/// One huge page of the arena.
+/// An allocated 2 MiB block of the RAM cache. Returns to its [`Arena`] when dropped.
 #[derive(Debug)]
 pub(crate) struct Frame {
     arena: Arc<Arena>,
     index: usize,
-    /// The bytes from the frame's start that have been handed out as [`FrameSpace`].
+    /// Number of bytes allocated from this frame so far, which is also the offset of the next allocation.
     cut: AtomicUsize,
     loans: AtomicUsize,
 }
@@ -81,7 +81,7 @@ pub(crate) struct FrameBytes {
 }
 
 impl Arena {
-    /// Reserves the addresses of this many frames.
+    /// Reserves address space for `frames` frames of 2 MiB, without allocating physical memory.
     pub(crate) fn new(frames: usize) -> io::Result<Arc<Self>> {
         let len = frames.checked_add(1).and_then(|frames| frames.checked_mul(FRAME_BYTES));
         let map = memory::reserve(len.ok_or(io::ErrorKind::OutOfMemory)?)?;
@@ -97,7 +97,7 @@ impl Arena {
         }))
     }
 
-    /// The number of frames for which the arena has addresses.
+    /// Returns the maximum number of frames that the arena can hold.
     pub(crate) fn capacity(&self) -> usize {
         self.slots.len()
     }
@@ -166,8 +166,8 @@ impl Arena {
         free.without_pages.push(index);
     }
 
-    /// Detaches the pages from a slot that the caller owns, so that sockets which refer to them keep their bytes.
-    /// `false`: the system refuses, and the slot must never be used again.
+    /// Returns the pages of slot `index` to the OS, so that reusing the slot cannot change data still queued on a socket. The caller must
+    /// own the slot. Returns `false` on failure, after which the slot must never be reused.
     fn release(&self, index: usize) -> bool {
         // SAFETY: the slot lies in the mapping and has no frame, so nothing refers to it. `take` populates it before its next use.
         let released = unsafe { memory::discard(&self.map, self.offset_of(index), FRAME_BYTES) };
@@ -178,8 +178,8 @@ impl Arena {
         released.is_ok()
     }
 
-    /// Allocates the pages of a slot that the caller owns. Otherwise the system would show the memory of a frame that
-    /// waits for its first byte as available. `false`: the system has no memory for it.
+    /// Faults in the pages of slot `index`, so that the OS stops reporting that memory as available. The caller must own the slot. Returns
+    /// `false` if the OS is out of memory.
     fn populate(&self, index: usize) -> bool {
         let start = self.offset_of(index);
         if !memory::commit(&self.map, start, FRAME_BYTES) {
@@ -217,8 +217,10 @@ impl Arena {
         self.locate(slice).map(|(slot, _)| slot.is_spliced.store(true, Ordering::Relaxed)).is_some()
     }
 
-    /// Converts `bytes` back to [`FrameBytes`], which do not mark the frame as in use. Returns `None` if `bytes` is not in a frame. The
-    /// range is known to be written, because such [`Bytes`] only come from [`FrameBytes::lend`].
+    /// Returns the frame range that `bytes` points to, or `None` if `bytes` is outside the arena. Unlike `bytes`, the result does not count
+    /// as a reader of the frame.
+    ///
+    /// The range is already written, because only [`FrameBytes::lend`] creates [`Bytes`] that point into a frame.
     pub(crate) fn adopt(&self, bytes: &Bytes) -> Option<FrameBytes> {
         let (slot, range) = self.locate(bytes)?;
         Some(FrameBytes { frame: slot.frame.lock().upgrade()?, range })
@@ -325,8 +327,8 @@ impl FrameBytes {
         })
     }
 
-    /// Extends this range to include `bytes`, if they directly follow it in the same frame, and returns whether they do. See
-    /// [`Arena::adopt`] for why they are known to be written.
+    /// Extends this range to include `bytes`, if `bytes` directly follows it in the same frame. Returns whether the range was extended. The
+    /// added range is already written, because only [`Self::lend`] creates [`Bytes`] that point into a frame.
     pub(crate) fn extend(&mut self, bytes: &Bytes) -> bool {
         let follows = bytes.as_ptr() == self.frame.pointer(self.range.end)
             && self.range.end + bytes.len() <= FRAME_BYTES;
@@ -336,7 +338,7 @@ impl FrameBytes {
         follows
     }
 
-    /// Hands the bytes to a reader. The frame counts as lent until all clones are dropped.
+    /// Converts this range to [`Bytes`] without copying. The frame counts as held by a reader until all clones are dropped.
     pub(crate) fn lend(self) -> Bytes {
         Bytes::from_owner(Lent { _loan: Loan::of(&self.frame), bytes: self })
     }

@@ -12,6 +12,7 @@ use std::arch::x86_64::{
 const CHUNK_BYTES: usize = 64 * 1024;
 /// Size of a 256-bit SIMD register in bytes. Each `crc32` stream also consumes this many bytes per loop iteration.
 const BLOCK_BYTES: usize = 32;
+/// Number of independent CRCs that the `crc32` instruction computes in parallel.
 const STREAMS: usize = 4;
 /// Number of SIMD registers folded per loop iteration.
 const LANES: usize = 4;

@@ -4,7 +4,7 @@
 pub(crate) enum FileIdentity {
     /// Device and inode. The inode number is not given to another file while this one is open.
     File(u64, u64),
-    /// Device number, because the node in `/dev` may be created again for the same device.
+    /// A block device, identified by its device number. The inode is unsuitable, because the node in `/dev` may be recreated.
     #[cfg_attr(windows, allow(dead_code, reason = "a cache is always a file there"))]
     BlockDevice(u64),
 }

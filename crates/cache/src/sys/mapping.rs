@@ -14,7 +14,7 @@ pub(crate) struct Mapping {
     pub(super) advice: memmap2::Advice,
 }
 
-/// Part of a mapping, which it keeps mapped.
+/// A range of the memory-mapped file. Keeps the mapping alive.
 ///
 /// Reading its bytes reads the file. If another process truncates the file, such a read causes a SIGBUS. The node
 /// passes the bytes only to system calls, which fail with EFAULT instead.

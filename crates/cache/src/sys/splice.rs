@@ -21,7 +21,7 @@ const MOST_SLICES: usize = 16;
 pub(crate) struct SplicePipe {
     reader: OwnedFd,
     writer: OwnedFd,
-    /// `/dev/null`, which takes the pages for which a socket had no room.
+    /// `/dev/null`, into which the pipe is drained if the socket does not accept all bytes.
     null: File,
 }
 
@@ -40,9 +40,11 @@ impl SplicePipe {
         Ok(self)
     }
 
-    /// Splices a prefix of `slices` to `socket`, stopping at the first slice outside `arena`. Does not wait if the socket is non-blocking.
+    /// Sends `slices` to `socket` without copying, stopping at the first slice outside `arena`. Does not wait if the socket is
+    /// non-blocking.
     ///
-    /// Also returns the pipe, unless it could not be emptied. `None`: the pipe took nothing, and the bytes have to be copied.
+    /// Returns the number of bytes sent, and the pipe for reuse if it could be emptied. Returns `None` if `vmsplice` accepted nothing, in
+    /// which case the caller must fall back to a copying write.
     pub(crate) fn send(
         self,
         arena: &Arena,

@@ -12,7 +12,7 @@ pub(crate) struct ZeroedWords {
 }
 
 impl ZeroedWords {
-    /// Reserves `words` words. Like every allocation it ends the process when the system has no memory left.
+    /// Allocates `words` zeroed 64-bit words. Aborts the process if the allocation fails.
     pub(crate) fn new(words: usize) -> Self {
         // Without a reservation of swap, because the system would refuse a limit above its memory, however little is used.
         let mapped =

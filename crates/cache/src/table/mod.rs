@@ -39,7 +39,7 @@ use crate::sys::zeroed::ZeroedWords;
 
 /// Entries in a bucket.
 const SLOTS: usize = 4;
-/// The words in a bucket: its hashes, then its locations. A location of zero is a free slot, whatever its hash.
+/// Number of 64-bit words in a bucket, which holds `SLOTS` hashes followed by `SLOTS` locations. A zero location marks a free slot.
 const BUCKET_WORDS: usize = 2 * SLOTS;
 const BUCKET_BYTES: u64 = 64;
 /// Memory that an entry takes when the table is nearly full.
@@ -50,7 +50,7 @@ pub(crate) fn entries_in(bytes: u64) -> u64 {
     bytes / ENTRY_BYTES
 }
 
-/// loom's atomics cannot lie in plain mapped memory.
+/// A heap-allocated replacement for loom tests, because loom's atomics cannot be created from zeroed memory.
 #[cfg(loom)]
 type ZeroedWords = Box<[AtomicU64]>;
 
@@ -74,7 +74,7 @@ pub(crate) struct IndexTable {
     marks_changed: AtomicBool,
 }
 
-/// The table has reached its memory limit. It is unchanged.
+/// The error returned when an insert fails because the index has reached its memory limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexFull;
 
@@ -86,7 +86,7 @@ struct Slot {
 }
 
 impl IndexTable {
-    /// An empty table that may grow to `max_bytes`, or to 16 KiB if that is more.
+    /// Creates an empty table that may grow to `max_bytes`. The table takes at least about 64 KiB, even if `max_bytes` is lower.
     pub(crate) fn new(max_bytes: u64) -> Self {
         let limit = (max_bytes / BUCKET_BYTES).min(u64::from(u32::MAX));
         let (shape, max_buckets) = TableShape::growing_to(limit);
@@ -108,7 +108,7 @@ impl IndexTable {
         }
     }
 
-    /// The location for a hash.
+    /// Looks up the disk location stored for the key hash `hash`. Takes no lock.
     pub(crate) fn find(&self, hash: u64) -> Option<Location> {
         loop {
             let vacated = self.vacated.load(Ordering::Acquire);
@@ -149,7 +149,7 @@ impl IndexTable {
         self.remove_where(hash, |_| true)
     }
 
-    /// Removes the entry of a hash if it still leads to `location`. Returns whether it did.
+    /// Removes the entry for `hash` if it still points to `location`. Returns whether the entry was removed.
     pub(crate) fn remove_if(&self, hash: u64, location: Location) -> bool {
         self.remove_where(hash, |now| now.same_place(location)).is_some()
     }
@@ -211,13 +211,13 @@ impl IndexTable {
         SHARDS
     }
 
-    /// The shard of a hash; a higher hash is never in a lower shard.
+    /// Returns the shard that contains `hash`. Shards are consecutive hash ranges in ascending order.
     #[allow(clippy::unused_self, reason = "see `shards`")]
     pub(crate) fn shard_of(&self, hash: u64) -> u32 {
         shape::shard_of(hash)
     }
 
-    /// Adds all entries of a shard to `into`, unordered, as of one moment.
+    /// Appends a consistent snapshot of the entries in `shard` to `into`, in no particular order.
     pub(crate) fn copy_shard(&self, shard: u32, into: &mut Vec<(u64, Location)>) {
         let _writing = self.writing.lock();
         for part in self.shape().parts_of(shard) {

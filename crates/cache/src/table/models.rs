@@ -1,4 +1,4 @@
-//! A reader beside each change of the table, in every interleaving. Four buckets, one for each part of the line.
+//! Loom models that run a reader concurrently with each kind of table change, on a table of four buckets.
 use loom::sync::Arc;
 use loom::thread;
 

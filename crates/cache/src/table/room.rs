@@ -5,8 +5,7 @@ use super::{IndexTable, SLOTS, Slot, slots_of};
 use crate::format::location::Location;
 use crate::sync::Ordering;
 
-/// Limit on the buckets that a search for a free slot visits before the table counts as full. It usually visits about
-/// five, and this many only when the table is almost full.
+/// Maximum number of buckets visited in one search for a free slot. A search usually visits about five, unless the table is almost full.
 const MAX_BUCKETS_SEARCHED: usize = 500;
 /// The load factor, as `(numerator, denominator)`, at which the table starts to grow.
 const GROW_ABOVE: (u64, u64) = (7, 8);
@@ -31,7 +30,8 @@ impl IndexTable {
         }
     }
 
-    /// A free slot in one of the hash's buckets; none if the table can neither make room nor grow.
+    /// Finds a free slot in one of the two candidate buckets for `hash`, moving entries or growing the table if necessary. Returns `None`
+    /// if the table is full.
     pub(super) fn room_for(&self, hash: u64, search: &mut SlotSearch) -> Option<Slot> {
         if !self.grow_in_time(search) {
             return None;
@@ -56,7 +56,7 @@ impl IndexTable {
         true
     }
 
-    /// Grows the table to its next size. False if the limit forbids it.
+    /// Grows the table in one go instead of incrementally. Returns `false` if the memory limit does not allow that.
     fn grow_at_once(&self, search: &mut SlotSearch) -> bool {
         self.grow(usize::MAX, search) || self.rebuild(search)
     }
@@ -76,10 +76,10 @@ impl IndexTable {
         true
     }
 
-    /// Rebuilds the table with a larger size while readers wait. False, with nothing changed, if the limit forbids it.
+    /// Rehashes all entries into a larger table while readers wait. Returns `false`, with nothing changed, if the memory limit is too low.
     ///
-    /// Needed where a part of the table is so full that its buckets cannot be emptied one by one. Hashes that arrive in
-    /// random order never lead there, but a checkpoint is read back in their own order.
+    /// This is the fallback when one area of the table is too full for an incremental resize. That happens when entries are inserted in
+    /// hash order, as they are when a checkpoint is loaded.
     fn rebuild(&self, search: &mut SlotSearch) -> bool {
         let before = self.shape();
         if before.larger().buckets() > self.max_buckets {
@@ -145,8 +145,8 @@ impl IndexTable {
         all
     }
 
-    /// Finds a free slot in one of the buckets, and moves as few entries as possible if there is none. No entry moves
-    /// to `closed`.
+    /// Finds a free slot in one of `buckets`. If both are full, frees a slot by moving as few entries as possible to their alternative
+    /// buckets (cuckoo hashing). No entry is moved into the bucket `closed`.
     fn free_slot(
         &self,
         buckets: [u64; 2],
@@ -177,8 +177,8 @@ impl IndexTable {
         None
     }
 
-    /// Moves entries along the path that the search took to the bucket at `end`, the last one into `free`. Returns the
-    /// slot that becomes free at the start of the path.
+    /// Shifts each entry on a cuckoo displacement path to its alternative bucket. The path ends at `reached[end]`, which has the empty slot
+    /// `free`. Returns the slot that becomes free at the start of the path.
     fn move_along(&self, reached: &[ReachedBucket], end: usize, mut free: Slot) -> Slot {
         let mut at = end;
         while let Some((before, slot)) = reached[at].from {

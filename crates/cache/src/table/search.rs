@@ -1,6 +1,6 @@
 //! The path of a search for a free slot.
 
-/// The buckets that a search has reached. Kept between searches, so that inserts do not allocate.
+/// The buckets visited by a breadth-first search for a free slot. Reused between searches, so that inserts do not allocate.
 #[derive(Debug, Default)]
 pub(super) struct SlotSearch(pub(super) Vec<ReachedBucket>);
 

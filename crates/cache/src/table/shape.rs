@@ -10,16 +10,16 @@
 //! memory, and the bucket that is emptied next holds nothing that was moved already.
 use std::ops::RangeInclusive;
 
-/// Bit width of a position. Each hash maps to two positions in `0..2^32` (the "line"), and the buckets divide that range evenly.
+/// Number of bits in a hash position. Each hash yields two positions in `0..2^32`, which are scaled to the table size to select its two
+/// candidate buckets.
 const LINE_BITS: u32 = 32;
 /// The number of shards, which divide all hashes into equal ranges.
 pub(super) const SHARDS: u32 = if cfg!(loom) { 4 } else { 256 };
 const SHARD_BITS: u32 = SHARDS.ilog2();
-/// Each shard owns `2^PART_BITS` consecutive hash positions.
+/// Number of low bits in a 32-bit hash position that give the offset within a shard. The remaining high bits select the shard.
 const PART_BITS: u32 = LINE_BITS - SHARD_BITS;
-/// The possible distances, in shards, from a hash's first position to its second. They exceed 1, so that the two positions never share a
-/// bucket. They grow fourfold, so that a few moves can reach any shard. (Under loom there are only four shards, so positions may share a
-/// bucket, which only wastes space.)
+/// The possible distances, in shards, between the two candidate buckets of a hash. All exceed 1, so that the two buckets differ. They grow
+/// fourfold, so that a few displacements can reach any shard. (Under loom the buckets may coincide, which only wastes space.)
 const AHEAD: [u64; 4] = if cfg!(loom) { [1, 2, 3, 1] } else { [3, 12, 48, 192] };
 /// Minimum number of buckets. One per shard would be enough to keep a hash's two buckets distinct, but shards would then fill up easily.
 const MIN_BUCKETS: u64 = SHARDS as u64 * if cfg!(loom) { 1 } else { 4 };
@@ -35,9 +35,9 @@ pub(super) struct TableShape {
 /// One step of an incremental resize, which migrates one bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct GrowthStep {
-    /// The bucket to empty.
+    /// The bucket whose entries this resize step migrates.
     pub(super) bucket: u64,
-    /// The table's shape once that bucket is empty.
+    /// The table's shape after this resize step.
     pub(super) after: TableShape,
 }
 
@@ -88,7 +88,7 @@ impl TableShape {
         GrowthStep { bucket, after }
     }
 
-    /// The two buckets of a hash.
+    /// Returns the two candidate buckets in which the entry for `hash` may be stored.
     pub(super) fn buckets_of(self, hash: u64) -> [u64; 2] {
         positions(hash).map(|position| self.bucket_at(position))
     }
@@ -103,7 +103,8 @@ impl TableShape {
         }
     }
 
-    /// Returns the position ranges that can hold the entries of `shard`: its own range, and one for each distance in [`AHEAD`].
+    /// Returns the five sections of the table that can hold entries of `shard`: one for their first candidate buckets, and four for their
+    /// second (see [`AHEAD`]).
     pub(super) fn parts_of(self, shard: u32) -> impl Iterator<Item = LinePart> {
         std::iter::once(0).chain(AHEAD).map(move |ahead| {
             let number = (u64::from(shard) + ahead) % u64::from(SHARDS);
@@ -121,7 +122,7 @@ impl TableShape {
     }
 }
 
-/// A shard-sized range of hash positions, to be searched for the entries of one shard.
+/// One of the table sections that must be scanned to list the entries of a shard (a range of hashes).
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LinePart {
     shape: TableShape,
@@ -135,8 +136,8 @@ impl LinePart {
         self.shape.bucket_at(start)..=self.shape.bucket_at(next - 1)
     }
 
-    /// Whether `hash` belongs to the shard being searched, and maps to `bucket` through a position in this range. The second test avoids
-    /// duplicates where neighbouring ranges share a bucket.
+    /// Whether a scan of this table section should report the entry `hash`, found in `bucket`. The entry must belong to the wanted shard
+    /// and map to `bucket` within this section. Adjacent sections can share a bucket, and would otherwise both report the entry.
     pub(super) fn holds(self, hash: u64, bucket: u64) -> bool {
         shard_of(hash) == self.shard
             && positions(hash).into_iter().any(|position| {
@@ -160,7 +161,7 @@ fn positions(hash: u64) -> [u64; 2] {
     [first, part << PART_BITS | rest & ((1 << PART_BITS) - 1)]
 }
 
-/// The next size of a table.
+/// Returns the bucket count after one resize, which grows the table by an eighth.
 fn larger(buckets: u64) -> u64 {
     buckets + (buckets / 8).max(1)
 }

@@ -16,7 +16,8 @@ use crate::segment::space::SegmentClass;
 use crate::state::claim::NewPart;
 use crate::write::side::WriteSide;
 
-/// The key of a blob. It begins with NUL, which no client's key does, and is shorter than the key of a part.
+/// Builds the key for the internal blob `number`. The key cannot collide with others, because client keys never start with NUL, and body
+/// part keys are longer.
 fn key(number: u64) -> String {
     format!("\0{number:016x}")
 }
@@ -32,8 +33,8 @@ impl WriteSide {
         self.write_blob_in(number, bytes, |len| self.reserve_for_blob(len))
     }
 
-    /// Like [`Self::write_blob`], for a piece of the record of a keep (eviction exemption). May use a region reserved for eviction as a
-    /// last resort, because changing a keep is the only way to free a cache full of kept objects.
+    /// Durably stores one piece of a keep (eviction exemption) record as the internal blob `number`. Blocks. If the cache is full, uses the
+    /// space set aside for eviction, because changing a keep may be the only way to free space.
     pub(crate) fn write_keep_blob(self: &Arc<Self>, number: u64, bytes: &[u8]) -> io::Result<()> {
         let segments = &self.catalog.segments;
         self.write_blob_in(number, bytes, |len| {
@@ -90,7 +91,7 @@ impl WriteSide {
         self.disk.flush().map(drop)
     }
 
-    /// Fills a buffer with a blob's bytes from `offset` on, verified. Blocks.
+    /// Fills `buffer` from the internal blob `number`, starting at `offset`, and verifies the checksums. Blocks.
     pub(crate) fn read_blob(
         self: &Arc<Self>,
         number: u64,
@@ -108,7 +109,7 @@ impl WriteSide {
         blob.fill_sparsely_blocking(buffer, &range).map_err(io::Error::other)
     }
 
-    /// Removes a blob; `false`: there was none. A crash may bring it back. Blocks.
+    /// Removes the internal blob `number`, and returns whether it existed. The blob may reappear after a crash. Blocks.
     pub(crate) fn remove_blob(&self, number: u64) -> io::Result<bool> {
         let hash = self.catalog.hash(&key(number));
         let exists = self.catalog.index.find(hash).is_some();

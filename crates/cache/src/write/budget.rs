@@ -23,7 +23,7 @@ const STALLED_MS: u64 = 2000;
 /// Limits the total space used by large uploads in progress, whose parts cannot be evicted.
 #[derive(Debug)]
 pub(crate) struct UploadBudget {
-    /// Bytes of bodies that fit into the cache.
+    /// Total number of body bytes that the cache can hold.
     capacity: u64,
     /// The uploads in progress, ordered by when they wrote their first part.
     bodies: Mutex<BTreeMap<u64, Arc<Body>>>,
@@ -58,7 +58,8 @@ impl UploadBudget {
         Arc::new(Self { capacity, bodies: Mutex::default() })
     }
 
-    /// Whether a body of `len` bytes could begin now, if `kept` bytes of the capacity are taken.
+    /// Whether a new upload of `len` bytes fits alongside the running uploads. `kept` is the number of bytes reserved for eviction-exempt
+    /// objects.
     pub(crate) fn has_room(&self, len: u64, now_ms: u64, kept: u64) -> bool {
         let bodies = self.bodies.lock();
         self.fits(len, bodies.values().map(|body| body.expected(len, now_ms)), false, kept)
@@ -79,8 +80,10 @@ impl UploadBudget {
         BudgetShare { budget: self.clone(), number, kept, body }
     }
 
-    /// Whether `body_len` plus `others` fits into 3/4 of the capacity that is not `kept`, plus 1/16 if `with_slack`. The rest is left for
-    /// small objects and unreclaimed dead space. A single long body may exceed this limit, and still leaves some room for others.
+    /// Whether an upload of `body_len` bytes fits alongside uploads of the sizes `others`.
+    ///
+    /// Together they may use 3/4 of `capacity - kept` (13/16 if `with_slack`), which leaves room for small objects and unreclaimed space.
+    /// The limit is raised if necessary, so that the largest upload fits with 1/32 of that capacity left for the others.
     fn fits(
         &self,
         body_len: u64,
@@ -99,7 +102,7 @@ impl UploadBudget {
 }
 
 impl BudgetShare {
-    /// Notes that a chunk has arrived.
+    /// Records that the upload received data at `now_ms`, so that it does not count as stalled.
     pub(crate) fn note_active(&self, now_ms: u64) {
         self.body.active_ms.store(now_ms, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! Writes, finds and removes the records of keeps.
+//! Writes, finds and removes the on-disk records of keeps (eviction exemptions).
 //!
 //! A record lies in the blobs of a numbered slot, and never changes. A new one goes to a free slot and is flushed before the one that it
 //! replaces is removed, so a crash leaves at least one of them. A start finds the records by asking the index for every slot.
@@ -27,15 +27,15 @@ const ENDED: u64 = 0;
 /// The on-disk storage for keeps (eviction exemptions), with one record per numbered slot. All methods block.
 #[derive(Debug, Default)]
 pub(crate) struct KeepRecords {
-    /// The `(expiry time, slot number)` of each slot that may hold data. Slots of inactive keeps are cleared before each change, so that a
-    /// restart cannot restore a record that an acknowledged change has superseded.
+    /// The `(expiry time, slot number)` of each slot that may hold a record on disk. Obsolete records are erased before each change, so
+    /// that they cannot become active again after a restart.
     used: BTreeSet<(u64, u32)>,
-    /// The free slot numbers. Together with `used`, they form a contiguous range from 0.
+    /// The free slot numbers that can be reused. If there are none, the next new slot is `used.len()`.
     gaps: BTreeSet<u32>,
     next_sequence: u64,
 }
 
-/// Returns the numbers of the slots that hold the first piece of a keep record, in ascending order.
+/// Returns the numbers of the storage slots that hold a keep (eviction exemption) record, in ascending order.
 pub(crate) fn used_slots(index: &IndexTable, layout: &FileLayout, secret: &[u8; 16]) -> Vec<u32> {
     let is_used = |slot: &u32| index.find(blob_hash(secret, keep::blob_number(*slot, 0))).is_some();
     let slots = if index.len() == 0 { 0 } else { keep::slots(layout) };
@@ -46,7 +46,7 @@ impl KeepRecords {
     /// Loads and activates the stored keeps (eviction exemptions). Must be called before the eviction thread starts.
     ///
     /// # Errors
-    /// A record that may be sound cannot be read. Without it, its objects would be evicted.
+    /// Fails if a possibly intact record cannot be read, because skipping it would let its objects be evicted.
     pub(crate) fn load(writes: &Arc<WriteSide>) -> Result<Self, CacheError> {
         let catalog = &writes.catalog;
         let slots = used_slots(&catalog.index, &catalog.layout, &catalog.secret);
@@ -158,7 +158,7 @@ impl KeepRecords {
         self.used.insert((ENDED, entry.slot));
     }
 
-    /// Durably removes the records whose keeps are not in force. Returns the keeps in force.
+    /// Durably erases the records of expired, replaced and released keeps (eviction exemptions). Returns the table of active keeps.
     fn clear_unused(&mut self, writes: &WriteSide) -> Result<Arc<KeepTable>, CacheError> {
         let table = writes.catalog.keep_table().unwrap_or_default();
         // Keeps expire in the order of their ends.
@@ -175,7 +175,8 @@ impl KeepRecords {
     }
 }
 
-/// Size of the pieces into which a keep record is split, one per blob. Equals the size of a body part, so that space is as easy to find.
+/// Returns the size of the pieces in which a keep (eviction exemption) record is stored. It equals the size of a body part, so that a piece
+/// fits wherever a body part does.
 fn piece_bytes(writes: &WriteSide) -> usize {
     part::bytes(writes.disk.layout.region_size) as usize
 }
@@ -201,7 +202,7 @@ fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), C
     disk.flush_since(failed_flushes).map_err(failed)
 }
 
-/// Whether a read since the start has failed for another reason than a bad sector.
+/// Whether any read since the cache was opened has failed for a reason other than a bad sector.
 fn is_disk_failing(writes: &WriteSide) -> bool {
     writes.catalog.counters.inconclusive_reads.read() > 0
 }

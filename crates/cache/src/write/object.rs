@@ -72,7 +72,7 @@ pub struct ObjectWriter {
     key: String,
     hash: u64,
     announced: Option<u64>,
-    /// Greatest length of the body.
+    /// Maximum allowed body length in bytes.
     limit: u64,
     options: StoreOptions,
     annex: HeaderAnnex,
@@ -80,15 +80,16 @@ pub struct ObjectWriter {
     written: u64,
     /// The chunk being filled.
     tail: BodyTail,
-    /// A large buffer that collects the next chunks of a long body. If its last chunk is incomplete, `tail` refers to that chunk.
+    /// A large buffer that collects several 64 KiB chunks of a long body. While this buffer is in use, `tail` is a view of its unfinished
+    /// last chunk.
     long: Option<BodyBuffer>,
     large: Option<Box<PartWriter>>,
-    /// The state that readers of the unfinished body share, if there are any.
+    /// Reports write progress to readers that stream the body while it is written. `None` until [`Self::follow`] is called.
     reporter: Option<ProgressReporter>,
     shares_writes: bool,
 }
 
-/// An allocator for body buffers that a disk can write, and retain in its RAM cache, without copying.
+/// Allocates body buffers that the cache can write to disk, and retain in RAM, without copying them.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct BodyBuffers(Arc<Disk>);
@@ -148,10 +149,10 @@ impl ObjectWriter {
         Ok(())
     }
 
-    /// Keeps the object after its lifetime until its space is needed. [`RawDiskCache::open_expired`] still finds it,
-    /// and [`RawDiskCache::renew`] gives it a new lifetime. For copies of data that the caller can fetch again.
+    /// Retains the object after it expires, until its space is needed. [`RawDiskCache::open_expired`] still finds the object, and
+    /// [`RawDiskCache::renew`] gives it a new lifetime. Intended for cached copies that the caller can revalidate.
     ///
-    /// Walks still return it and purges count it, unless it was stored with a lifetime of zero.
+    /// The expired object still appears in listings and purge counts, unless it was stored with a lifetime of zero.
     ///
     /// [`RawDiskCache::open_expired`]: crate::RawDiskCache::open_expired
     /// [`RawDiskCache::renew`]: crate::RawDiskCache::renew
@@ -159,16 +160,15 @@ impl ObjectWriter {
         self.annex.outlives = true;
     }
 
-    /// Lets [`Self::finish`] wait up to 8 ms for other objects, so that they share writes to the device. For many
-    /// objects of up to 256 KiB, this takes a fraction of the processor time. [`RawDiskCache::hurry`] ends the wait.
+    /// Lets [`Self::finish`] wait up to 8 ms, so that this object's disk write can be batched with others. This saves CPU time when storing
+    /// many objects of up to 256 KiB. [`RawDiskCache::hurry`] ends the wait early.
     ///
     /// [`RawDiskCache::hurry`]: crate::RawDiskCache::hurry
     pub fn share_writes(&mut self) {
         self.shares_writes = true;
     }
 
-    /// Lets others read the body while it is written: see [`Following`]. Call it before the first [`Self::write`],
-    /// because bytes written earlier are not shown.
+    /// Returns a [`Following`] handle for reading the body while it is being written. Must be called before the first [`Self::write`].
     pub fn follow(&mut self) -> Following {
         let reporter = self.reporter.get_or_insert_with(ProgressReporter::default);
         Following::new(self.writes.reads.clone(), reporter.0.clone())
@@ -219,9 +219,9 @@ impl ObjectWriter {
         Ok(())
     }
 
-    /// As [`Self::write`], but the chunk goes to the device by reference if its address is a multiple of 4096 and the bytes
-    /// written before it are a multiple of 64 KiB. Otherwise it is copied. Full buffers of 64 KiB from
-    /// [`RawDiskCache::buffers`](crate::RawDiskCache::buffers), followed by one shorter one, meet both conditions.
+    /// Appends `chunk` to the body, without copying if possible. That requires a chunk address that is a multiple of 4096, and a body
+    /// length so far that is a multiple of 64 KiB. Full 64 KiB buffers from [`RawDiskCache::buffers`](crate::RawDiskCache::buffers),
+    /// followed by one shorter buffer, meet both conditions.
     ///
     /// # Errors
     /// As for [`Self::write`].
@@ -252,8 +252,8 @@ impl ObjectWriter {
         self.written
     }
 
-    /// Makes the object visible, with the body's SHA-256 if the caller has it. When this returns, the object survives a
-    /// crash of the process. If it replaced another one, it also survives a power failure.
+    /// Commits the object and makes it visible to readers. `digest` is the body's SHA-256, if known. Once this returns, the object survives
+    /// a process crash. If it replaced another object, it also survives a power failure.
     ///
     /// # Errors
     /// [`CacheError::LengthMismatch`] when the body is shorter than announced, [`CacheError::PreconditionFailed`] when
@@ -333,7 +333,7 @@ impl ObjectWriter {
         Ok(self.writes.disk.body_buffer(self.written, left)?)
     }
 
-    /// Copies bytes into a long buffer, at most up to the end of a chunk. Returns their number.
+    /// Copies a prefix of `bytes` into the buffer `long`, stopping at the next 64 KiB chunk boundary. Returns the number of bytes copied.
     fn append(&mut self, mut long: BodyBuffer, bytes: &[u8]) -> Result<usize, CacheError> {
         let start = long.len() - self.tail.len();
         let bytes = &bytes[..bytes.len().min(CHUNK_BYTES - self.tail.len())];
@@ -391,8 +391,8 @@ impl ObjectWriter {
         }
     }
 
-    /// Resolves the caller's precondition to the index entry expected at commit time. Also returns whether an unexpired object will be
-    /// replaced.
+    /// Checks the store's precondition ([`StoreOptions::expect`]). Returns the index state that must still hold at commit time, and whether
+    /// an unexpired object will be replaced.
     async fn judge(&self) -> Result<(ExpectedExtent, bool), CacheError> {
         let seen = self.writes.catalog.index.find(self.hash);
         // Boxed, because most keys are new.

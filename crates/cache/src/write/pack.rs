@@ -26,15 +26,16 @@ use crate::write::pending;
 use crate::write::queue::{ExtentContent, QueuedObject};
 use crate::write::side::WriteSide;
 
-/// How long a small object may wait for others that share its writes to the device ([`crate::ObjectWriter::share_writes`]).
+/// Maximum time that a small object waits to be batched with others into one disk write (see [`crate::ObjectWriter::share_writes`]).
 const GATHER: Duration = Duration::from_millis(8);
 
-/// Maximum size of a batch in bytes, so that a slow batch does not delay the next for long.
+/// A write batch accepts no more objects once it has this many bytes, so that one batch cannot delay the next for long.
 const BATCH_BYTES: usize = 4 << 20;
 /// Base size of the write buffer for small objects. Room for two maximum-size extents is added to this.
 const PACK_BYTES: usize = 256 * 1024;
 
-/// The packer's thread: returns when [`PackQueue::stop`](super::queue::PackQueue::stop) was called and all objects are committed.
+/// Runs the thread that writes small objects in batches. Returns once [`PackQueue::stop`](super::queue::PackQueue::stop) has been called
+/// and all queued objects are committed.
 pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<QueuedObject>) {
     let mut pack = match PackBuffer::new(&writes.disk, writes.disk.pack_tail.clone()) {
         Ok(pack) => pack,
@@ -58,7 +59,7 @@ pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<QueuedObject>) {
     wait_for_commits(writes);
 }
 
-/// Returns once the committer has applied or refused all objects that it was given.
+/// Blocks until the commit thread has applied or rejected all changes submitted so far.
 fn wait_for_commits(writes: &WriteSide) {
     drop(writes.committer.commit_blocking(IndexChange::Parts(Vec::new()), None));
 }
@@ -155,18 +156,19 @@ fn header(content: &ExtentContent) -> ExtentHeader<'_> {
     ExtentHeader::new(meta, *hash, *generation, annex)
 }
 
-/// Adjacent extents in memory, written as whole blocks.
+/// A write buffer that collects small objects with adjacent file offsets, and writes them as whole blocks.
 pub(crate) struct PackBuffer {
     buffer: PooledBuffer,
-    /// Absolute offset of the buffer's first byte; a multiple of the block.
+    /// File offset of the buffer's first byte. Always a multiple of the block size.
     base: u64,
     /// Bytes in use.
     len: usize,
-    /// Bytes before this position are on the device and fill whole blocks.
+    /// Number of leading buffer bytes already written to disk, rounded down to whole blocks. The next write starts here.
     written: usize,
     /// Whether some bytes are not on the device yet.
     dirty: bool,
-    /// Whether one of the extents will replace a kept object.
+    /// Whether a buffered object replaces an eviction-exempt object. If so, the disk is flushed before the commit, so that a power failure
+    /// cannot lose both versions.
     replaces_kept: bool,
     tail: Arc<PackTail>,
 }

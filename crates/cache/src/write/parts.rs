@@ -47,7 +47,7 @@ struct Common {
 pub(crate) struct PartWriter {
     writes: Arc<WriteSide>,
     common: Common,
-    /// Whole chunks that are not being written yet, with their checksums.
+    /// Complete 64 KiB chunks collected for the next part. Their checksums are in `sums`.
     chunks: Vec<Bytes>,
     sums: Vec<u32>,
     /// The write in flight: its completion, the part, and the number of body bytes in that part.
@@ -55,7 +55,8 @@ pub(crate) struct PartWriter {
     announced: Option<u64>,
     /// Number of parts for which disk space has been reserved.
     parts: u64,
-    /// The value of [`WriteSide::parts_placed`] after this body's latest part.
+    /// The value of the shared counter [`WriteSide::parts_placed`] after this body's latest part. If the counter has moved on, another
+    /// upload has allocated a part since.
     placed: u64,
     claim: Arc<SharedClaim>,
     /// This upload's share of the space budget for uploads in progress. `None` for a single-part body, which pins its space only during the
@@ -66,7 +67,7 @@ pub(crate) struct PartWriter {
     windows: WindowKeeper,
 }
 
-/// Minimum number of parts at which a body requests dedicated segments.
+/// Minimum length, in parts, at which a body gets dedicated segments instead of being interleaved with concurrent uploads.
 const LANE_PARTS: u64 = 8;
 /// Maximum length of a body whose disk write may be batched with others. For longer bodies, the cost of a separate system call is
 /// negligible.
@@ -124,7 +125,8 @@ impl PartWriter {
         self
     }
 
-    /// Adds a whole chunk, which must be aligned for the device. Waits while the previous part is still being written.
+    /// Appends a full 64 KiB chunk, which must be aligned for the device. If this starts a part's write, waits for the previous part's
+    /// write.
     pub(crate) async fn put(&mut self, chunk: Bytes) -> Result<(), CacheError> {
         if let Some(share) = &self.share {
             share.note_active(self.writes.catalog.clock.now_ms());
@@ -135,7 +137,8 @@ impl PartWriter {
         self.send_full(0).await
     }
 
-    /// Writes one full part if the buffered chunks plus `more` bytes are too long to be the body's final part.
+    /// Starts writing the next part once enough data is buffered, meaning more than the body's final part could hold. `more` is the number
+    /// of further bytes that the caller is about to add.
     async fn send_full(&mut self, more: usize) -> Result<(), CacheError> {
         if self.gathered(more) <= self.common.divided.last_bytes() {
             return Ok(());
@@ -181,8 +184,8 @@ impl PartWriter {
         self.claim().await
     }
 
-    /// Like [`Self::finish`], but returns a short body's only part unwritten, so that the write can be batched with others. The returned
-    /// [`BodyClaim`] pins the part's space.
+    /// Completes the body, and returns the guard that protects its parts until the commit. If the body is a single short part, also returns
+    /// that part unwritten, so that the caller can batch the write with others.
     pub(crate) async fn finish_shared(
         mut self,
         last: BodyTail,
@@ -229,7 +232,8 @@ impl PartWriter {
         Ok(claim)
     }
 
-    /// Marks the segments that this body fills as the newest. Otherwise a slowly uploaded body would be evicted first.
+    /// Moves this body's dedicated segments to the back of the eviction order. Otherwise the first segments of a slow upload would already
+    /// be due for eviction when the upload completes.
     fn renew_own_segments(&self, claim: &BodyClaim) {
         for run in claim.pinned().iter().filter(|_| self.lane.is_some()) {
             let bytes: u64 = run.parts.iter().map(|part| part.units * UNIT_BYTES).sum();

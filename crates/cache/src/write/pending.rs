@@ -1,4 +1,4 @@
-//! Parts that have their place in the file, and are not written yet.
+//! Body parts that have reserved disk space, but are not written yet.
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::state::progress::{WriteProgress, WrittenPart};
 /// A part that is ready to be written.
 #[derive(Debug)]
 pub(crate) struct PendingPart {
-    /// The whole extent, in whole blocks.
+    /// The part's header, body and checksums, padded to whole blocks.
     pub(super) buffers: Vec<Bytes>,
     pub(super) offset: u64,
     pub(super) part: WrittenPart,

@@ -14,10 +14,10 @@ use crate::state::claim::BodyClaim;
 use crate::state::rules::UploadTicket;
 use crate::write::pending::PendingPart;
 
-/// A small object on its way to the device.
+/// A small object that is queued to be written to disk.
 #[derive(Debug)]
 pub(crate) struct QueuedObject {
-    /// The content of the object's extent. Boxed, because it is moved from queue to queue.
+    /// The metadata and body to write. Boxed, so that moving the object between queues is cheap.
     pub(crate) content: Box<ExtentContent>,
     pub(crate) current: ExpectedExtent,
     pub(crate) upload: UploadTicket,
@@ -25,11 +25,12 @@ pub(crate) struct QueuedObject {
     /// When the object was queued. Time spent in the queue counts towards the timeout for finding space.
     pub(super) since: Instant,
     pub(super) reply: CommitReply,
-    /// The permit that bounds the queue's length. The object holds it until the commit, because the caller may cancel earlier.
+    /// The permit that bounds the queue's length. It is stored here instead of with the caller, so that a cancelled store still counts
+    /// until it is committed.
     pub(super) permit: OwnedSemaphorePermit,
 }
 
-/// The content of a small extent.
+/// The data for one small-object write: the metadata, and the body unless that is stored separately in parts.
 #[derive(Debug)]
 pub(crate) struct ExtentContent {
     pub(crate) meta: ObjectMeta,
@@ -38,7 +39,7 @@ pub(crate) struct ExtentContent {
     /// The purge sequence number (generation) when the object's upload began. Only later purges apply to the object.
     pub(crate) generation: u64,
     pub(crate) body: Bytes,
-    /// The body's only part, if it is to be written in this batch. `body` is then empty.
+    /// The unwritten part of a single-part body, to be written in the same batch as the metadata. If this is set, `body` is empty.
     pub(crate) part: Option<PendingPart>,
     /// Whether this write only replaces the metadata of a stored object.
     pub(crate) renews: bool,
@@ -87,12 +88,12 @@ impl PackQueue {
         answer.await.map_err(|_| CacheError::Closed)?
     }
 
-    /// Writes the queued objects now, instead of waiting for others to share their write.
+    /// Makes the writer thread write the queued objects now, instead of waiting for a larger batch.
     pub(crate) fn hurry(&self) {
         self.sender.hurry();
     }
 
-    /// Ends the packer's thread once all queued objects are stored.
+    /// Closes the queue. The writer thread exits once it has stored all queued objects.
     pub(crate) fn stop(&self) {
         self.sender.close();
     }

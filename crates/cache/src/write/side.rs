@@ -39,7 +39,7 @@ pub(crate) struct WriteSide {
 }
 
 impl WriteSide {
-    /// Reserves space, waiting for the reclaimer (at most `pin_wait`) when none is free.
+    /// Reserves disk space. If none is free, waits up to `pin_wait` for eviction to free some.
     pub(crate) async fn reserve(&self, need: SpaceNeed) -> Result<HeldSpace, CacheError> {
         let len = need.len;
         match self.reserve_now_or_ask(self.pin_wait, need)? {
@@ -51,7 +51,7 @@ impl WriteSide {
         }
     }
 
-    /// As [`Self::reserve`], for threads that may block. Waits no longer than `at_most`.
+    /// Reserves `len` bytes of disk space. If none is free, blocks for up to `at_most` while eviction frees some.
     pub(crate) fn reserve_blocking(
         &self,
         at_most: Duration,

@@ -10,9 +10,9 @@ use crate::format::units::BLOCK;
 /// The bytes of a body after its last whole chunk. They begin at an address that is aligned for the device.
 #[derive(Debug)]
 pub(crate) enum BodyTail {
-    /// A copy, which can be extended in place.
+    /// Bytes copied into an exclusively owned buffer, which can be appended to.
     Own(PooledBuffer),
-    /// The caller's memory.
+    /// A read-only view of a shared buffer, such as one supplied by the caller.
     Shared(Bytes),
 }
 

@@ -31,7 +31,7 @@ pub struct RequestDirectives {
     pub no_store: bool,
     /// `no-transform`: the client wants the content unchanged.
     pub no_transform: bool,
-    /// `only-if-cached`: the client wants a stored response or none.
+    /// `only-if-cached`: the client wants a cached response, without the origin being contacted.
     pub only_if_cached: bool,
     /// `max-age`: the maximum response age that the client prefers.
     pub max_age: Option<Duration>,
@@ -39,12 +39,12 @@ pub struct RequestDirectives {
     pub max_stale: Option<Duration>,
     /// `min-fresh`: the client prefers a response that stays fresh for this long.
     pub min_fresh: Option<Duration>,
-    /// `stale-if-error`: how long a response may have been stale to be used if the origin fails (RFC 5861 §4).
+    /// `stale-if-error`: the maximum staleness that the client accepts if the origin fails (RFC 5861 §4).
     pub stale_if_error: Option<Duration>,
 }
 
 impl RequestDirectives {
-    /// Reads all lines of `Cache-Control`. The first of several directives with the same name counts.
+    /// Parses all `Cache-Control` headers of a request. If a directive is repeated, its first valid value is used.
     pub fn of(headers: &HeaderMap) -> Self {
         let mut found = Self::default();
         let lines = headers.get_all(CACHE_CONTROL).iter();

@@ -34,15 +34,15 @@ pub struct ResponseDirectives {
     pub no_store: bool,
     /// `must-understand`: only a cache that knows the status code may store the response. It may then ignore `no-store`.
     pub must_understand: bool,
-    /// `private`: no shared cache may store the response, or these fields of it.
+    /// `private`: a shared cache must not store the response. If the directive lists headers, it applies only to those headers.
     pub private: DirectiveScope,
     /// `public`: a cache may store the response although the status code or `Authorization` would forbid it.
     pub public: bool,
-    /// `no-cache`: the response must be validated before each use, or be used without these fields.
+    /// `no-cache`: the response must be revalidated before each use. If the directive lists headers, omitting those headers is enough.
     pub no_cache: DirectiveScope,
-    /// `must-revalidate`: the response must never be used once it is stale.
+    /// `must-revalidate`: once the response is stale, it must not be used without revalidation.
     pub must_revalidate: bool,
-    /// `proxy-revalidate`: as `must-revalidate`, for shared caches.
+    /// `proxy-revalidate`: a shared cache must revalidate the response before using it once it is stale.
     pub proxy_revalidate: bool,
     /// `immutable`: the response does not change as long as it is fresh (RFC 8246).
     pub immutable: bool,
@@ -69,7 +69,7 @@ pub enum DirectiveScope {
 }
 
 impl DirectiveScope {
-    /// The header fields, if the directive names some.
+    /// Returns the header names that the directive lists. Empty if the directive is absent or covers the whole response.
     pub fn fields(&self) -> &[HeaderName] {
         if let Self::Fields(names) = self { names } else { &[] }
     }
@@ -86,7 +86,7 @@ impl DirectiveScope {
     }
 }
 
-/// Parses a list of field names. `None`: the list is empty, or holds something other than names.
+/// Parses a comma-separated list of header names. Returns `None` if the list is empty or contains an invalid name.
 fn field_names(list: &[u8]) -> Option<Vec<HeaderName>> {
     let names = list.split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
     let names: Result<Vec<_>, _> =
@@ -95,7 +95,8 @@ fn field_names(list: &[u8]) -> Option<Vec<HeaderName>> {
 }
 
 impl ResponseDirectives {
-    /// Reads the first of the targeted fields that is valid and not empty, or else all lines of `Cache-Control`.
+    /// Parses a response's cache directives. Uses the first valid, non-empty header named in `targeted` (such as `CDN-Cache-Control`), and
+    /// falls back to `Cache-Control`.
     pub fn of(headers: &HeaderMap, targeted: &[HeaderName]) -> Self {
         targeted.iter().find_map(|name| Self::of_targeted(headers, name)).unwrap_or_else(|| {
             let mut found = Self::default();

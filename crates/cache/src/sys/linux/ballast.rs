@@ -31,8 +31,8 @@ impl Ballast {
         Ok(Self { mapping, start, len, states: vec![0; len / page_bytes()].into() })
     }
 
-    /// Reallocates all pages, so that the kernel reclaims old page cache before them. If memory is low, each new 2 MiB piece displaces an
-    /// earlier piece.
+    /// Frees and reallocates the dummy pages, so that they count as recently used and the kernel reclaims old page cache first. Works in 2
+    /// MiB steps, so that a kernel that is short of memory can reclaim earlier steps to supply later ones.
     pub(crate) fn renew(&mut self) -> io::Result<()> {
         self.advise(0, self.len, libc::MADV_DONTNEED)?;
         for piece in (0..self.len).step_by(PIECE_BYTES) {
@@ -45,7 +45,7 @@ impl Ballast {
         Ok(())
     }
 
-    /// The bytes that the kernel has not taken back.
+    /// Returns how many bytes of the dummy memory the kernel has not reclaimed.
     pub(crate) fn resident(&mut self) -> io::Result<usize> {
         let at = self.at(0).cast();
         let states = self.states.as_mut_ptr().cast();

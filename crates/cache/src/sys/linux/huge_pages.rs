@@ -14,7 +14,7 @@ const EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
 static IS_BANNED: AtomicBool = AtomicBool::new(false);
 
 /// Restricts transparent huge pages to memory that requests them with `madvise`. If the kernel cannot do that, disables them for the whole
-/// process. An inherited ban is left in place.
+/// process. Does nothing if the process already has such a restriction.
 pub(crate) fn only_where_advised() -> io::Result<()> {
     let unused: libc::c_ulong = 0;
     // SAFETY: PR_GET_THP_DISABLE(2const): all arguments are numbers, and the call changes no byte of memory.
@@ -34,7 +34,7 @@ pub(super) fn advice_for(piece_bytes: usize) -> Advice {
     if table_span() <= piece_bytes { Advice::HugePage } else { Advice::NoHugePage }
 }
 
-/// Asks for huge pages for the memory of frames, and keeps it out of core dumps.
+/// Requests huge pages for the RAM cache's mapping, unless they are larger than `frame_bytes`, and excludes the mapping from core dumps.
 pub(crate) fn advise_frames(map: &MmapRaw, frame_bytes: usize) {
     if cfg!(miri) {
         return;
@@ -46,7 +46,7 @@ pub(crate) fn advise_frames(map: &MmapRaw, frame_bytes: usize) {
     }
 }
 
-/// Keeps a mapping out of huge pages. Kernels without huge pages refuse the advice.
+/// Disables transparent huge pages for `map`. Errors are ignored, because kernels without huge pages reject the call.
 pub(crate) fn avoid(map: &MmapMut) {
     let _refused = map.advise(Advice::NoHugePage);
 }

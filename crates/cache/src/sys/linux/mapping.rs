@@ -15,15 +15,15 @@ use crate::sys::memory::page_bytes;
 const TOUCHED_AT_ONCE: usize = 512;
 
 impl Mapping {
-    /// Like [`Self::new`], but disables read-ahead (`MADV_RANDOM`). Since Linux 6.3, access through such a mapping also does not mark pages
-    /// as recently used.
+    /// Maps the first `len` bytes of `file` with read-ahead disabled (`MADV_RANDOM`). Since Linux 6.3, access through such a mapping also
+    /// does not mark pages as recently used.
     pub(crate) fn without_read_ahead(file: &File, len: usize) -> io::Result<Self> {
         let Self { map, .. } = Self::new(file, len)?;
         map.advise(Advice::Random)?;
         Ok(Self { map, advice: Advice::Random })
     }
 
-    /// Reads the huge page of a file that begins at `offset` into the page cache, as one folio. Blocks.
+    /// Reads one huge page's worth of `file`, starting at `offset`, into the page cache as a single large folio. Blocks.
     ///
     /// Linux 5.18 and later do that if the file system has large folios, a huge page is free, and none of the bytes is in memory yet.
     /// Otherwise they read small pages. Older ones read the first page alone, or fail.
@@ -36,7 +36,7 @@ impl Mapping {
         map.advise_range(Advice::PopulateRead, 0, 1)
     }
 
-    /// Frees the page tables that a range touches, by mapping their part of `file` anew. `file` is the mapped file.
+    /// Frees the page tables that cover `range`, by remapping that part of the file in place. `file` must be the file of this mapping.
     pub(crate) fn release_tables(&self, file: &File, range: &Range<usize>) -> io::Result<()> {
         let span = table_span();
         let address = self.address();

@@ -9,7 +9,7 @@ use crate::sys::memory::page_bytes;
 /// Whether this platform normally has `/proc/self/pagemap`, so that its absence deserves a warning.
 pub(crate) const IS_EXPECTED: bool = true;
 
-/// Bytes of an entry, in the page map and in a page table.
+/// Size in bytes of one `/proc/self/pagemap` entry, and also of one page table entry.
 const ENTRY_BYTES: usize = 8;
 /// Maximum number of page map entries read in one system call.
 const PAGES_AT_ONCE: usize = 320;
@@ -82,8 +82,8 @@ impl PageMap {
         (regions >= 0).then_some(regions == 0)
     }
 
-    /// Calls `found` with the address of each page that a slice touches, and whether the page has an entry. Does not read
-    /// the slice.
+    /// Calls `found(address, is_present)` for each page that `mapped` overlaps, where `is_present` says whether the page is in the
+    /// process's page tables. Does not read the slice.
     pub(crate) fn scan(&self, mapped: &[u8], mut found: impl FnMut(usize, bool)) -> io::Result<()> {
         let page = page_bytes();
         let start = mapped.as_ptr() as usize;

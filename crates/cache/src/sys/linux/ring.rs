@@ -7,7 +7,7 @@ use bytes::Bytes;
 use io_uring::{IoUring, Probe, opcode, squeue, types};
 use straightway_buffer::PooledBuffer;
 
-/// A ring and the eventfd counter that it reads to be woken.
+/// An io_uring instance, with the buffer for the eventfd read by which other threads wake it.
 pub(crate) struct Ring {
     uring: IoUring,
     /// The buffer for reads of the eventfd. It is boxed, because the kernel writes here while the ring may move.
@@ -47,7 +47,7 @@ impl Descriptors {
     }
 }
 
-/// Wakes the thread that waits for a ring.
+/// An eventfd that wakes the thread waiting for io_uring completions.
 pub(crate) struct EventFd(OwnedFd);
 
 impl EventFd {
@@ -76,7 +76,8 @@ impl Operation {
         matches!(self.memory, Memory::Write(_))
     }
 
-    /// Records a completion's result. `true`: the operation is complete.
+    /// Records the result of an io_uring completion. Returns `true` if all bytes are transferred, and `false` if the rest must be
+    /// resubmitted.
     pub(crate) fn advance(&mut self, result: i32) -> io::Result<bool> {
         match usize::try_from(result) {
             Ok(0) if self.done < self.total => Err(if self.writes() {
@@ -141,7 +142,7 @@ impl Ring {
         if known { Ok(()) } else { Err(io::ErrorKind::Unsupported.into()) }
     }
 
-    /// Hands an operation to the kernel. The caller must keep the operation, and not move its buffers, until its completion.
+    /// Adds `operation` to the submission queue. The caller must keep the operation alive, and its buffers in place, until it completes.
     pub(crate) fn push(
         &mut self,
         files: Descriptors,
@@ -160,7 +161,7 @@ impl Ring {
         self.submit(&entry.user_data(id))
     }
 
-    /// Asks for a completion when the eventfd is written to.
+    /// Queues a read of `eventfd`, so that signalling the eventfd produces a completion with `id` and ends [`Self::wait`].
     pub(crate) fn read_wake(&mut self, eventfd: &EventFd, id: u64) -> io::Result<()> {
         let entry =
             opcode::Read::new(types::Fd(eventfd.0.as_raw_fd()), self.counter.as_mut_ptr(), 8)
@@ -185,7 +186,7 @@ impl Ring {
         Some((entry.user_data(), entry.result()))
     }
 
-    /// Leaks the eventfd's counter, because a read into it may still be under way. That costs eight bytes when a backend ends.
+    /// Leaks the 8-byte eventfd read buffer at shutdown, because the kernel may still write to it.
     pub(crate) fn forget_wake(&mut self) {
         if self.waking {
             let counter = std::mem::replace(&mut self.counter, Box::new([0; 8]));

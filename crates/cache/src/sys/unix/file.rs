@@ -28,7 +28,7 @@ pub(crate) fn private_options() -> OpenOptions {
     options
 }
 
-/// Locks a file against other caches until it is closed. Other programs can still read it.
+/// Takes an exclusive advisory lock on `file` until it is closed, so that no other cache can use the file.
 pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
     file.try_lock()
 }
@@ -56,7 +56,8 @@ pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Length in bytes, and whether this is a block device (whose end is found by seeking, its metadata says zero).
+/// Returns the file's length in bytes, and whether it is a block device. A block device is measured by seeking, because its metadata
+/// reports zero.
 pub(crate) fn length(file: &File) -> io::Result<(u64, bool)> {
     let metadata = file.metadata()?;
     if !metadata.file_type().is_block_device() {
@@ -65,7 +66,7 @@ pub(crate) fn length(file: &File) -> io::Result<(u64, bool)> {
     Ok((rustix::fs::seek(file, rustix::fs::SeekFrom::End(0))?, true))
 }
 
-/// Allocates the blocks from `from` to `size`.
+/// Preallocates disk space for the byte range `from..size`. Extends the file sparsely if the file system lacks `fallocate`.
 #[cfg(not(target_os = "macos"))]
 pub(crate) fn allocate(file: &File, from: u64, size: u64) -> io::Result<()> {
     match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), from, size - from) {
@@ -104,7 +105,7 @@ pub(crate) fn allocated_bytes(file: &Metadata) -> u64 {
     file.blocks().saturating_mul(512).min(file.len())
 }
 
-/// The space that this user may still take on the file system of a file or folder.
+/// Returns the free bytes available to this user on the file system that contains `path`.
 #[cfg(not(target_os = "macos"))]
 pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
     let system = rustix::fs::statvfs(path)?;
@@ -127,7 +128,7 @@ pub(crate) fn identity(file: &File) -> io::Result<FileIdentity> {
     Ok(identity_in(&file.metadata()?))
 }
 
-/// The identity and the length in bytes of the file to which a path leads now.
+/// Returns the identity and the length in bytes of the file currently at `path`.
 pub(crate) fn identity_and_len(path: &Path) -> io::Result<(FileIdentity, u64)> {
     let found = std::fs::metadata(path)?;
     Ok((identity_in(&found), found.len()))

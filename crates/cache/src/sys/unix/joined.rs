@@ -1,4 +1,4 @@
-//! Ranges of a file that lie apart, mapped side by side: one slice of memory for a body in parts.
+//! Maps separate file ranges at adjacent addresses, so that a multi-part body is one slice of memory.
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;

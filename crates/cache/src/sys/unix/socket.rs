@@ -27,7 +27,7 @@ const FLAG_MORE: SendFlags = SendFlags::empty();
 
 #[cfg(not(target_vendor = "apple"))]
 const FLAG_NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
-/// No flag on this system, where std and tokio set `SO_NOSIGPIPE` on their sockets instead.
+/// Empty on Apple systems, where std and tokio suppress `SIGPIPE` with the socket option `SO_NOSIGPIPE` instead of a send flag.
 #[cfg(target_vendor = "apple")]
 const FLAG_NO_SIGNAL: SendFlags = SendFlags::empty();
 
@@ -42,7 +42,7 @@ pub fn unacknowledged_bytes(socket: BorrowedFd<'_>) -> usize {
     if result == 0 { usize::try_from(bytes).unwrap_or(0) } else { 0 }
 }
 
-/// A duplicate of a socket that is known only by its number. The caller must keep that descriptor open during the call.
+/// Duplicates the raw socket descriptor `raw`. The caller must keep `raw` open during the call.
 pub(crate) fn duplicate_raw(raw: RawFd) -> io::Result<OwnedFd> {
     if raw < 0 {
         return Err(rustix::io::Errno::BADF.into());
@@ -56,14 +56,14 @@ pub(crate) fn duplicate_raw(raw: RawFd) -> io::Result<OwnedFd> {
     socket.try_clone_to_owned()
 }
 
-/// Whether a send may block. That depends on the socket's mode when there is no per-call flag: `sendfile` has none, and macOS ignores
-/// `MSG_DONTWAIT`.
+/// Whether a send on `socket` may block. True if the socket is in blocking mode and `MSG_DONTWAIT` cannot be relied on, which is the case
+/// for `sendfile` and on systems other than Linux.
 pub(crate) fn may_wait(socket: BorrowedFd<'_>, by_sendfile: bool) -> io::Result<bool> {
     let lacks_flag = by_sendfile || cfg!(any(not(target_os = "linux"), straightway_fallback));
     Ok(lacks_flag && !rustix::fs::fcntl_getfl(socket)?.contains(OFlags::NONBLOCK))
 }
 
-/// Calls `send` while the socket has the shortest send timeout. Linux rounds it up to a timer tick.
+/// Calls `send` with the socket's send timeout temporarily set to 1 microsecond. Linux rounds that up to a timer tick.
 pub(crate) fn with_least_timeout(
     socket: BorrowedFd<'_>,
     send: impl FnOnce() -> io::Result<usize>,
@@ -79,8 +79,8 @@ pub(crate) fn with_least_timeout(
 pub(crate) struct Registration<'a> {
     registry: &'a Registry,
     socket: BorrowedFd<'a>,
-    /// A duplicate descriptor, registered instead of `socket` if another transfer has already registered that socket. epoll accepts each
-    /// descriptor only once.
+    /// A duplicate descriptor that is registered instead of `socket`, because a descriptor can be registered only once. On Linux, it is
+    /// created only if another transfer has already registered the socket.
     duplicate: Option<OwnedFd>,
 }
 

@@ -55,7 +55,7 @@ impl ReadHandles {
     }
 }
 
-/// Opens a second handle of a file. A handle from `try_clone` would still take turns with the original.
+/// Opens an independent read handle for `file`. `try_clone` is unsuitable, because Windows serialises I/O across duplicated handles.
 fn reopen_for_reading(file: &File) -> Option<File> {
     let sharing = FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE;
     // SAFETY: ReOpenFile takes an open handle and flags.
@@ -67,12 +67,13 @@ fn reopen_for_reading(file: &File) -> Option<File> {
     Some(unsafe { File::from_raw_handle(handle) })
 }
 
-/// Options that create a cache file. A new file inherits the rights of its folder.
+/// Returns the default open options. On Windows, a new file inherits the permissions of its directory.
 pub(crate) fn private_options() -> OpenOptions {
     OpenOptions::new()
 }
 
-/// Locks one byte beyond the end of any file. std would lock all bytes, and Windows lets no other handle read locked bytes.
+/// Locks `file` against other caches by locking a single byte far past its end. `File::try_lock` would lock all bytes, which on Windows
+/// also blocks reads through other handles.
 pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
     // SAFETY: LockFile takes an open handle, and the low and high halves of an offset and of a length.
     check(unsafe { LockFile(file.as_raw_handle(), 0, 1 << 30, 1, 0) }).map_err(|error| {
@@ -153,7 +154,7 @@ pub(crate) fn identity_and_len(path: &Path) -> io::Result<(FileIdentity, u64)> {
     Ok((identity(&file)?, file.metadata()?.len()))
 }
 
-/// A position in a file that other threads do not move.
+/// Implements `Read` and `Write` with positioned I/O at a private offset, so that threads can share the file.
 struct Cursor<'a> {
     file: &'a File,
     offset: u64,

@@ -7,7 +7,7 @@ use windows_sys::Win32::System::Memory::{
 };
 use windows_sys::Win32::System::SystemInformation::{GlobalMemoryStatusEx, MEMORYSTATUSEX};
 
-/// Bytes in a page of memory, which are the same on all processors that Windows supports.
+/// Returns the memory page size in bytes, which is the same on all processors that Windows supports.
 pub(crate) fn page_bytes() -> usize {
     4096
 }
@@ -20,7 +20,7 @@ pub(crate) fn memory_bytes() -> usize {
     usize::try_from(status.ullTotalPhys).ok().filter(|_| is_known).unwrap_or(1 << 30)
 }
 
-/// A range of reserved addresses. An anonymous mapping of memmap2 would commit all of its pages at once.
+/// Address space that is reserved but not committed. memmap2 is not used, because it would commit all pages up front.
 #[derive(Debug)]
 pub(crate) struct ReservedAddresses {
     start: *mut u8,

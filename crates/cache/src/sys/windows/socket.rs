@@ -5,7 +5,7 @@ use std::os::windows::io::{BorrowedSocket, OwnedSocket, RawSocket};
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
-/// Sends slices to a socket. Waits if the socket is blocking, because Windows has no flag against that.
+/// Sends `slices` with one vectored write. May block on a blocking socket, because Windows has no `MSG_DONTWAIT`.
 pub(crate) fn send_slices(
     socket: BorrowedSocket<'_>,
     slices: &[IoSlice<'_>],
@@ -28,7 +28,7 @@ pub(crate) fn may_wait(_: BorrowedSocket<'_>, _by_sendfile: bool) -> io::Result<
     Ok(true)
 }
 
-/// Calls `send` without a timeout, because a socket cannot be used any more after a send has timed out.
+/// Calls `send` directly. Unlike on Unix, no send timeout is set, because a timed-out send leaves a Windows socket unusable.
 pub(crate) fn with_least_timeout(
     _: BorrowedSocket<'_>,
     send: impl FnOnce() -> io::Result<usize>,
