@@ -15,7 +15,7 @@ pub const MAX_ATTRIBUTES_BYTES: usize = 16 * 1024;
 /// A future that a trait object can return.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The description of an object. It is the same on every node that holds it.
+/// An object's metadata, which is the same on every node that holds the object.
 #[derive(
     Debug, Clone, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -48,7 +48,7 @@ pub enum StoreError {
         /// Bytes wanted, if known.
         len: Option<u64>,
     },
-    /// The bytes are not those that were announced.
+    /// The body does not match its expected digest or length.
     #[error("the bytes are not those that were announced")]
     Digest,
     /// The store failed for any other reason.
@@ -62,7 +62,8 @@ pub enum StoreError {
     },
 }
 
-/// Keeps the bytes of objects, one version under one [`ObjectId`]. Only the cluster can see the stored objects.
+/// A node's local storage for object bodies. Each [`ObjectId`] identifies one version of an object. Only the cluster can see the stored
+/// objects.
 pub trait ObjectStore: fmt::Debug + Send + Sync + 'static {
     /// Opens the complete object `id`. Returns `None` if it is not here.
     fn open(
@@ -105,12 +106,12 @@ pub trait ObjectReader: fmt::Debug + Send + Sync {
 pub trait ObjectSink: fmt::Debug + Send {
     /// Appends bytes.
     fn write(&mut self, chunk: Bytes) -> BoxFuture<'_, Result<(), StoreError>>;
-    /// Lets clients read the bytes before the object is complete. Without this, a client that falls behind the transfer has to wait for its
-    /// end.
+    /// Returns a handle for reading the bytes written so far, or `None` if the store does not support this. Without the handle, a client
+    /// that lags behind the transfer must wait until the object is complete.
     fn follow(&mut self) -> Option<Arc<dyn Written>> {
         None
     }
-    /// Stores these bytes beside the body; at most [`MAX_ATTRIBUTES_BYTES`]. A store without attributes drops them.
+    /// Stores up to [`MAX_ATTRIBUTES_BYTES`] of opaque metadata with the body. The default implementation discards it.
     fn set_attributes(&mut self, attributes: Bytes) -> Result<(), StoreError> {
         drop(attributes);
         Ok(())

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use rustix::time::ClockId;
 
-/// This clock includes the time in which the machine sleeps, because a lease must expire meanwhile.
+/// The clock for leases. It keeps running during system suspend, because a lease must expire even while its holder is suspended.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Boottime;
-/// The fallback for other systems. The monotonic clock includes sleep on macOS, and other servers are assumed not to sleep.
+/// The clock for leases outside Linux and Android. It includes suspended time on macOS, and other servers are assumed never to suspend.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 
@@ -21,7 +21,7 @@ pub(crate) fn zero_past_cache(path: &Path, len: u64) -> io::Result<bool> {
     use rustix::io::Errno;
 
     const STEP: usize = 1 << 20;
-    /// Direct writes must be aligned to a page.
+    /// A page-aligned buffer, as direct I/O requires.
     #[repr(align(4096))]
     struct Block([u8; STEP]);
     static BLOCK: Block = Block([0; STEP]);

@@ -8,10 +8,10 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::{Instant, sleep_until};
 
-/// The moment of a member's first timer, and the Unix time then.
+/// A monotonic instant and the corresponding Unix time, captured on first use.
 static START: OnceLock<(Instant, Duration)> = OnceLock::new();
 
-/// The Unix time at `now`, without the steps that the wall clock has made since the first call.
+/// Converts `now` to Unix time, ignoring any wall clock jumps since the first call.
 pub(crate) fn steady_time(now: Instant) -> Duration {
     let read_clocks = || (Instant::now(), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
     let (start, time) = START.get_or_init(read_clocks);

@@ -1,4 +1,4 @@
-//! Runs a mesh with a socket and a clock.
+//! Runs the heartbeat mesh, which measures the reachability of peers, with a UDP socket and a clock.
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -22,18 +22,18 @@ const MAX_EVENTS: usize = 256;
 /// Capacity of the outgoing datagram queue. Excess datagrams are dropped and counted. This is twice what a node sends per tick in the
 /// largest cluster.
 const MAX_WAITING: usize = 256;
-/// Maximum number of batches that are received before other tasks get a turn.
+/// Maximum number of datagram batches that one call to [`Pump::receive`] handles.
 const BATCHES_A_TURN: usize = 8;
 
-/// Counters of the socket.
+/// Counters of the UDP socket on which members exchange heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct MeshStats {
-    /// Datagrams that the kernel took.
+    /// Number of datagrams that were handed to the kernel for sending.
     pub sent: u64,
     /// Datagrams that were received.
     pub received: u64,
-    /// Datagrams that were dropped, because too many waited or the system refused them.
+    /// Number of outgoing datagrams that were dropped because the send queue was full or the kernel rejected them.
     pub unsent: u64,
     /// Events that were dropped because the receiver fell behind.
     pub events_lost: u64,
@@ -43,14 +43,14 @@ pub struct MeshStats {
     pub rejected: Rejected,
 }
 
-/// The mesh and what its driver counts, shared with the handles.
+/// The heartbeat protocol's state and the socket's counters, shared between a [`Pump`] and its handles.
 #[derive(Debug)]
 struct Driven {
     mesh: Mesh,
     stats: MeshStats,
 }
 
-/// A mesh over a socket that the caller drives. No call waits.
+/// Connects the heartbeat protocol ([`Mesh`]) to a non-blocking UDP socket. The caller drives it with [`Self::tick`] and [`Self::receive`].
 #[derive(Debug)]
 pub struct Pump {
     shared: Arc<Mutex<Driven>>,
@@ -97,7 +97,7 @@ impl Pump {
         Ok((Self { shared, receiver, sender, events }, event_receiver))
     }
 
-    /// Sends the heartbeats of one period, and finds silent peers.
+    /// Sends the heartbeats that are due and detects unresponsive peers. Call it once per heartbeat period.
     pub fn tick(&mut self, now: BootTime) {
         self.send_with(|mesh, out| mesh.tick(now, out));
     }
@@ -162,13 +162,13 @@ impl Pump {
         }
     }
 
-    /// A handle to the mesh.
+    /// Returns a handle for managing peers and reading their reachability.
     pub fn handle(&self) -> MeshHandle {
         MeshHandle { shared: self.shared.clone(), task: None }
     }
 }
 
-/// A running mesh. When the last handle of [`start`] is dropped, it stops.
+/// A handle to the running heartbeat protocol ([`Mesh`]). The task spawned by [`start`] stops when its last handle is dropped.
 #[derive(Debug, Clone)]
 pub struct MeshHandle {
     shared: Arc<Mutex<Driven>>,
@@ -184,7 +184,8 @@ impl Drop for Task {
     }
 }
 
-/// Runs a mesh over a socket, as one task of the runtime that this is called in.
+/// Spawns a task on the current Tokio runtime that exchanges heartbeats with peers over `socket`. Returns a handle and a receiver for
+/// reachability events.
 ///
 /// # Errors
 /// [`ClusterError::Config`] when the socket cannot be used, or outside of a runtime.
@@ -239,7 +240,7 @@ impl MeshHandle {
         self.shared.lock().mesh.peer(id, key, addr)
     }
 
-    /// Adds a secret that this node shares with a peer. See [`Mesh::secret`].
+    /// Adds a shared secret that authenticates the heartbeats exchanged with peer `id`. See [`Mesh::secret`].
     pub fn secret(&self, id: RaftId, secret: [u8; 32]) {
         self.shared.lock().mesh.secret(id, secret);
     }
@@ -249,12 +250,12 @@ impl MeshHandle {
         self.shared.lock().mesh.forget(id);
     }
 
-    /// Sorts members by preference. See [`Mesh::nearest`].
+    /// Sorts members by reachability, then by round-trip time, best first. See [`Mesh::nearest`].
     pub fn nearest(&self, ids: &mut [RaftId]) {
         self.shared.lock().mesh.nearest(ids);
     }
 
-    /// The state of a peer. Returns `None` if the mesh does not know it.
+    /// Returns a peer's reachability and heartbeat statistics, or `None` if the peer is unknown.
     pub fn status(&self, id: RaftId) -> Option<PeerStatus> {
         self.shared.lock().mesh.status(id)
     }
@@ -270,7 +271,7 @@ impl MeshHandle {
         MeshStats { rejected: shared.mesh.rejected(), ..shared.stats }
     }
 
-    /// Stops the task, if there is one.
+    /// Aborts the heartbeat task. Does nothing for a handle from [`Pump::handle`], which has no task.
     pub fn stop(&self) {
         if let Some(task) = &self.task {
             task.0.abort();

@@ -35,14 +35,14 @@ pub use protocol::Mesh;
 pub use reject::{Reject, Rejected};
 pub use seal::MAX_DATAGRAM;
 
-/// How often a heartbeat is sent to each peer. In a large cluster, peers that answer get fewer.
+/// The default interval between heartbeats to each peer. Large clusters use a longer interval for responsive peers.
 pub const PERIOD: Duration = Duration::from_millis(250);
 /// Maximum number of peers.
 pub const MAX_PEERS: usize = 64;
 /// Maximum number of nodes that may relay a heartbeat. The same limit applies separately to the reply.
 pub const MAX_HOPS: u32 = 3;
 
-/// The identity of this node in the mesh, and its timeouts.
+/// The configuration of the heartbeat protocol: this node's identity, the interval and the timeout.
 #[derive(Debug, Clone, Copy)]
 pub struct MeshConfig {
     /// This node.
@@ -51,7 +51,7 @@ pub struct MeshConfig {
     pub key: NodeKey,
     /// The minimum interval between heartbeats to each peer.
     pub period: Duration,
-    /// Periods without an answer after which a peer is suspected.
+    /// Number of heartbeat periods without a reply after which a peer is suspected to be down.
     pub missed: u32,
 }
 
@@ -62,7 +62,7 @@ impl MeshConfig {
     }
 }
 
-/// A change of how a peer is reached.
+/// A change in a peer's reachability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
     /// A peer has not answered for too long, neither directly nor through another member.
@@ -70,7 +70,7 @@ pub enum Event {
         /// The peer.
         peer: RaftId,
     },
-    /// A peer is reached through another one only.
+    /// A peer answers only heartbeats that another member relays.
     Relayed {
         /// The peer.
         peer: RaftId,
@@ -84,7 +84,7 @@ pub enum Event {
     },
 }
 
-/// An authenticated mesh message. It is built on the stack and queued without allocating.
+/// An authenticated heartbeat or reply. It is built on the stack and queued without allocating.
 pub type Datagram = StackBuffer<MAX_DATAGRAM>;
 
 /// Receives the output of a [`Mesh`].
@@ -95,8 +95,8 @@ pub trait Out {
     fn event(&mut self, event: Event);
 }
 
-/// A node's address in overlay messages. It is derived from the node's key, so every node can compute it. It is a unicast address and
-/// marked as locally administered.
+/// Derives a node's MAC address, which identifies it in heartbeat messages, from its public key. The address is unicast and locally
+/// administered.
 pub fn mac_address(key: &NodeKey) -> MacAddr {
     let hash = blake3::derive_key("straightway mesh address 1", &key.0);
     let mut address = [0; 6];

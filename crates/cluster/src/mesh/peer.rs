@@ -26,7 +26,7 @@ pub enum Reach {
     Relayed {
         /// The member that forwards.
         via: RaftId,
-        /// Number of hops of heartbeat and answer together.
+        /// Number of times that the heartbeat and its reply were relayed, in total.
         hops: u32,
     },
     /// The peer has answered nothing for too long.
@@ -131,7 +131,7 @@ impl MeshPeer {
         self.keys.push(SealKeys::new(secret, me, self.id));
     }
 
-    /// Records that a heartbeat of that number is being sent.
+    /// Records that heartbeat `id` was sent at time `at` and awaits a reply.
     pub(super) fn probing(&mut self, id: u32, at: BootTime, relayed: bool) {
         self.count_lost(self.next_probe);
         self.probes[self.next_probe] = Probe { id, at, relayed, open: true, late: false };
@@ -174,7 +174,7 @@ impl MeshPeer {
         Some(answer)
     }
 
-    /// Counts heartbeats as lost that were not answered within `limit` and the expected round trip.
+    /// Counts as lost each direct heartbeat that has had no reply for `limit` plus the expected round-trip time.
     pub(super) fn expire(&mut self, now: BootTime, limit: Duration) {
         for place in 0..PROBES {
             let Probe { at, relayed, open: true, .. } = self.probes[place] else { continue };

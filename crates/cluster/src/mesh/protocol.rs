@@ -22,7 +22,7 @@ const MEMBERS_PER_TICK: usize = 3;
 /// Maximum number of ticks between heartbeats to a peer. This bounds the time to detect a failure.
 const MAX_TICKS_APART: usize = 8;
 
-/// One node of the mesh.
+/// One node's state in the heartbeat protocol, which measures the reachability and round-trip time of each peer. Performs no I/O.
 #[derive(Debug)]
 pub struct Mesh {
     config: MeshConfig,
@@ -85,8 +85,8 @@ impl Mesh {
         Ok(())
     }
 
-    /// Adds a secret that this node and a peer share, from a connection between them. The newest is used to send, and the last four are
-    /// accepted.
+    /// Adds a shared secret that authenticates the heartbeats exchanged with peer `id`. Outgoing datagrams use the newest secret, and
+    /// incoming datagrams may use any of the last four.
     pub fn secret(&mut self, id: RaftId, secret: [u8; 32]) {
         let me = self.config.me;
         if let Some(peer) = self.find(id) {
@@ -104,8 +104,8 @@ impl Mesh {
         self.tick_in_period(self.period_number + 1, now, out);
     }
 
-    /// Like [`Self::tick`], with an explicit period `number`. Members that use the same numbering send their full heartbeat rounds at the
-    /// same time.
+    /// Sends the heartbeats that are due in period `number`, and detects unresponsive peers. Members that number their periods alike send
+    /// their heartbeats at the same time.
     pub(super) fn tick_in_period(&mut self, number: u128, now: BootTime, out: &mut impl Out) {
         let two = self.config.period.saturating_mul(2);
         let gap = self.last_tick.is_none_or(|last| now.since(last) > two);
@@ -141,10 +141,10 @@ impl Mesh {
         }
     }
 
-    /// Takes a received datagram.
+    /// Authenticates and handles a received datagram.
     ///
     /// # Errors
-    /// [`Reject`], which has been counted; nothing else has changed.
+    /// [`Reject`] with the reason why the datagram was rejected. The rejection is also counted.
     pub fn received(
         &mut self,
         bytes: &[u8],
@@ -204,7 +204,7 @@ impl Mesh {
         self.peers.iter_mut().find(|peer| peer.id == id)
     }
 
-    /// Authenticates a datagram and checks that it is new. Returns the peer and its message.
+    /// Authenticates a datagram and checks that it is not a replay. Returns the sender's index in `peers` and the parsed message.
     fn prove<'a>(
         &mut self,
         bytes: &'a [u8],
@@ -239,7 +239,8 @@ impl Mesh {
         Ok((place, message))
     }
 
-    /// Handles a peer's message: answers it, takes it as an answer, or forwards it.
+    /// Handles a message from the peer at index `place`: replies to a heartbeat, records a reply, or relays a message addressed to another
+    /// node.
     fn take(
         &mut self,
         place: usize,
@@ -277,7 +278,8 @@ impl Mesh {
         }
     }
 
-    /// Records that a peer has answered through `neighbour`.
+    /// Records a heartbeat reply that `speaker` sent and `neighbour` delivered. Both are indexes into `peers`, and are equal for a direct
+    /// reply.
     fn answered(
         &mut self,
         speaker: usize,

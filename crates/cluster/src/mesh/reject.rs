@@ -1,6 +1,6 @@
 //! Reasons to refuse a datagram.
 
-/// Why a datagram was refused. A refused datagram changes nothing but a counter.
+/// Why a datagram on the heartbeat socket was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Reject {
     /// The datagram has the length of neither a heartbeat nor a reply.
@@ -9,21 +9,21 @@ pub enum Reject {
     Version,
     /// The datagram names this node as its sender.
     Reflected,
-    /// The datagram names a sender that is no member.
+    /// The datagram's sender ID is not a known peer.
     Unknown,
-    /// The datagram comes from a member without a shared secret.
+    /// The datagram cannot be authenticated, because this node has no shared secret with its sender yet.
     Unkeyed,
     /// The datagram's authentication code is wrong.
     Forged,
-    /// The datagram was received before, or is too old to tell.
+    /// The datagram is a replay, or its counter is too old for the replay check.
     Replayed,
-    /// The datagram is authentic, but no heartbeat or reply.
+    /// The datagram is authentic, but is not a valid heartbeat or reply.
     Malformed,
-    /// The datagram is authentic, but its sender or receiver is impossible.
+    /// The datagram is authentic, but its source or destination address is unknown or inconsistent with its sender.
     Misaddressed,
-    /// The datagram answers no heartbeat, or came too late for a measurement.
+    /// The datagram is a reply that matches no outstanding heartbeat, or that arrived after the timeout.
     Unasked,
-    /// The datagram was forwarded as often as allowed.
+    /// Relaying the datagram would exceed the hop limit.
     TooFar,
     /// The datagram was to be forwarded, but there is no path or too many messages are being forwarded.
     NoWay,

@@ -9,9 +9,9 @@
 use super::Datagram;
 use crate::ids::RaftId;
 
-/// Length of the trailer behind a message, in bytes.
+/// Length in bytes of the authentication trailer that follows each message.
 pub(super) const TRAILER_BYTES: usize = 33;
-/// The longest datagram: a reply.
+/// Maximum datagram size in bytes: a heartbeat reply plus its authentication trailer.
 pub const MAX_DATAGRAM: usize = 52 + TRAILER_BYTES;
 
 const VERSION: u8 = 1;
@@ -43,7 +43,7 @@ impl SealKeys {
         self.secret == *secret
     }
 
-    /// Appends the trailer. Returns `None` if there is no room, or the counter is exhausted.
+    /// Appends the authentication trailer to `datagram`. Returns `None` if the buffer is full or the message counter is exhausted.
     pub(super) fn seal(&mut self, datagram: &mut Datagram, me: RaftId) -> Option<()> {
         self.counter = self.counter.checked_add(1)?;
         let mut trailer = [0; TRAILER_BYTES];

@@ -65,7 +65,7 @@ pub(crate) async fn accept(shared: Arc<NetworkState>) {
     }
 }
 
-/// The protocols that the connection asks for. Empty if its handshake cannot be read yet.
+/// Returns the ALPN protocols that the client offers. The list is empty if the TLS handshake cannot be read yet.
 fn protocols(incoming: &Incoming) -> Vec<Bytes> {
     let asked = incoming.decrypt().and_then(|hello| hello.alpns());
     asked.into_iter().flatten().map_while(Result::ok).collect()

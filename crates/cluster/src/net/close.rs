@@ -30,7 +30,7 @@ macro_rules! codes {
                 }
             }
 
-            /// The reverse of [`CloseCode::number`].
+            /// Converts a number from the wire into a close code.
             pub fn from_number(number: u32) -> Self {
                 match number {
                     $($code => Self::$name,)*
@@ -53,23 +53,23 @@ codes! {
     Done = 0, "done";
     /// The node that closes is being stopped.
     Stopping = 64, "this node is being stopped";
-    /// The key belongs to no member.
+    /// The connecting node's public key does not belong to a member.
     NotAMember = 65, "not a member of this cluster; a node joins with a ticket";
     /// The key belonged to a member that was removed.
     Removed = 66, "this node was removed from the cluster";
-    /// A member of another cluster.
+    /// The connecting node belongs to a different cluster.
     OtherCluster = 67, "this is another cluster";
-    /// A member that lost its log, and would forget what it has voted for.
+    /// The connecting member has lost its Raft log. It is rejected because it no longer knows how it has voted.
     Wiped = 68, "this node's log is not the one it joined with; remove it from the cluster, empty its data folder and let it join again";
-    /// The peer claims to be another member than the one its key belongs to.
+    /// The member ID that the peer claims does not match its public key.
     WrongNumber = 69, "the member number does not belong to this key";
-    /// The first frame did not come, or was no `Hello`.
+    /// The connection did not begin with a valid `Hello` frame in time.
     NoHello = 70, "a connection begins with a hello";
     /// The peer broke the wire format, or sent a message that no member sends.
     Protocol = 71, "broke the protocol";
-    /// A newer connection took its place.
+    /// The connection is being replaced by a newer connection.
     Superseded = 72, "a newer connection took the place of this one";
-    /// The connection comes from an earlier start of the peer.
+    /// The peer opened the connection before its latest restart.
     StaleBoot = 73, "the node was started again since";
     /// The peer took too long.
     TooSlow = 75, "took too long";
@@ -96,8 +96,7 @@ pub(crate) struct CloseReason {
 }
 
 impl CloseReason {
-    /// The reason in a connection's error. Returns `None` if the peer did not close the connection, because it was lost or closed by this
-    /// node.
+    /// Extracts the peer's close code and reason from `error`. Returns `None` unless the peer's application closed the connection.
     pub(crate) fn of(error: &ConnectionError) -> Option<Self> {
         match error {
             ConnectionError::ApplicationClosed(ApplicationClose { error_code, reason }) => {

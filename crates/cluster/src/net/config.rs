@@ -6,7 +6,7 @@ use iroh::SecretKey;
 use super::limits::NetLimits;
 use crate::ids::{ClusterId, RaftId, StorageId};
 
-/// The identity of this node, as its hello names it.
+/// This node's identity, which it sends in the first frame of each connection to a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LocalNode {
     /// The node's cluster.

@@ -24,7 +24,7 @@ use super::state::{Held, Inbound, NetworkState};
 pub(crate) struct Dispatcher {
     inbox: Arc<LaneInbox>,
     handler: RaftProtocolHandler<Arc<LaneInbox>, Calls>,
-    /// The handler's immediate responses, encoded. They are queued as a unit, either all or none.
+    /// A buffer for the encoded responses that `handler` produces synchronously. They are queued for sending as one unit.
     out: Segments,
 }
 
@@ -44,9 +44,9 @@ impl Dispatcher {
         Self { inbox, handler, out: Segments::new(usize::MAX) }
     }
 
-    /// Handles a message. Waits while the node is busy, which also slows the peer down.
+    /// Handles a received message. Waits while the node's queue is full, which applies backpressure to the peer.
     ///
-    /// `kept`: bytes that stay in memory as long as a slice of the frame's payload does.
+    /// `kept` is the size of the buffer that a slice of the frame's payload keeps alive.
     pub(crate) async fn dispatch(
         &mut self,
         frame: Frame,
@@ -123,9 +123,8 @@ struct LaneInbox {
     shared: Arc<NetworkState>,
     peer: Arc<Peer>,
     lane: Lane,
-    /// The size of the buffer that a slice of the current frame keeps alive. It is not charged to the peer's memory budget, which is
-    /// reserved before decoding: most messages keep no slice, and would be overcharged a thousandfold. The receiver accounts for the buffer
-    /// after decoding.
+    /// The size of the receive buffer that a slice of the current frame keeps alive. It is passed on with the decoded message instead of
+    /// being charged to the peer's memory budget, because most messages keep no slice and would be greatly overcharged.
     kept: AtomicUsize,
 }
 
@@ -156,7 +155,7 @@ impl LaneInbox {
         Some(Room { held: Held::new(held), place: self.shared.inbound.reserve().await.ok()? })
     }
 
-    /// Passes a Raft message to the node, if this peer may send it on this lane.
+    /// Decodes a Raft message and queues it for the node. Fails if its sender, recipient or type does not match this connection.
     fn take(&self, frame: Frame, room: Room<'_>) -> Result<(), WireError> {
         let peer = self.peer.id;
         let lane = self.lane;
@@ -208,7 +207,7 @@ impl RaftSink for LaneInbox {
     }
 }
 
-/// Answers the calls of one member.
+/// Handles the RPCs from one member.
 struct Calls(Arc<NetworkState>, Arc<Peer>);
 
 impl RpcService for Calls {

@@ -10,15 +10,15 @@ use straightway_wire::{
 
 use super::queue::OutgoingMessage;
 
-/// The service that all calls between members name.
+/// The service name in all RPCs between members.
 pub(crate) const SERVICE: &str = "node";
 
-/// A message that was encoded.
+/// The size and framing of a message that [`Encoder::encode`] has accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EncodedMessage {
     /// The payload's length.
     pub(crate) len: usize,
-    /// Whether the message goes in chunks: [`Encoder::next_chunk`] makes them.
+    /// Whether the message is sent in chunks, which [`Encoder::next_chunk`] produces.
     pub(crate) streamed: bool,
 }
 
@@ -28,17 +28,18 @@ pub(crate) struct Encoder {
     pub(crate) segments: Segments,
     /// The rest of a message that is sent in chunks.
     long: Option<ChunkWriter>,
-    /// Tells chunked messages apart.
+    /// A counter that gives each chunked message its own stream ID.
     stream: u32,
-    /// The features that both sides support, and the compressor for them.
+    /// The feature bits negotiated with the peer, or 0 if compression is off.
     features: u64,
+    /// The compressor for the negotiated algorithm, if any.
     compressor: Option<Compressor>,
-    /// Longest message that the peer takes.
+    /// Maximum message size in bytes that the peer accepts.
     max_message: usize,
 }
 
 impl Encoder {
-    /// An encoder for a peer whose hello has not arrived. `max_message` is the longest message that every peer accepts.
+    /// Creates an encoder without compression. `max_message` limits the message size until [`Self::agree`] sets the negotiated limit.
     pub(crate) fn new(max_message: u32) -> Self {
         let segments = Segments::new(QUIC_CUT);
         Self {
@@ -51,7 +52,7 @@ impl Encoder {
         }
     }
 
-    /// Encodes from now on for the features that both sides support, and compresses if `compress`.
+    /// Applies the message size limit and features negotiated with the peer. Compression is used only if `compress` is true.
     pub(crate) fn agree(&mut self, agreed: Agreed, compress: bool) {
         self.max_message = agreed.max_message as usize;
         let features = if compress { agreed.features } else { 0 };
@@ -65,8 +66,8 @@ impl Encoder {
         });
     }
 
-    /// Appends a message; after an error nothing was appended. For a message in chunks nothing is appended yet: all its chunks must be
-    /// written with [`Self::next_chunk`] before another message that could be as long.
+    /// Encodes a message into the output buffer, which is unchanged on error. A large message is only prepared for chunking: write all its
+    /// chunks with [`Self::next_chunk`] before encoding another large message.
     pub(crate) fn encode(&mut self, item: OutgoingMessage) -> Result<EncodedMessage, WireError> {
         let start = self.segments.mark();
         let before = self.long.is_some();
@@ -137,8 +138,8 @@ impl Encoder {
         Ok(self.segments.len_since(before).saturating_sub(MIN_HEADER_SIZE))
     }
 
-    /// Encodes a message in one piece, because only that can be compressed. It is sent uncompressed if compression does not make it
-    /// smaller.
+    /// Serializes a Raft message into one contiguous buffer, compresses it and frames it. The message stays uncompressed if compression
+    /// does not shrink it.
     fn compressed(
         &mut self,
         message: &Message,

@@ -17,10 +17,10 @@ use super::refusals::{Refusal, RefusalCounters};
 use crate::error::ClusterError;
 use crate::ids::NodeKey;
 
-/// The protocol for joining, for nodes with a ticket.
+/// The ALPN protocol name that a new node uses to join with a ticket.
 pub(crate) const JOIN_ALPN: &[u8] = b"straightway/join/1";
 
-/// All lanes.
+/// All traffic classes (lanes). Each has a separate connection to a peer.
 pub(crate) const LANES: [Lane; 3] = [Lane::Control, Lane::Append, Lane::Bulk];
 
 /// Returns the ALPN protocol name for `lane`. The name includes the protocol version.
@@ -48,16 +48,17 @@ pub(crate) fn addressee(key: PublicKey) -> Vec<u8> {
 /// The flow-control window of one stream, in bytes. With 3 MiB or more, a slow reader can exceed the QUIC library's limit of 1024 gaps per
 /// stream buffer, which counts packets, and the connection is closed.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// The window of all streams of a control or append connection together.
+/// The connection-level flow-control window, in bytes, for connections that carry Raft messages and RPCs.
 const LANE_WINDOW: u32 = 4 << 20;
-/// The window of all streams of a bulk connection together, in bytes.
+/// The connection-level flow-control window, in bytes, for connections that carry objects and snapshots.
 pub(crate) const BULK_WINDOW: u32 = 16 << 20;
 
-/// The assumed round-trip time until the first one is measured. With the library's default, a third of a second, a first packet that
-/// arrived before the other side listened would be repeated only after a second.
+/// The initial round-trip time estimate. With the QUIC library's default of a third of a second, a lost first packet would be retransmitted
+/// only after a second.
 const FIRST_ROUND_TRIP: Duration = Duration::from_millis(50);
 
-/// Transport settings of a connection. The accepting side begins with one stream for the hello, and allows more when it knows the lane.
+/// Builds the QUIC transport settings. Initially the peer may open only one unidirectional stream. The limit on bidirectional streams is
+/// raised later for transfers and joins.
 fn transport(limits: &NetLimits, side: Side, window: u32, send_window: u32) -> QuicTransportConfig {
     let idle = IdleTimeout::try_from(limits.idle).ok();
     // Later than a lane's ping, and later on one side, because keep-alives that are due together would all be sent.
@@ -105,7 +106,7 @@ impl EndpointHooks for MembersOnly {
     }
 }
 
-/// The cluster's type for a key of the library.
+/// Converts the QUIC library's public key into a [`NodeKey`].
 pub(crate) fn node_key(key: PublicKey) -> NodeKey {
     NodeKey(*key.as_bytes())
 }
@@ -163,7 +164,7 @@ pub(crate) struct NotDialled {
     pub(crate) closed: Option<CloseReason>,
     /// No node answered at the address; it may not have started yet.
     pub(crate) silent: bool,
-    /// The peer has dropped the handshake, as it does beyond its limits on new connections.
+    /// Whether the peer aborted the handshake, which it does when its limits on new connections are exceeded.
     pub(crate) busy: bool,
     pub(crate) reason: String,
 }

@@ -3,20 +3,20 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// A rate limit: an average per second, and a burst after a quiet time.
+/// A token-bucket rate limit for new connections.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Rate {
     /// Connections per second.
     pub per_second: f64,
-    /// Connections at once after a quiet time.
+    /// Maximum number of connections in a burst (the token bucket's capacity).
     pub burst: f64,
 }
 
-/// Maximum number of addresses that are counted separately. Beyond that number, addresses that have been quiet long enough are forgotten,
-/// and new ones have to wait.
+/// Maximum number of IP addresses that the rate limiter tracks. When the table is full, idle addresses are evicted. If there are none,
+/// connections from new addresses are rejected.
 const MAX_ADDRESSES: usize = 4096;
 
-/// Minimum time between two searches for addresses to forget, because a search costs more than refusing a connection.
+/// Minimum interval between scans that evict idle addresses, because a scan costs more than rejecting a connection.
 const SWEEP: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy)]
@@ -33,14 +33,14 @@ impl Bucket {
     }
 }
 
-/// Admits connections within the rates.
+/// Limits the rate of new connections, both globally and per IP address.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
     all: Rate,
     per_address: Rate,
     total: Option<Bucket>,
     addresses: HashMap<IpAddr, Bucket>,
-    /// Time of the last search for addresses to forget.
+    /// When the table was last scanned to evict idle addresses.
     swept: Option<Instant>,
 }
 

@@ -17,7 +17,8 @@ const PROTOCOL: [u8; 20] = *b"straightway/greet/1\n";
 const MAX_MESSAGE_BYTES: u16 = 4096;
 /// Minimum length of the cluster secret in bytes. A short secret could be brute-forced offline from a recorded handshake.
 const MIN_SECRET_BYTES: usize = 32;
-/// A member's answer to a wrong secret. A node that is no member answers with an empty message. Neither has a valid MAC.
+/// The unauthenticated response that a member sends to a client with the wrong cluster secret. A node that has not joined yet sends an
+/// empty response instead.
 const REFUSED_BY_MEMBER: &[u8] = b"member";
 
 /// The secret that all nodes of a cluster are given. `Debug` hides it.
@@ -54,7 +55,7 @@ impl fmt::Debug for ClusterSecret {
 /// The result of a discovery handshake, in which two nodes prove that they know the cluster secret.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum GreetingOutcome<T> {
-    /// The other side has proved the secret, and sent this message.
+    /// The peer has proved that it knows the cluster secret, and sent this message.
     Proved(T),
     /// The other side has another secret. `is_member` is its unverified claim to be a member of a cluster.
     OtherSecret { is_member: bool },

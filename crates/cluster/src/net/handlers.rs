@@ -9,9 +9,9 @@ use super::join_service::JoinService;
 use crate::ids::RaftId;
 use crate::store::BoxFuture;
 
-/// Answers calls of other members.
+/// Handles RPCs from other members.
 pub trait Service: fmt::Debug + Send + Sync + 'static {
-    /// Answers one call. The future is dropped when the caller's timeout is over, or when the caller is removed from the members.
+    /// Handles one RPC. The future is dropped when the RPC times out or `peer` is removed from the cluster.
     fn call<'a>(
         &'a self,
         peer: RaftId,
@@ -29,7 +29,7 @@ pub trait BulkHandler: fmt::Debug + Send + Sync + 'static {
 /// The parts of the node that answer peers.
 #[derive(Debug, Clone)]
 pub struct Handlers {
-    /// Answers calls.
+    /// Handles RPCs.
     pub service: Arc<dyn Service>,
     /// Serves transfers.
     pub bulk: Arc<dyn BulkHandler>,

@@ -21,16 +21,16 @@ const LOCK_FILE: &str = "lock";
 /// member list until the first snapshot arrives.
 const MAX_RECORD_BYTES: u64 = 256 << 10;
 
-/// The record that a node keeps across starts.
+/// The node's metadata that persists across restarts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeRecord {
     /// The cluster that the node belongs to; `None` before it has joined.
     pub cluster: Option<ClusterId>,
     /// The node's member number; 0 before it has joined.
     pub raft_id: RaftId,
-    /// The id of the node's log. Written before the node asks to join, so that it asks as the same node again if the answer was lost.
+    /// The ID of the node's Raft log. It is saved before joining, so that a retried join request carries the same ID.
     pub storage: Option<StorageId>,
-    /// The members, from the answer to the node's request to join. Used until the catalogue has arrived.
+    /// The member list from the join response. Used until the node has received its first snapshot.
     pub members: Vec<MemberAddress>,
     /// How often the node was started, this start included.
     pub boot: u64,
@@ -40,7 +40,7 @@ pub struct NodeRecord {
     pub name: String,
 }
 
-/// The record as it lies in the file.
+/// The JSON representation of a [`NodeRecord`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Stored {
@@ -100,7 +100,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Opens a data folder, or makes one with a new key. Counts the start, durably.
+    /// Opens and locks a data folder, creating the folder and a key if necessary. Durably increments the boot counter.
     ///
     /// # Errors
     /// [`ClusterError::Config`] when another process uses the folder or others may read the key, [`ClusterError::Corrupt`]
@@ -122,7 +122,7 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Reads the record of a data folder, without a change or a lock.
+    /// Reads the node's saved metadata without locking or changing the data folder. Returns `None` if none was saved.
     ///
     /// # Errors
     /// [`ClusterError::Corrupt`], [`ClusterError::File`].
@@ -150,7 +150,7 @@ impl Identity {
         &self.folder
     }
 
-    /// The record.
+    /// Returns the node's persistent metadata.
     pub fn record(&self) -> &NodeRecord {
         &self.record
     }

@@ -1,4 +1,4 @@
-//! Serves a lane that a member dialled: a hello first, then messages, as fast as the node handles them.
+//! Serves a member's inbound connection: validates its `Hello` frame, then reads messages as fast as the node handles them.
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const PIECES: usize = 64;
 /// buffer.
 const SLICED_FROM: usize = 64 << 10;
 
-/// Serves a lane that a member dialled.
+/// Validates a member's inbound connection, then handles its messages or transfers until it closes.
 pub(crate) async fn serve(
     shared: Arc<NetworkState>,
     lane: Lane,
@@ -72,7 +72,8 @@ pub(crate) async fn serve(
     }
 }
 
-/// Waits for the hello and checks it.
+/// Reads and validates the `Hello` frame that begins a connection, and registers the connection. Returns the peer, the message reader and
+/// the negotiated feature bits.
 async fn greet(
     shared: &NetworkState,
     lane: Lane,
@@ -105,7 +106,7 @@ async fn greet(
     Ok((peer, reader, shared.hello(lane).agree(&hello).features))
 }
 
-/// Checks that a hello comes from the member to which its key belongs.
+/// Checks that `hello` has this node's cluster ID, and the member ID and log ID that are recorded for `member`.
 fn check_hello(node: &LocalNode, member: &MemberAddress, hello: &Hello) -> Result<(), CloseCode> {
     if hello.cluster != node.cluster.0 {
         return Err(CloseCode::OtherCluster);

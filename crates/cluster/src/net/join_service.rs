@@ -13,6 +13,7 @@ use crate::store::BoxFuture;
 
 /// Maximum length of each string in a join request.
 pub(super) const MAX_TEXT: usize = 256;
+/// Maximum number of addresses in a join request.
 pub(super) const MAX_ADDRESSES: usize = 16;
 /// The timeout for the cluster to commit a join.
 pub(super) const AGREEING: Duration = Duration::from_secs(10);
@@ -26,7 +27,7 @@ pub struct Joiner {
     pub name: String,
     /// The addresses of the node's cluster listener.
     pub addresses: Vec<SocketAddr>,
-    /// The address of the node's mesh socket.
+    /// The address of the node's UDP heartbeat socket.
     pub mesh: Option<SocketAddr>,
     /// The URL of the node's data listener.
     pub http: String,
@@ -39,13 +40,13 @@ pub struct JoinRequest {
     pub ticket: TicketId,
     /// The role of the node that joins.
     pub role: JoinRole,
-    /// The node's key, which its connection has proven.
+    /// The node's public key, authenticated by the TLS handshake.
     pub key: NodeKey,
     /// The node's description of itself.
     pub node: Joiner,
 }
 
-/// The cluster's answer.
+/// The response to a successful join request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinAnswer {
     /// The id of the cluster that the node has joined.
@@ -56,10 +57,10 @@ pub struct JoinAnswer {
     pub members: Vec<MemberAddress>,
 }
 
-/// A ticket, as the cluster knows it.
+/// The cluster's record of a join ticket, used to validate join requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TicketGrant {
-    /// [`crate::net::TicketSecret::verifier`] of the ticket's secret.
+    /// The key for checking that a node holds the ticket. See [`crate::net::TicketSecret::verifier`].
     pub verifier: [u8; 32],
     /// The role of a node that joins with the ticket.
     pub role: JoinRole,
@@ -75,7 +76,7 @@ pub enum JoinRefusal {
     /// The ticket has expired.
     #[error("the ticket has expired; make a new one with `straightway cluster ticket`")]
     Expired,
-    /// Another node has joined with the ticket.
+    /// The ticket has no uses left.
     #[error("the ticket has been used; make a new one with `straightway cluster ticket`")]
     Used,
     /// The ticket is unknown to the member that was asked.
@@ -102,9 +103,10 @@ pub enum JoinRefusal {
 
 /// Decides about requests to join.
 pub trait JoinService: fmt::Debug + Send + Sync + 'static {
-    /// The ticket of this name, if the cluster has issued it and it is unused.
+    /// Looks up a join ticket by its ID.
     fn ticket(&self, id: TicketId) -> BoxFuture<'_, Result<TicketGrant, JoinRefusal>>;
-    /// Admits the node that has shown the ticket. The log decides whether the ticket is still unused.
+    /// Admits a node that has proved that it holds a ticket. Whether the ticket has a use left is checked when the join's log entry is
+    /// applied.
     fn join(&self, request: JoinRequest) -> BoxFuture<'_, Result<JoinAnswer, JoinRefusal>>;
     /// Milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;

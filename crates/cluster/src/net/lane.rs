@@ -1,4 +1,4 @@
-//! The sending side of a lane to a peer: its queue, and the state of the connection that this node dials for it.
+//! The sending side of a lane, which is a connection to a peer for one class of traffic: its queue and connection state.
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use super::queue::{LaneQueue, OutgoingMessage, QueueLimits, QueueOutcome};
 /// Counters for one lane, which is a connection to a peer for one class of traffic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LaneStats {
-    /// Whether the lane is connected.
+    /// Whether the outbound connection is established.
     pub connected: bool,
     /// Messages in the queue.
     pub queued: usize,
@@ -28,7 +28,7 @@ pub struct LaneStats {
     pub batches: u64,
     /// Heartbeats that were replaced by newer ones in the queue.
     pub replaced: u64,
-    /// Messages dropped, because the queue was full or the peer away.
+    /// Number of messages dropped because the queue was full, the connection was down, or encoding failed.
     pub dropped: u64,
     /// Connections made.
     pub connections: u64,
@@ -38,8 +38,8 @@ pub struct LaneStats {
     pub received_bytes: u64,
     /// Received bytes that arrived in pieces and were copied into one buffer.
     pub gathered_bytes: u64,
-    /// Time from the last ping on this connection to its echo; the peer may have been busy meanwhile. See
-    /// [`super::NetLimits::keep_alive`].
+    /// The round-trip time of the last answered ping, including any processing delay at the peer. `None` until a ping on this connection is
+    /// answered.
     pub round_trip: Option<Duration>,
 }
 
@@ -50,7 +50,7 @@ impl LaneStats {
     }
 }
 
-/// An echo that takes longer than this counts as lost.
+/// The timeout after which an unanswered ping counts as lost.
 const LOST_ECHO: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -73,7 +73,7 @@ pub(crate) fn add(counter: &AtomicU64, by: usize) {
 #[derive(Debug)]
 struct Waiting {
     queue: LaneQueue,
-    /// `true` while there is a connection, and at the start, when the first dial has not ended.
+    /// Whether the queue accepts messages. True while connected and during the first connection attempt.
     open: bool,
 }
 
@@ -84,16 +84,16 @@ pub(crate) struct OutLane {
     waiting: Mutex<Waiting>,
     /// Signals that the queue is not empty.
     pub(crate) wake: Notify,
-    /// Changes when the task is to close its connection and dial again at once.
+    /// Incremented to make the sending task close its connection and reconnect immediately.
     pub(crate) redial: watch::Sender<u64>,
     /// Signals a new address of the peer, so that the task dials without further delay.
     pub(crate) hinted: Notify,
     /// Signals that the connection may be dead, so that the task sends a ping.
     pub(crate) doubted: Notify,
     connection: Mutex<Option<Connection>>,
-    /// Whether [`super::Inbound::Unreachable`] was reported, and the queue has not been empty since.
+    /// Whether the current outage was already reported as [`super::Inbound::Unreachable`]. Reset once the whole queue has been sent.
     reported_unreachable: AtomicBool,
-    /// The last reason for which the peer refused the connection, as it was reported.
+    /// The close code with which the peer last rejected a connection. Kept to avoid reporting the same rejection twice.
     refused: Mutex<Option<CloseCode>>,
     /// The ping that waits for its echo, and when it was sent.
     pinged: Mutex<Option<(RequestId, Instant)>>,
@@ -152,23 +152,23 @@ impl OutLane {
         self.refused.lock().replace(code) != Some(code)
     }
 
-    /// The peer has accepted a connection, so its earlier refusal is out of date.
+    /// Clears the recorded rejection, because the peer has now accepted a connection.
     pub(crate) fn accepted(&self) {
         *self.refused.lock() = None;
     }
 
-    /// Whether the lane is connected, or may be in a moment.
+    /// Whether the queue accepts messages, which it does while connected and during the first connection attempt.
     pub(crate) fn is_open(&self) -> bool {
         self.waiting.lock().open
     }
 
-    /// Makes the task close its connection, if it has one, and dial at once.
+    /// Makes the sending task close its connection, if any, and reconnect immediately.
     pub(crate) fn redial(&self) {
         self.redial.send_modify(|times| *times = times.wrapping_add(1));
     }
 
-    /// Like [`Self::redial`], but only without a connection: ends the wait before the next dial, and restarts a dial whose first packets
-    /// may have been lost.
+    /// Reconnects immediately if there is no connection. This skips the backoff delay and restarts any attempt in progress, whose first
+    /// packets may have been lost.
     pub(crate) fn redial_if_down(&self) {
         if self.connection.lock().is_none() {
             self.redial();
@@ -213,7 +213,7 @@ impl OutLane {
         true
     }
 
-    /// Records an echo.
+    /// Records the round-trip time if `id` matches the outstanding ping.
     pub(crate) fn echoed(&self, id: RequestId) {
         let mut pinged = self.pinged.lock();
         if let Some((_, since)) = pinged.take_if(|(waits, _)| *waits == id) {
@@ -241,7 +241,7 @@ impl OutLane {
         add(&self.counters.dropped, dropped);
     }
 
-    /// The queue was sent completely, so the next failure is reported again.
+    /// Clears the "reported unreachable" flag if the queue is empty, so that the next outage is reported.
     pub(crate) fn caught_up(&self) {
         if self.waiting.lock().queue.messages() == 0 {
             self.reported_unreachable.store(false, Ordering::Relaxed);

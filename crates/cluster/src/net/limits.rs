@@ -18,10 +18,10 @@ const CONTROL_AT_ONCE: usize = 16;
 const LEAST_APPEND: u64 = 2 * MAX_APPEND_BYTES;
 const _: () = assert!(COMMAND as u64 + (64 << 10) <= LEAST_APPEND);
 
-/// Limits of sizes, queues and times. The defaults suit a cluster in one place.
+/// Size limits, queue capacities and timeouts of the cluster network. The defaults suit members at a single site.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NetLimits {
-    /// A connection on which nothing arrives for this time is lost.
+    /// The idle timeout: a connection is closed if nothing arrives for this long.
     pub idle: Duration,
     /// The approximate interval between pings or echoes on an idle connection.
     pub keep_alive: Duration,
@@ -33,23 +33,23 @@ pub struct NetLimits {
     pub redial_first: Duration,
     /// The longest wait before dialling again.
     pub redial_most: Duration,
-    /// The queue of the control lane.
+    /// The send queue limits of the control connection, which carries votes, heartbeats and RPCs.
     pub control_queue: QueueLimits,
-    /// The queue of the append lane.
+    /// The send queue limits of the connection that carries Raft log entries.
     pub append_queue: QueueLimits,
-    /// Maximum number of bytes in one write.
+    /// The size in bytes at which no more messages are added to a write batch.
     pub batch_bytes: usize,
-    /// Largest message on the control lane; at least 64 KiB.
+    /// Maximum message size on the control connection, which carries votes, heartbeats and RPCs. Must be at least 64 KiB.
     pub control_message: u32,
-    /// Largest message on the append lane; at least 512 KiB.
+    /// Maximum message size on the connection that carries Raft log entries. Must be at least 512 KiB.
     pub append_message: u32,
-    /// How messages on the append lane are compressed, to and from members that have the same setting. `None`: not at all.
+    /// The compression for messages with Raft log entries, or `None` to disable it. Used only between members with the same setting.
     pub compress: Option<Compression>,
-    /// Maximum number of bytes of one peer's messages that are received and not yet handled.
+    /// Maximum total size in bytes of the received but unprocessed messages, per peer and traffic class.
     pub inbound_bytes: usize,
-    /// Maximum number of calls of one peer that are being answered.
+    /// Maximum number of concurrent inbound RPCs per peer.
     pub calls_answered: usize,
-    /// Maximum number of calls that wait for one peer's answer.
+    /// Maximum number of concurrent outbound RPCs per peer.
     pub calls_pending: usize,
     /// Maximum number of concurrent transfers per peer, direction and [kind](super::TransferSort). Snapshots are limited to one at a time.
     pub transfers: usize,
@@ -97,7 +97,7 @@ impl Default for NetLimits {
 }
 
 impl NetLimits {
-    /// Checks that other members would accept a node with these limits.
+    /// Checks that the message size limits are large enough for the messages that other members send.
     pub(crate) fn check(&self) -> Result<(), ClusterError> {
         for (lane, message, least) in [
             ("control", self.control_message, LARGE_MESSAGE_THRESHOLD as u64),
@@ -128,7 +128,7 @@ impl NetLimits {
         self.transfers.saturating_mul(2).saturating_add(1)
     }
 
-    /// The features that this node names in its hello.
+    /// Returns the feature bits that this node advertises to peers, which indicate its compression algorithm.
     pub(crate) fn features(&self) -> u64 {
         match self.compress {
             None => 0,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{NodeKey, RaftId, StorageId};
 
-/// A member, as the catalogue knows it.
+/// The identity and addresses of a member, as needed to connect to it and authenticate it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberAddress {
     /// The member's ID.
@@ -55,7 +55,7 @@ impl TryFrom<WrittenMember> for MemberAddress {
     }
 }
 
-/// The members at the moment.
+/// The current members, indexed by public key.
 #[derive(Debug, Default)]
 pub(crate) struct MemberTable {
     by_key: RwLock<HashMap<NodeKey, MemberAddress>>,

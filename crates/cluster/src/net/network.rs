@@ -27,7 +27,7 @@ use super::state::{Inbound, NetworkState};
 use crate::error::ClusterError;
 use crate::ids::{NodeKey, RaftId};
 
-/// Label of [`Network::exporter_key`].
+/// The TLS exporter label with which [`Network::exporter_key`] derives its key.
 const MESH_LABEL: &[u8] = b"straightway mesh 1";
 
 /// The timeout for acquiring a transfer permit.
@@ -38,7 +38,7 @@ const TURN: Duration = Duration::from_secs(10);
 pub struct NetStats {
     /// How often something was refused, by reason.
     pub refused: Vec<(Refusal, u64)>,
-    /// Counters of the control and append lanes of all peers together: sizes, chunks, copies, times.
+    /// Framing statistics for Raft messages and RPCs, summed over all peers.
     pub wire: WireSnapshot,
 }
 
@@ -123,7 +123,7 @@ impl Network {
         rpc::call(&self.shared, peer, method, payload, timeout).await
     }
 
-    /// Counts a message that no correct member sends, and closes the lane on which it came.
+    /// Counts an invalid Raft message from `peer`, and closes the connection on which it arrived.
     pub fn refuse(&self, peer: RaftId, lane: Lane, what: &dyn fmt::Display) {
         self.shared.refusals.count(Refusal::RaftMessage, format_args!("member {peer}: {what}"));
         if let Some(peer) = self.shared.peer(peer) {
@@ -175,7 +175,8 @@ impl Network {
         self.shared.members.contains(*key)
     }
 
-    /// Adds addresses at which a member may be found. They need not be true, because the node that answers there has to prove its key.
+    /// Sets the discovered addresses at which to also try the member with `key`. They can be untrusted, because the TLS handshake verifies
+    /// the key.
     pub fn hint(&self, key: &NodeKey, addresses: &[SocketAddr]) {
         let member = self.shared.members.by_key(*key);
         if let Some(peer) = member.and_then(|member| self.shared.peer(member.id)) {
@@ -193,8 +194,9 @@ impl Network {
         NetStats { refused: self.shared.refusals.all(), wire: self.shared.wire.snapshot() }
     }
 
-    /// A secret key that only this node and the peer know. It is derived from the control connection that the member with the smaller
-    /// number dialled, and changes with it. For a moment after that, the two sides may have different keys.
+    /// Returns a secret that only this node and `peer` know, or `None` if they are not connected. It is exported from the TLS session of
+    /// the control connection that the member with the lower ID opened. After a reconnect, the two sides may briefly have different
+    /// secrets.
     pub fn exporter_key(&self, peer: RaftId) -> Option<[u8; 32]> {
         let node = &self.shared.node;
         let peer = self.shared.peer(peer)?;
@@ -217,7 +219,7 @@ impl Network {
         }
     }
 
-    /// The bulk connection to a peer; dialled when there is none. Streams on it are for transfers.
+    /// Returns the connection to `peer` for object and snapshot transfers, connecting first if necessary.
     ///
     /// # Errors
     /// [`ClusterError::Unreachable`].
@@ -240,7 +242,7 @@ impl Network {
         Ok(connection)
     }
 
-    /// Waits for a permit for a transfer with the peer in this direction.
+    /// Waits up to ten seconds for a permit to start a transfer of kind `sort` with `peer`.
     ///
     /// # Errors
     /// [`ClusterError::Busy`] when none is free for long; [`ClusterError::Unreachable`].

@@ -28,7 +28,7 @@ pub enum TransferSort {
     Store,
     /// An object on its way to a client, which may be slow.
     Read,
-    /// A snapshot, which a member that was away needs before anything else.
+    /// A Raft snapshot, which a lagging member needs in order to catch up.
     Snapshot,
 }
 
@@ -39,15 +39,15 @@ pub struct PeerStats {
     pub id: RaftId,
     /// The peer's key.
     pub key: NodeKey,
-    /// Round-trip time on the control lane, as QUIC measures it.
+    /// QUIC's round-trip time estimate for the outbound control connection, or `None` if it is down.
     pub round_trip: Option<Duration>,
     /// The peer's boot counter, which grows with each of its restarts, from its latest handshake. 0 before the first handshake.
     pub boot: u64,
-    /// The control lane.
+    /// Counters of the control connection, which carries votes, heartbeats and RPCs.
     pub control: LaneStats,
-    /// The append lane.
+    /// Counters of the connection that carries Raft log entries.
     pub append: LaneStats,
-    /// Whether there is a bulk connection that this node dialled.
+    /// Whether this node has an outbound connection to the peer for object and snapshot transfers.
     pub bulk: bool,
     /// Whether the peer has an inbound connection of each kind: `[control, append, bulk]`.
     pub inbound: [bool; 3],
@@ -58,7 +58,7 @@ pub struct PeerStats {
 struct Inbound {
     boot: u64,
     connections: [Option<Connection>; 3],
-    /// The peer's last hello on each lane.
+    /// The `Hello` frame that began each inbound connection, indexed by [`Lane`].
     hellos: [Option<Hello>; 3],
 }
 
@@ -81,15 +81,15 @@ pub(crate) struct Peer {
     addresses: RwLock<Addresses>,
     control: OutLane,
     append: OutLane,
-    /// Locked while the bulk connection is dialled, so that it is dialled once.
+    /// Held while the connection for transfers is being opened, so that concurrent callers share one connection.
     pub(crate) bulk: tokio::sync::Mutex<()>,
     bulk_connection: Mutex<Option<Connection>>,
     inbound: Mutex<Inbound>,
-    /// Permits for bytes of messages that were received and are not handled yet.
+    /// The memory budgets for received but unprocessed messages, as `[control, append]`. One permit is one byte.
     received: [Arc<Semaphore>; 2],
-    /// Permits for calls that are being answered.
+    /// Limits the number of concurrent RPCs from the peer.
     pub(crate) answering: Arc<Semaphore>,
-    /// Permits for transfers that this node began, by sort.
+    /// Limits the concurrent transfers that this node starts, indexed by [`TransferSort`].
     transfers: [Arc<Semaphore>; 3],
     /// Permits for transfers that the peer began.
     pub(crate) served: Arc<Semaphore>,
@@ -133,12 +133,12 @@ impl Peer {
         &self.received[usize::from(lane != Lane::Control)]
     }
 
-    /// Permits for transfers of this sort.
+    /// Returns the semaphore that limits the concurrent transfers of kind `sort` that this node starts.
     pub(crate) fn transfers(&self, sort: TransferSort) -> Arc<Semaphore> {
         Arc::clone(&self.transfers[sort as usize])
     }
 
-    /// All addresses at which the peer is dialled. The node that answers there has to prove that it is this peer.
+    /// Returns the peer's registered addresses, followed by any unverified addresses from discovery.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         let Addresses { known, hinted, .. } = &*self.addresses.read();
         let more = hinted.iter().filter(|address| !known.contains(address));
@@ -163,7 +163,7 @@ impl Peer {
         }
     }
 
-    /// Replaces the peer's addresses, and dials the new ones at once.
+    /// Replaces the peer's addresses, and reconnects immediately if they have changed.
     pub(crate) fn move_to(&self, addresses: &[SocketAddr]) {
         {
             let known = &mut self.addresses.write().known;
@@ -193,7 +193,7 @@ impl Peer {
         self.inbound.lock().hellos[lane as usize].map(|theirs| hello.agree(&theirs))
     }
 
-    /// The bulk connection, if it is there and alive.
+    /// Returns the outbound connection for object and snapshot transfers, if it is open.
     pub(crate) fn bulk_connection(&self) -> Option<Connection> {
         self.bulk_connection.lock().clone().filter(|bulk| bulk.close_reason().is_none())
     }
@@ -254,7 +254,7 @@ impl Peer {
         }
     }
 
-    /// Closes the lane that the peer dialled.
+    /// Closes the peer's inbound connection for `lane`, if any.
     pub(crate) fn hang_up(&self, lane: Lane, code: CloseCode, reason: &str) {
         let connection = self.inbound.lock().connections[lane as usize].take();
         if let Some(connection) = connection {
@@ -273,12 +273,12 @@ impl Peer {
         self.inbound.lock().connections[Lane::Control as usize].clone()
     }
 
-    /// Turns `true` when the peer was removed.
+    /// Returns a receiver whose value becomes `true` when the peer is removed or the network is closed.
     pub(crate) fn stopped(&self) -> watch::Receiver<bool> {
         self.stop.subscribe()
     }
 
-    /// Pings or disconnects the peer if it is silent. `answers`: whether it answers the mesh directly.
+    /// Pings or disconnects the peer if it is unresponsive. `answers` is true if the peer replies directly to UDP heartbeats.
     pub(crate) fn check_silence(&self, answers: bool) {
         let Some(connection) = self.control.connection() else { return };
         let writes = self.control.counters.batches.load(Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! The task that keeps a lane connected and carries its queue to the peer.
+//! The task that maintains an outbound connection to a peer and sends its queued messages.
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,15 +21,14 @@ use crate::timer::steady_time;
 /// The reconnect backoff is reset after a connection has lasted this long.
 const GOOD: Duration = Duration::from_secs(1);
 
-/// After this many unanswered dials in a row, the connection that the peer dialled is closed, if there is one. While there is any
-/// connection with a peer, the QUIC library sends to the address from which it last heard it, even if that address has become silent
-/// because the peer was killed and started elsewhere. It looks for the peer again when the peer dials again.
+/// Number of consecutive unanswered connection attempts after which the peer's inbound control connection is closed. While any connection
+/// to a peer exists, the QUIC library keeps using its last address, so it would not find a peer that has restarted elsewhere.
 const UNANSWERED: u32 = 3;
 
 /// Why there is no connection.
 #[derive(Debug)]
 enum Lost {
-    /// The peer has restarted, and its new process has to be dialled.
+    /// An immediate reconnect was requested, because the peer has restarted or changed its addresses.
     Restarted,
     NotDialled(NotDialled),
 }
@@ -49,7 +48,7 @@ impl From<WriteError> for Lost {
     }
 }
 
-/// Keeps a lane connected, and sends its queued messages, until the node stops or the peer is removed.
+/// Maintains the outbound connection for `lane` and sends its queued messages, until the node stops or the peer is removed.
 pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) {
     let Some(out) = peer.out(lane) else { return };
     let limits = &shared.limits;
@@ -162,8 +161,8 @@ pub(crate) async fn dial_with_hello(
     }
 }
 
-/// Writes the queue in one batch after the other until the connection is lost. Messages that arrive during a write form the next batch.
-/// After a quiet time, a ping asks for an echo.
+/// Sends queued messages in batches until the connection is lost, and pings the peer while idle. Messages queued during a write form the
+/// next batch.
 async fn pump(
     shared: &NetworkState,
     peer: &Peer,
@@ -212,13 +211,13 @@ async fn pump(
     }
 }
 
-/// Waits until a lane is to send a ping.
+/// Waits until the next keep-alive ping is due, or until the connection is suspected to be dead.
 async fn ping_due(out: &OutLane, keep_alive: Duration, goes_first: bool) {
     let quiet = until_ping(steady_time(tokio::time::Instant::now()), keep_alive, goes_first);
     let _ = tokio::time::timeout(quiet, out.doubted.notified()).await;
 }
 
-/// Counts to be added after the write.
+/// Statistics of the encoded messages, which are added to the counters once the write succeeds.
 #[derive(Default)]
 struct Sent {
     messages: usize,
@@ -226,7 +225,7 @@ struct Sent {
     lens: Vec<(usize, bool)>,
 }
 
-/// Writes frames to a lane's connection.
+/// Writes frames to an outbound connection.
 struct Writer<'a> {
     out: &'a OutLane,
     stream: SendStream,
@@ -236,8 +235,8 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Sends a batch in one write. Each chunk of a long message is a write of its own, together with messages that have arrived meanwhile
-    /// and need not wait for its end.
+    /// Sends `batch`, normally in one write. A large message takes one write per chunk, and queued messages that may overtake it are sent
+    /// between its chunks.
     async fn send(
         &mut self,
         shared: &NetworkState,

@@ -9,13 +9,13 @@ use straightway_wire::{RequestId, RpcReply};
 /// Limits of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueLimits {
-    /// Maximum number of Raft messages. The same number of calls and answers may wait beside them.
+    /// Maximum number of queued Raft messages. The same limit applies separately to RPC messages.
     pub messages: usize,
-    /// Maximum bytes of Raft messages, and separately of calls and answers.
+    /// Maximum total size in bytes of the queued Raft messages. The same limit applies separately to RPC messages.
     pub bytes: usize,
 }
 
-/// A message to be sent on a lane.
+/// A message that is queued for a peer.
 #[derive(Debug)]
 pub(crate) enum OutgoingMessage {
     Raft(Box<Message>),
@@ -29,7 +29,7 @@ pub(crate) enum OutgoingMessage {
         id: RequestId,
         reply: RpcReply,
     },
-    /// Answers of the handler, already encoded.
+    /// Response frames that are already encoded.
     Frames(Bytes),
     /// An encoded ping reply. It replaces any queued reply, because only the latest reply matters.
     Echo(Bytes),
@@ -48,7 +48,7 @@ impl OutgoingMessage {
     }
 }
 
-/// Approximate size of a Raft message: its long parts, and a constant for the rest.
+/// Estimates a Raft message's size in bytes: its payloads plus a fixed overhead per message and per entry.
 pub(crate) fn raft_bytes(message: &Message) -> usize {
     let entries = message.get_entries().iter();
     let entries = entries.map(|entry| 32 + entry.data.len() + entry.context.len()).sum::<usize>();
@@ -97,7 +97,7 @@ impl Bounded {
     }
 }
 
-/// A lane's queue.
+/// The send queue of one connection. Raft messages and RPCs have separate limits, so that neither crowds out the other.
 #[derive(Debug)]
 pub(crate) struct LaneQueue {
     raft: Bounded,
@@ -140,7 +140,7 @@ impl LaneQueue {
         }
     }
 
-    /// Takes messages of up to `bytes` in all, at least one. Raft messages come first.
+    /// Moves messages into `batch`, Raft messages first, until their total size reaches `bytes` or the queue is empty.
     pub(crate) fn drain_into(&mut self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
         let mut taken = 0_usize;
         while taken < bytes
@@ -151,8 +151,8 @@ impl LaneQueue {
         }
     }
 
-    /// Takes messages of up to `bytes` that may be sent between the chunks of a long message: acknowledgements of entries, whose order
-    /// relative to this node's own entries does not matter, and everything that is not Raft's.
+    /// Moves about `bytes` of messages that may overtake a partly sent large message into `batch`. These are Raft's append responses and
+    /// all non-Raft messages.
     pub(crate) fn drain_passing(&mut self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
         let mut taken = 0_usize;
         let mut at = 0;

@@ -9,21 +9,21 @@ use parking_lot::Mutex;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The key belongs to no member.
+    /// The connecting node's key is not a member's, or the node has the wrong cluster secret.
     Stranger,
-    /// More connections than the limit, from one address or from all.
+    /// The global or per-address rate limit on connections or joins was exceeded.
     RateLimited,
     /// Too many handshakes in progress.
     HalfOpen,
-    /// A protocol that is not spoken here.
+    /// The client offered no supported ALPN protocol.
     WrongAlpn,
     /// The handshake failed, or took too long.
     Handshake,
     /// The peer's `Hello` was missing or invalid.
     Hello,
-    /// Bytes that are no frame, or a frame over the limit.
+    /// A frame was malformed or exceeded the size limit.
     Frame,
-    /// A frame that has no place on its lane, or content that is not valid.
+    /// A frame's type is not allowed on the connection on which it arrived.
     Message,
     /// A Raft message that no correct member would send, and that could have misled or crashed this node.
     RaftMessage,

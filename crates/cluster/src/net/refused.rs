@@ -5,7 +5,7 @@ use straightway_wire::WireError;
 use super::close::CloseCode;
 use super::refusals::{Refusal, RefusalCounters};
 
-/// Why a connection is closed from here.
+/// Why this node closes a connection.
 #[derive(Debug)]
 pub(crate) struct ConnectionRefusal {
     why: Option<Refusal>,

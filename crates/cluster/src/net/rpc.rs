@@ -16,9 +16,9 @@ use crate::ids::RaftId;
 
 /// Maximum size in bytes of an RPC request or response payload, chosen so that payload and header fit in one control frame.
 pub const MAX_CALL_BYTES: usize = LARGE_MESSAGE_THRESHOLD - 512;
-/// The timeout for an RPC whose caller did not specify a timeout.
+/// Maximum time for handling an inbound RPC, even if the caller set a longer timeout or none.
 const LONGEST: Duration = Duration::from_mins(1);
-/// The answer to a call above the limit [`super::NetLimits::calls_answered`].
+/// The error message for an RPC that exceeds the concurrency limit ([`super::NetLimits::calls_answered`]).
 const BUSY: &str = "busy: too many calls at once";
 
 /// Calls `method` of a peer.
@@ -71,7 +71,8 @@ pub(crate) async fn call(
     }
 }
 
-/// Answers a call on a task of its own, so that the lane can go on. Calls that are refused are answered at once.
+/// Spawns a task to handle an RPC, so that the connection is not blocked, and returns `None`. If the RPC is rejected, returns the error
+/// response instead.
 pub(crate) fn answer(
     shared: &Arc<NetworkState>,
     peer: &Arc<Peer>,

@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use crate::timer::rest_of_period;
 
-/// A member's [`super::NetLimits::keep_alive`]. The QUIC library pings by itself after five seconds.
+/// The keep-alive interval between members. It is below the five seconds after which the QUIC library sends its own pings.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(4);
-/// A member's [`super::NetLimits::idle`]. If a peer has a shorter one, that applies, and the peer's keep-alives sustain the connection.
+/// The idle timeout of connections between members. If a peer has a shorter timeout, that one applies, and the peer's keep-alives keep the
+/// connection open.
 pub(crate) const IDLE: Duration = Duration::from_secs(15);
-/// Time between two checks.
+/// The interval between peer liveness checks.
 pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(250);
 /// Number of liveness checks between pings to a peer that may be down.
 const PING_CHECKS: u32 = 2;
-/// Number of liveness checks that a peer is assumed to have missed by the time its mesh heartbeats time out.
+/// Number of liveness checks that a peer is assumed to have missed by the time its UDP heartbeats time out.
 const MESH_CHECKS: u32 = 4;
 /// Number of consecutive missed liveness checks after which a peer is disconnected.
 const LOST_CHECKS: u32 = 12;
@@ -34,15 +35,15 @@ pub(super) fn until_ping(time: Duration, keep_alive: Duration, goes_first: bool)
 /// The signs of life of a peer at one check.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SignsOfLife {
-    /// Whether the peer answers the mesh directly.
+    /// Whether the peer replies to UDP heartbeats without a relay.
     pub(super) answers: bool,
-    /// Writes on the control lane.
+    /// Total number of writes on the control connection to the peer.
     pub(super) writes: u64,
-    /// Datagrams that have arrived on the control lane's connection.
+    /// Total number of datagrams received on the control connection to the peer.
     pub(super) datagrams: u64,
 }
 
-/// The result of a check.
+/// What to do about a peer that has missed liveness checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SilenceAction {
     Ping,

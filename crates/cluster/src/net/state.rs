@@ -28,11 +28,11 @@ use crate::ids::RaftId;
 /// A message or report from the network to the node.
 #[derive(Debug)]
 pub enum Inbound {
-    /// A Raft message. Its sender was authenticated; nothing else was checked.
+    /// A Raft message from an authenticated peer. Its addressing and type were checked, but not its content.
     Raft {
         /// The sender.
         peer: RaftId,
-        /// The lane on which the message arrived.
+        /// The kind of connection on which the message arrived.
         lane: Lane,
         /// The message; its entries are slices of the frame.
         message: Box<Message>,
@@ -41,13 +41,13 @@ pub enum Inbound {
         /// A permit that charges a received message to its sender's memory budget until it is dropped.
         held: Held,
     },
-    /// Messages to a peer were lost, because its queue is full or the connection is gone. Reported once, until the queue was sent
-    /// completely.
+    /// Messages to a peer were lost because its queue is full or the connection is down. This is not reported again until the queue has
+    /// been fully sent.
     Unreachable {
         /// The peer.
         peer: RaftId,
     },
-    /// The control lane to a peer is connected.
+    /// The outbound control connection to a peer was established.
     Reachable {
         /// The peer.
         peer: RaftId,
@@ -95,7 +95,7 @@ pub(crate) struct NetworkState {
     pub(crate) inbound: mpsc::Sender<Inbound>,
     pub(crate) handlers: Handlers,
     pub(crate) ids: RequestIds,
-    /// Counters of the control and append lanes of all peers together.
+    /// Framing statistics for Raft messages and RPCs, summed over all peers.
     pub(crate) wire: Arc<WireMetrics>,
     pub(crate) joins: Mutex<RateLimiter>,
     news: Mutex<BTreeMap<RaftId, News>>,
@@ -107,7 +107,7 @@ pub(crate) struct NetworkState {
 
 impl NetworkState {
     #[expect(clippy::too_many_arguments, reason = "made in one place, of what was made there")]
-    /// Must be called within the runtime.
+    /// Creates the state without any peers. Must be called within a Tokio runtime.
     pub(crate) fn new(
         node: LocalNode,
         limits: NetLimits,
@@ -156,7 +156,7 @@ impl NetworkState {
         self.peers.read().get(&id).cloned()
     }
 
-    /// The hello of this node.
+    /// Builds the `Hello` frame that begins a connection for `lane`, with this node's identity and limits.
     pub(crate) fn hello(&self, lane: Lane) -> Hello {
         Hello {
             cluster: self.node.cluster.0,
@@ -169,7 +169,7 @@ impl NetworkState {
         }
     }
 
-    /// Queues a message. If it is dropped, the node gets a report.
+    /// Queues a message for `peer`. Returns `false` if it was dropped. The first drop of an outage is reported as [`Inbound::Unreachable`].
     pub(crate) fn send(&self, peer: &Peer, lane: Lane, item: OutgoingMessage) -> bool {
         let Some(out) = peer.out(lane) else { return false };
         let queued = out.put(item);
@@ -182,7 +182,7 @@ impl NetworkState {
         queued
     }
 
-    /// Reports that a lane is connected.
+    /// Logs a new outbound connection. For a control connection, also reports the peer as reachable.
     pub(crate) fn connected(&self, peer: &Peer, lane: Lane) {
         tracing::debug!(peer = peer.id, ?lane, "connected");
         if lane == Lane::Control {
@@ -190,7 +190,7 @@ impl NetworkState {
         }
     }
 
-    /// Reports that a lane is not connected.
+    /// Reports a lost or failed outbound connection to the node, once per outage. For a control connection, also fails the pending RPCs.
     pub(crate) fn lost(&self, peer: &Peer, lane: Lane, out: &OutLane, lost: &NotDialled) {
         if lane == Lane::Control {
             peer.calls.fail_all("the connection was lost");
@@ -238,7 +238,7 @@ impl NetworkState {
         }
     }
 
-    /// Counts the traffic received on a lane.
+    /// Adds one received message to the peer's counters for `lane`.
     pub(crate) fn received(peer: &Peer, lane: Lane, bytes: usize, gathered: u64) {
         if let Some(out) = peer.out(lane) {
             super::lane::add(&out.counters.received, 1);

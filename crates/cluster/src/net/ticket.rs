@@ -20,7 +20,7 @@ pub const MAX_MEMBERS: usize = 3;
 /// Maximum number of addresses that a ticket names for each member.
 pub const MAX_ADDRESSES: usize = 4;
 const CHECKSUM: usize = 4;
-/// A length in bytes that no ticket reaches. Longer texts are refused without being decoded.
+/// Maximum length of a ticket string in bytes. Longer input is rejected without being decoded.
 const MAX_TEXT: usize = 1024;
 
 /// The role of a node that joins.
@@ -54,13 +54,13 @@ impl TicketSecret {
         random_bytes().map(Self)
     }
 
-    /// An id that does not reveal the secret.
+    /// Derives the ticket's ID, which does not reveal the secret.
     pub fn id(&self) -> TicketId {
         TicketId::of(&self.verifier())
     }
 
-    /// The value with which the catalogue checks a joiner's proof. A node that knows it can join, so only members have it. The
-    /// ticket's text cannot be made from it.
+    /// Derives the key with which members check that a joining node holds the ticket. The key does not reveal the secret, but is enough to
+    /// join, so it must stay private.
     pub fn verifier(&self) -> [u8; 32] {
         blake3::derive_key("straightway join ticket 1: verifier", &self.0)
     }
@@ -72,12 +72,12 @@ impl fmt::Debug for TicketSecret {
     }
 }
 
-/// Names a ticket in the catalogue.
+/// The public identifier of a join ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TicketId(pub [u8; 16]);
 
 impl TicketId {
-    /// The name of the ticket with this [`TicketSecret::verifier`].
+    /// Derives a ticket's ID from its verification key ([`TicketSecret::verifier`]).
     pub fn of(verifier: &[u8; 32]) -> Self {
         let digest = blake3::derive_key("straightway join ticket 1: id", verifier);
         let mut id = [0; 16];
@@ -266,7 +266,7 @@ fn base32() -> Result<Encoding, TicketError> {
 }
 
 impl fmt::Display for Ticket {
-    /// The text, secret included.
+    /// Writes the ticket string, which includes the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let base32 = base32().map_err(|_| fmt::Error)?;
         write!(f, "{PREFIX}{VERSION}{}", base32.encode(&self.to_bytes()))

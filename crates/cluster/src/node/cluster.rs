@@ -57,9 +57,9 @@ pub(crate) struct Node {
     pub(crate) unlogged: UnloggedData,
     pub(crate) repairer: Arc<Repairer>,
     pub(crate) served: Arc<TransferServer>,
-    /// Keeps the snapshot fetcher alive, because Raft's thread holds it only weakly.
+    /// Keeps the snapshot fetcher alive, because the Raft thread holds only a weak reference.
     pub(crate) _snapshots: Arc<SnapshotFetcher>,
-    /// The task that sends and receives beacons, if there is one.
+    /// The multicast discovery task, if it is running.
     pub(crate) beacons: Mutex<Option<Discovery>>,
     /// The peer discovery tasks. Empty unless a peer list is configured.
     pub(crate) discovery: Mutex<JoinSet<()>>,
@@ -72,7 +72,7 @@ impl fmt::Debug for Cluster {
     }
 }
 
-/// This member.
+/// This member's identity and state.
 impl Cluster {
     /// This member's ID.
     pub fn id(&self) -> RaftId {
@@ -89,7 +89,7 @@ impl Cluster {
         self.0.address
     }
 
-    /// Whether this node may answer without asking a majority first.
+    /// Whether this node holds a valid lease, which lets it serve reads without contacting a majority.
     pub fn may_serve(&self) -> bool {
         self.0.lease.gate.may_serve(boot_clock()).is_ok()
     }
@@ -105,16 +105,16 @@ impl Cluster {
     }
 }
 
-/// Members.
+/// Membership changes.
 impl Cluster {
-    /// Issues a ticket, valid for `lifetime`. It admits 255 learners or one voter. In a new cluster, a voter's ticket can be used until
-    /// the cluster has three members. A node that joins as a voter is a learner until it has caught up and the number of voters would be
-    /// odd.
+    /// Issues a join ticket that is valid for `lifetime`. A learner ticket admits 255 nodes. A voter ticket admits one node, or two if the
+    /// cluster has only one member. Such a node is promoted once it has caught up, provided that the number of voters becomes odd and at
+    /// most five.
     pub async fn ticket(&self, lifetime: Duration, role: JoinRole) -> Result<Ticket, ClusterError> {
         self.0.admission.ticket(lifetime, role).await
     }
 
-    /// Lets a learner vote, even where that makes the number of voters even.
+    /// Promotes a learner to a voter, even if this results in an even number of voters.
     pub async fn add(&self, id: RaftId) -> Result<(), ClusterError> {
         self.0.membership.add(id).await
     }
@@ -137,13 +137,14 @@ impl Cluster {
         self.0.unannounced.number(0)
     }
 
-    /// Like [`Self::new_object`], for an object with attributes. A member that receives a copy asks the sender for them.
+    /// Allocates an ID for a new object that has attributes (metadata stored with the body, outside the Raft log). A flag in the ID tells
+    /// members that receive a copy to fetch the attributes too.
     pub fn new_object_with_attributes(&self) -> NewObject {
         self.0.unannounced.number(ObjectId::ATTRIBUTES)
     }
 
-    /// Limits [`Catalogue::memory`]. While it is exceeded, each put of this member first evicts the oldest objects from the whole
-    /// cluster. There is no limit until this is called.
+    /// Sets the memory limit of the object catalogue ([`Catalogue::memory`]), which is unlimited by default. While it is exceeded, each put
+    /// on this member first evicts the oldest objects cluster-wide.
     pub fn set_catalogue_limit(&self, bytes: u64) {
         self.0.writes.room.set_limit(bytes);
     }
@@ -187,8 +188,8 @@ impl Cluster {
 
 /// Reads.
 impl Cluster {
-    /// Looks up `key` in the catalogue. Checks with a majority first if this member has no lease to serve locally, or finds no unexpired
-    /// object. Fails if that check gets no majority.
+    /// Looks up `key` in the catalogue. First checks with a majority if the read is linearizable, this member has no lease to serve
+    /// locally, or it finds no unexpired object. Fails if no majority responds.
     pub async fn read(
         &self,
         key: &str,
@@ -221,7 +222,8 @@ impl Cluster {
         self.0.fetches.fetch_range(entry, range)
     }
 
-    /// The attributes of an object, from the nearest other member that has them. Empty: the object has none, or no copy with them is left.
+    /// Fetches an object's attributes (metadata stored with the body) from the nearest other member that has them. The result is empty if
+    /// no other member has any.
     ///
     /// # Errors
     /// Why a holder could not be asked, if none of the others has them.
@@ -253,7 +255,7 @@ impl Cluster {
     }
 }
 
-/// Data that members keep outside the log.
+/// Application data that members store outside the Raft log, such as cached responses.
 impl Cluster {
     /// Picks the member that is responsible for `key`, by rendezvous hashing over the reachable members. Returns `None` if that is this
     /// member. Used for data that is shared without going through Raft.
@@ -263,7 +265,7 @@ impl Cluster {
         self.0.unlogged.keeper(key, |_| true)
     }
 
-    /// The other members that answer, in the order in which they would become responsible for `key`.
+    /// Returns the other reachable members in rendezvous hash order for `key`, highest rank first.
     #[doc(hidden)]
     pub fn ranking(&self, key: &str) -> Vec<Arc<Member>> {
         self.0.unlogged.ranking(key)
@@ -275,16 +277,16 @@ impl Cluster {
         self.0.unlogged.others_may_keep(key).await
     }
 
-    /// Like [`Self::purge`], but only for data outside the log: each member calls [`crate::Observer::purging_softly`], and the objects
-    /// stay.
+    /// Asks every member to mark its matching cached data as stale, through [`crate::Observer::purging_softly`]. Objects in the catalogue
+    /// are unaffected.
     #[doc(hidden)]
     pub async fn purge_softly(&self, scope: PurgeScope, value: &str) -> Result<(), ClusterError> {
         self.0.writes.purge_softly(scope, value).await
     }
 
     /// Appends up to 56 KiB of application data to the Raft log, optionally with a purge in the same entry. Each member passes the data to
-    /// [`crate::Observer::attached`] once, unless it skips the entry by installing a snapshot. Waits for the members as [`Self::purge`]
-    /// does.
+    /// [`crate::Observer::attached`], unless it skips the entry by installing a snapshot. Returns the number of purged objects, once no
+    /// member can serve reads without having applied the entry.
     #[doc(hidden)]
     pub async fn append(
         &self,
@@ -306,8 +308,8 @@ impl Cluster {
         self.0.unlogged.ask(member, question, patience).await
     }
 
-    /// Like [`Self::ask`], but streams a response of any length from [`crate::Observer::open_unlogged`] over the connection for object
-    /// transfers.
+    /// Sends an application request to another member and streams the response, which may have any length.
+    /// [`crate::Observer::open_unlogged`] handles the request on that member.
     #[doc(hidden)]
     pub async fn pull_unlogged(
         &self,
@@ -324,20 +326,21 @@ impl Cluster {
         [state.voters, state.voters_outgoing]
     }
 
-    /// Whether `member` is a voter or joined to become a voter. Other members can be removed automatically when they are unreachable.
+    /// Whether `member` is a voter or joined to become a voter. Such a member is exempt from the automatic removal of unreachable learners.
     #[doc(hidden)]
     pub fn is_lasting(&self, member: RaftId) -> bool {
         !self.0.peers.is_learner(member)
             || self.0.leader.progress.detail().conf_state.voters.contains(&member)
     }
 
-    /// Whether a member is this one, or its heartbeats arrive.
+    /// Whether `member` is this node or replies to heartbeats.
     #[doc(hidden)]
     pub fn answers(&self, member: RaftId) -> bool {
         member == self.id() || self.0.peers.mesh.answers(member)
     }
 
-    /// Like [`Self::keeper`], but prefers members that cannot be removed automatically ([`Self::is_lasting`]).
+    /// Picks the reachable member that is responsible for `key` by rendezvous hashing, preferring current and future voters
+    /// ([`Self::is_lasting`]). Returns `None` if that is this member.
     #[doc(hidden)]
     pub fn lasting_keeper(&self, key: &str) -> Option<Arc<Member>> {
         self.0.unlogged.keeper(key, |member| self.is_lasting(member))

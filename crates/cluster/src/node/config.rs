@@ -10,7 +10,7 @@ use crate::net::Ticket;
 /// How a node becomes a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
-    /// The node founds a cluster, or did so at an earlier start.
+    /// The node founds a new cluster, unless its data folder already belongs to a member.
     First,
     /// The node joins with a ticket. After it has joined, the ticket is ignored.
     Join(Box<Ticket>),
@@ -23,18 +23,19 @@ pub struct ClusterConfig {
     pub data_dir: PathBuf,
     /// Whether the node founds a cluster or joins one.
     pub start: Start,
-    /// Address for connections of members (QUIC). The mesh uses the next free UDP port. Port 0: the port of the last start, or any.
+    /// The address on which to accept QUIC connections from members. Port 0 reuses the port from the previous run, or picks a free port.
+    /// Heartbeats use the following UDP port, or any free port if that is taken.
     pub listen: SocketAddr,
-    /// The addresses at which other members dial this one; empty: the address that it listens on.
+    /// The addresses at which other members connect to this member. If empty, the listen address is used.
     pub advertise: Vec<SocketAddr>,
     /// The member's name.
     pub name: String,
     /// Address of the member's data listener, shown in the status.
     pub http: String,
-    /// Copies that a put makes of each object: at most one for each voter, and at least a majority of them.
+    /// The target number of copies of each object. A put always makes at least as many copies as a majority of the voters.
     pub copies: usize,
-    /// After this time without an answer, a member counts as lost, and its copies are made elsewhere. If it joined as a
-    /// learner, it is removed. Zero: never.
+    /// How long a member may be unreachable before its copies are recreated elsewhere. A member that joined as a learner is then also
+    /// removed. Zero disables repair and removal.
     pub repair_after: Duration,
     /// The log is compacted when it holds this many durably applied entries. A member that needs compacted entries gets a snapshot instead.
     pub log_entries: u64,

@@ -2,7 +2,7 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 
-/// A weak reference to a part that is built later. It does not keep the part alive, so the network can hold it.
+/// A weak reference that is set after construction, for a component that is built later than its users.
 pub(crate) struct DeferredWeak<T>(Arc<OnceLock<Weak<T>>>);
 
 impl<T> DeferredWeak<T> {

@@ -6,8 +6,8 @@ use crate::ids::{ObjectId, RaftId};
 use crate::store::BoxFuture;
 use crate::transfer::{ChunkSource, UnloggedSource};
 
-/// Is notified of everything that the cluster has agreed on, on every node, in commit order. Called on the applying thread, so it must
-/// not block.
+/// Callbacks through which each node's application learns of committed changes, in commit order. Unless a method says otherwise, changes
+/// are reported on the thread that applies log entries, and the method must not block.
 pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     /// Reports an event, with its log index.
     fn event(&self, index: u64, event: &Event);
@@ -16,7 +16,8 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     fn purging(&self, index: u64, scope: PurgeScope, value: &str) {
         let _ = (index, scope, value);
     }
-    /// Like [`Self::purging`], for [`crate::Cluster::purge_softly`]: the data may stay if it is marked stale.
+    /// Called when a soft purge ([`crate::Cluster::purge_softly`]) is about to be applied. Must remove matching data stored outside the
+    /// catalogue, or mark it as stale.
     #[doc(hidden)]
     fn purging_softly(&self, index: u64, scope: PurgeScope, value: &str) {
         self.purging(index, scope, value);
@@ -28,7 +29,8 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
         let _ = (index, attachment);
     }
 
-    /// Like [`Self::purging`], but called before a snapshot is installed. The skipped log entries may contain any purge.
+    /// Called before a snapshot up to `index` is installed. The skipped log entries may contain any purge, so all data stored outside the
+    /// catalogue must be treated as purged. May block.
     fn skipping(&self, index: u64) {
         let _ = index;
     }
@@ -37,13 +39,15 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
         let _ = key;
         Box::pin(std::future::ready(false))
     }
-    /// Answers [`crate::Cluster::ask`], with at most [`crate::net::MAX_CALL_BYTES`]. The future is dropped when the asking member gives up.
+    /// Handles an application request from [`crate::Cluster::ask`]. The response is limited to [`crate::net::MAX_CALL_BYTES`]. The future
+    /// is dropped when the request times out.
     #[doc(hidden)]
     fn answer<'a>(&'a self, question: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
         let _ = question;
         Box::pin(std::future::ready(Err("this member answers no questions".to_owned())))
     }
-    /// Answers [`crate::Cluster::pull_unlogged`], within ten seconds. Returns `None` if there is no such data here.
+    /// Opens the response stream for a request from [`crate::Cluster::pull_unlogged`]. Must finish within ten seconds. Returns `None` if
+    /// this node lacks the data.
     #[doc(hidden)]
     fn open_unlogged(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
         let _ = question;
@@ -52,10 +56,10 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
 
     /// Called after a snapshot was installed. The events of the skipped log entries are never reported.
     fn skipped(&self);
-    /// This member follows another leader, or the same one in another term. Not in order with the events: called on a thread of the
-    /// runtime, and only for the last of several quick changes.
+    /// Called when the leader or its term changes. Runs on a runtime thread, so it is not ordered with [`Self::event`]. Rapid changes may
+    /// be coalesced.
     fn leader(&self, term: u64, leader: RaftId);
-    /// These objects are not served any more, and their bytes can be deleted.
+    /// Called when `objects` are no longer served, so that their bodies can be deleted.
     fn forget(&self, objects: Vec<ObjectId>);
 }
 

@@ -21,15 +21,15 @@ use crate::ids::{ObjectId, RaftId};
 use crate::net::{Network, TransferSort};
 use crate::store::{ObjectInfo, StoreError};
 
-/// Sends objects to other members and fetches them. There are at most [`crate::net::NetLimits::transfers`] with each member at once, and
-/// further ones wait. Dropping a future or a [`Pull`] cancels the transfer.
+/// Sends objects to other members and fetches objects from them. Transfers wait if they exceed the concurrency limit per member and kind
+/// ([`crate::net::NetLimits::transfers`]). Dropping a future or a [`Pull`] cancels the transfer.
 #[derive(Debug, Clone)]
 pub struct Transfers {
     network: Network,
     pool: MemoryPool,
 }
 
-/// An open stream.
+/// Both halves of a transfer's QUIC stream, and its concurrency permit.
 struct Open {
     sender: TransferSender,
     receiver: TransferReceiver,
@@ -62,7 +62,7 @@ impl Transfers {
         Ok(digest)
     }
 
-    /// Fetches at most `len` bytes of an object from `offset` on. `sort`: whether the bytes are for a store or for a client.
+    /// Fetches up to `len` bytes of an object from `peer`, starting at `offset`. `sort` selects the concurrency limit that applies.
     ///
     /// # Errors
     /// [`ClusterError::Refused`] when the peer has not got it, [`ClusterError::Unreachable`], [`ClusterError::Timeout`].
@@ -88,7 +88,8 @@ impl Transfers {
         }
     }
 
-    /// See [`crate::Cluster::pull_unlogged`].
+    /// Sends an application request to another member and streams the response, which may have any length.
+    /// [`crate::Observer::open_unlogged`] handles the request on that member.
     pub(crate) async fn pull_unlogged(
         &self,
         peer: RaftId,
@@ -105,7 +106,7 @@ impl Transfers {
         }
     }
 
-    /// Fetches the snapshot at `index`; 0: the newest.
+    /// Fetches a snapshot from `peer` that covers the log up to at least `index`. An `index` of 0 requests the newest snapshot.
     ///
     /// # Errors
     /// As [`Transfers::pull`].
@@ -208,7 +209,7 @@ impl Transfers {
 /// A timeout that never expires in practice, for reads whose timeout is set elsewhere.
 const FOR_EVER: std::time::Duration = std::time::Duration::from_hours(24);
 
-/// Names the peer in the error of a lost connection.
+/// Converts a stream error (`WireError::Invalid`) into [`ClusterError::Unreachable`] for `peer`. Returns other errors unchanged.
 fn at(peer: RaftId, error: ClusterError) -> ClusterError {
     match error {
         ClusterError::Wire(straightway_wire::WireError::Invalid { what: _, reason }) => {
@@ -233,7 +234,7 @@ pub struct Pull<About> {
     body: BodyReader,
     /// Hashes the body. `None` if only a part of it is fetched.
     hasher: Option<BackgroundHasher<Sha256>>,
-    /// Set once the body has ended. Its last bytes may not be hashed yet.
+    /// The trailer that follows the body, once it has arrived. The body's last bytes may still be waiting to be hashed.
     trailer: Option<Trailer>,
     /// The transfer's permit. Released at the end of the body, because the `Pull` may be kept for long after that.
     permit: Option<OwnedSemaphorePermit>,

@@ -17,17 +17,15 @@ use crate::net::join_service::{AGREEING, JoinAnswer, JoinRefusal, Joiner};
 use crate::net::limits::NetLimits;
 use crate::net::ticket::{JoinRole, Ticket};
 
-/// How long a node keeps asking while no member answers or the cluster has no leader: members may have been started together with
-/// this node, or may be electing a leader. A round that has begun is finished.
+/// How long a join is retried while members are unreachable or have no leader. They may still be starting or holding an election.
 const INSIST: Duration = Duration::from_secs(10);
-/// How long a node keeps asking while a member is busy with other nodes that join, because a whole fleet may have been started at once.
+/// How long a join is retried while members reject connections as overloaded, as happens when many nodes start together.
 const QUEUE: Duration = Duration::from_mins(1);
 /// The pause between two rounds of requests. It keeps the node within a member's limit for one address ([`NetLimits::joins_each`]).
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Joins a cluster: asks each member that the ticket names, until one admits this node. While one cannot be reached, or the cluster has no
-/// leader, they are asked again for ten seconds, and for a minute while they are busy with other nodes.
-/// `bind` is the address to dial from; its port should be 0.
+/// Joins a cluster by asking each member listed in `ticket` until one admits this node. Retries for ten seconds if members are unreachable
+/// or have no leader, and for a minute if they are overloaded. `bind` is the local address to connect from, and its port should be 0.
 ///
 /// # Errors
 /// [`ClusterError::Invalid`] for a ticket that is not to be used any more, [`ClusterError::Refused`] with the cluster's reason,
@@ -95,7 +93,8 @@ impl From<NotDialled> for NotJoined {
     }
 }
 
-/// Asks each member once. `last` is the error of the round before.
+/// Sends the join request to each member in `ticket` in turn, until one accepts or permanently rejects it. `last` is the error from the
+/// previous attempt.
 async fn ask_all(
     endpoint: &Endpoint,
     secret: &SecretKey,

@@ -75,7 +75,7 @@ async fn asked(
     Ok((send, id, asked))
 }
 
-/// Checks the request and its proof, then lets the node decide.
+/// Validates a join request and its proof of holding a ticket, then passes the request to the join service.
 async fn judge(
     shared: &NetworkState,
     connection: &Connection,

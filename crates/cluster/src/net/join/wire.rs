@@ -25,6 +25,7 @@ const LABEL: &[u8] = b"straightway join 1";
 const MAX_BYTES: u32 = 64 << 10;
 /// The RPC service name of a join request.
 const SERVICE: &str = "join";
+/// The RPC method name of a join request.
 const METHOD: &str = "join";
 
 #[derive(Serialize, Deserialize)]
@@ -54,7 +55,8 @@ pub(super) enum JoinReply {
     Refused(JoinRefusal),
 }
 
-/// The proof, bound to this connection, that the joiner holds the ticket.
+/// Computes the MAC by which a joining node proves that it holds the ticket. The MAC is bound to this TLS session, so it cannot be
+/// replayed.
 pub(super) fn proof(
     connection: &Connection,
     verifier: &[u8; 32],
@@ -85,7 +87,7 @@ pub(super) async fn ask(
     write(stream, MessageType::Request, id, &body.finish().concat()).await
 }
 
-/// Answers the request of this id.
+/// Sends the response to the join request `id`.
 pub(super) async fn tell(
     stream: &mut SendStream,
     id: RequestId,

@@ -18,7 +18,7 @@ use crate::node::threads::inbox::{DriverInput, InboxSender, ReplySender};
 use crate::node::threads::pending::{PendingCommands, SettledCommand, as_soft};
 use crate::node::threads::progress::RaftProgress;
 
-/// How long a change may take.
+/// The timeout for committing and applying a proposal, and separately for confirming a purge.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 /// The retry interval for a proposal that has no outcome yet. The state machine deduplicates by request ID, so the change takes effect only
 /// once.
@@ -36,12 +36,12 @@ pub(crate) struct LeaderClient {
     releases: Releases,
 }
 
-/// Requests of this node that wait until no member can serve removed objects.
+/// Lets concurrent removals and purges share one RPC that asks the leader to confirm that no member still serves the removed objects.
 #[derive(Debug, Default)]
 struct Releases {
-    /// The highest index that is waited for.
+    /// The highest log index for which a removal or purge has requested the leader's confirmation.
     wanted: AtomicU64,
-    /// Locked by the one request that asks the leader on behalf of all. Holds the index up to which the leader has confirmed.
+    /// The log index up to which the leader has confirmed removals. The lock is held during the RPC, so that only one is in flight.
     confirmed: Mutex<u64>,
 }
 
@@ -66,14 +66,15 @@ impl LeaderClient {
         self.progress.leadership().leader == self.peers.id
     }
 
-    /// Gets `op` into the log and waits until it is applied here.
+    /// Proposes `op` to the leader and waits until it is applied on this node.
     ///
     /// If the future is dropped, the change happens once or not at all.
     pub(crate) async fn change(&self, op: Op) -> Result<SettledCommand, ClusterError> {
         self.change_with(op, &[]).await
     }
 
-    /// Like [`Self::change`], but also carries application data in the log entry, unless `attachment` is empty.
+    /// Proposes `op` and waits until it is applied on this node. A non-empty `attachment` is stored in the same log entry as application
+    /// data.
     pub(crate) async fn change_with(
         &self,
         op: Op,
@@ -82,8 +83,8 @@ impl LeaderClient {
         self.change_as(op, attachment, |request| request).await
     }
 
-    /// Like [`Self::change`], but proposes `op` as a soft purge, which marks cached data as stale. The state machine rejects the command by
-    /// design, so the catalogue is unchanged.
+    /// Proposes `op` as a soft purge, which marks cached data as stale, and waits until it is applied on this node. The state machine
+    /// rejects the command by design, so stored objects are unaffected.
     pub(crate) async fn change_softly(&self, op: Op) -> Result<SettledCommand, ClusterError> {
         self.change_as(op, &[], as_soft).await
     }
@@ -248,7 +249,7 @@ impl LeaderClient {
     }
 }
 
-/// Encodes a command. A value over its limit is the caller's mistake.
+/// Encodes a command for the Raft log. Fails with [`ClusterError::Config`] if a field exceeds its limit.
 pub(crate) fn encode(command: &Command, attachment: &[u8]) -> Result<Bytes, ClusterError> {
     command
         .encode_with(attachment)

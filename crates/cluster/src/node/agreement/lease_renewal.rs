@@ -18,7 +18,7 @@ const PATIENCE: Duration = LENGTH.saturating_sub(ASK_EVERY);
 /// Maximum number of concurrent lease requests.
 const ASKS: usize = 3;
 
-/// Requests leases until the node stops.
+/// Periodically renews the lease that lets this member serve reads locally, until the node stops.
 pub(crate) async fn ask(client: Weak<LeaderClient>, lease: Arc<ServeLease>) {
     let Some(mut leaders) = client.upgrade().map(|client| client.progress.watch()) else { return };
     // The first request does not wait.

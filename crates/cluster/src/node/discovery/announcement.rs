@@ -1,4 +1,4 @@
-//! The messages of a greeting, and the results of a round of greetings.
+//! The messages of the discovery handshake, and the results of a round of handshakes.
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use crate::ids::ClusterId;
 /// A node's public key.
 pub(super) type PublicKeyBytes = [u8; 32];
 
-/// A node, as it describes itself.
+/// The description of itself that a node sends in a discovery handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Announcement {
     pub(super) key: PublicKeyBytes,
@@ -36,7 +36,7 @@ pub(super) enum NameStatus {
     OtherSecret {
         is_member: bool,
     },
-    /// No usable answer came, for this reason.
+    /// The host could not be resolved, did not complete the handshake, or resolved to several nodes. The string is the error message.
     Nothing(String),
 }
 
@@ -59,14 +59,14 @@ impl GreetingRound {
         names.next().filter(|_| names.next().is_none())
     }
 
-    /// The names of the nodes with another secret.
+    /// Returns the host names of the peers whose cluster secret differs from this node's.
     pub(super) fn strangers(&self) -> Vec<String> {
         let strangers =
             self.0.iter().filter(|(_, found)| matches!(found, NameStatus::OtherSecret { .. }));
         strangers.map(|(name, _)| name.to_string()).collect()
     }
 
-    /// For a member's log: each peer with another secret or of another cluster, with advice.
+    /// Returns a warning message for each peer that has a different cluster secret or belongs to a different cluster.
     pub(super) fn outsiders(&self, local_cluster: ClusterId) -> Vec<String> {
         let outsiders = self.0.iter().filter_map(|(name, found)| match found {
 NameStatus::OtherSecret { .. } => Some(format!("{name} has another cluster secret; give all nodes the same --cluster-secret-file")),
@@ -78,7 +78,7 @@ _ => None,
         outsiders.collect()
     }
 
-    /// For the log: each name without a usable answer, with the reason.
+    /// Formats a log message that lists each host whose discovery handshake failed, with the reason.
     pub(super) fn failures(&self) -> String {
         let failures = self.0.iter().filter_map(|(name, found)| match found {
             NameStatus::Node(_) => None,

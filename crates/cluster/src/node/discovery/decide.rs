@@ -18,7 +18,7 @@ pub(super) enum DiscoveryStep {
     Vote(PublicKeyBytes),
     /// Wait, for this reason.
     Wait(&'static str),
-    /// This node's secret is the wrong one.
+    /// Fail the startup, because the peers reject this node's cluster secret.
     GiveUp,
 }
 
@@ -68,8 +68,8 @@ pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> Di
     }
 }
 
-/// Whether this node's secret is the wrong one. Two nodes with different secrets cannot tell which is right. So a member or all other nodes
-/// must refuse the secret, and no other node may share it.
+/// Whether this node's cluster secret is wrong. A single mismatch does not show which side is wrong. So this requires that a member, or
+/// every other node, rejects the secret, and that no other node shares it.
 fn has_wrong_secret(local_key: &PublicKeyBytes, round: &GreetingRound) -> bool {
     let by_member = round
         .0

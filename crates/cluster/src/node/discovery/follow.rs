@@ -1,4 +1,4 @@
-//! Discovery in a running member: greets the peers that it misses, and records which name is its own.
+//! Discovery in a running member: contacts disconnected peers, and registers this member's host name from the peer list.
 //!
 //! A node that has lost its data folder joins as a new member. Its former self would count as a voter that is down, so the next restart
 //! would cost the majority. Therefore a member first records its name as a claim, and owns it once it has removed the earlier holders. A

@@ -21,7 +21,7 @@ use crate::node::later::DeferredWeak;
 
 /// The timeout of one discovery handshake, including the time to connect.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause after a failure to accept, such as for lack of file descriptors.
+/// The delay after `accept` fails, for example because no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Starts and accepts discovery handshakes, in which nodes prove that they know the cluster secret.
@@ -145,8 +145,8 @@ impl Greeter {
         Announcement { key: self.key, addresses: self.addresses.clone(), stage }
     }
 
-    /// Passes the other node's addresses to the network. Both sides of a greeting do this, so it is enough that DNS is up to date for one
-    /// of them.
+    /// Passes the addresses from a peer's discovery handshake to the network. Both sides do this, so they can reconnect even if only one
+    /// side's DNS record is current.
     fn hint(&self, other: &Announcement) {
         if let Some(node) = self.node.upgrade() {
             node.peers.network.hint(&NodeKey(other.key), &other.addresses);

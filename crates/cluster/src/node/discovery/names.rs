@@ -11,11 +11,11 @@ use crate::error::ClusterError;
 use crate::net::greeting::ClusterSecret;
 use crate::node::lifecycle::enrol::DEFAULT_PORT;
 
-/// Maximum length of a host name. With its prefix and port, a name must fit into a text of the catalogue.
+/// Maximum length of a host name, chosen so that `peer:HOST:PORT` fits the catalogue's string length limit.
 const MAX_HOST_BYTES: usize = 240;
-/// Maximum number of addresses of one name that are tried.
+/// Maximum number of resolved addresses that are tried per host name.
 const MAX_ADDRESSES: usize = 8;
-/// The timeout of a DNS lookup: long enough for the system's resolver to give up two name servers.
+/// The timeout of a DNS lookup. It is long enough for the system resolver to time out on two name servers.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A node's DNS name or IP address, with the port of its cluster listener. Parsed from `HOST` or `HOST:PORT`.
@@ -36,7 +36,7 @@ impl FromStr for PeerName {
 }
 
 impl fmt::Display for PeerName {
-    /// Writes the same text however the name was typed, because members compare it.
+    /// Writes the name as a normalized `HOST:PORT`, because members compare names as strings.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.host.parse() {
             Ok(ip) => SocketAddr::new(ip, self.port).fmt(f),
@@ -67,14 +67,14 @@ impl PeerName {
         is_host.then(|| Self { host: host.to_ascii_lowercase(), port })
     }
 
-    /// Whether this is `host`, or `host` with a domain.
+    /// Whether this host name is `host`, optionally followed by a domain. For example, `cache-1.example` matches `cache-1`.
     pub(super) fn is_of(&self, host: &str) -> bool {
         self.host
             .strip_prefix(&host.to_ascii_lowercase())
             .is_some_and(|domain| domain.is_empty() || domain.starts_with('.'))
     }
 
-    /// Asks the system's resolver. IPv4 comes first.
+    /// Resolves the host name with the system resolver. IPv4 addresses come first.
     pub(super) async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         let lookup = tokio::net::lookup_host((&*self.host, self.port));
         let mut found: Vec<_> = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await??.collect();
@@ -85,7 +85,7 @@ impl PeerName {
     }
 }
 
-/// The names of all nodes of a cluster, one for each, and their secret.
+/// The host names of all nodes of a cluster, and the shared cluster secret.
 #[derive(Debug, Clone)]
 pub struct PeerList {
     pub(super) names: Vec<PeerName>,
@@ -120,7 +120,7 @@ impl PeerList {
         Ok(Self { names, secret })
     }
 
-    /// The port that all names have, or else the default.
+    /// Returns the peers' port if they all use the same one, and the default port otherwise.
     pub(super) fn port(&self) -> u16 {
         let mut ports = self.names.iter().map(|name| name.port);
         ports.next().filter(|first| ports.all(|port| port == *first)).unwrap_or(DEFAULT_PORT)

@@ -24,23 +24,25 @@ use crate::store::{BoxFuture, ObjectStore};
 
 /// The delay between two rounds of discovery handshakes.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How often the log repeats what the node waits for.
+/// The interval at which an unchanged "waiting for peers" warning is repeated.
 const REMINDER: Duration = Duration::from_secs(30);
 /// Maximum time that a new member waits for the cluster to become stable before it reports readiness.
 const SETTLE_NEW: Duration = Duration::from_secs(30);
+/// Maximum time that a restarted member waits for the cluster to become stable before it reports readiness.
 const SETTLE_AGAIN: Duration = Duration::from_secs(5);
 const SETTLE_CHECK: Duration = Duration::from_millis(50);
 
-/// The discovery of a member that has started, but admits no other nodes yet.
+/// A handle to a started member's peer discovery. Nodes cannot join through this member with the cluster secret until [`Self::admit_peers`]
+/// is called.
 #[derive(Debug)]
 pub struct PeerDiscovery {
     greeter: Arc<Greeter>,
 }
 
 impl PeerDiscovery {
-    /// Like [`Cluster::start`], but a new node without a ticket first waits for its peers, and then joins or founds a cluster. The node
-    /// with the highest `priority` is the founder. An `Err` priority ranks lowest, and that error is returned if this node would have to be
-    /// the founder.
+    /// Starts a member that finds its peers through `list`. A new node without a ticket waits for its peers, then joins their cluster or
+    /// founds one. The node with the highest `priority` is the founder. An `Err` priority ranks lowest, and that error is returned if this
+    /// node would have to be the founder.
     ///
     /// Cancel-safe: the next start goes on from the data folder.
     ///
@@ -56,7 +58,8 @@ impl PeerDiscovery {
         Self::start_boxed(list, priority, config, store, observer).await
     }
 
-    /// The body of [`Self::start`], boxed for the same reason as `Cluster::start_boxed`.
+    /// Implements [`Self::start`]. The future is boxed and the function never inlined, so that the code is compiled in this crate. An
+    /// `async fn` would be compiled in the calling crate and slow its build.
     #[inline(never)]
     fn start_boxed(
         list: PeerList,
@@ -157,8 +160,8 @@ impl PeerDiscovery {
     }
 }
 
-/// The address to listen on, with the IP address or port filled in if the configuration leaves it open. The port cannot be any free one,
-/// because the peers' lists name it.
+/// Determines the listen address. An unspecified port is taken from the peer list, because peers connect to that port. Unless addresses are
+/// advertised, a wildcard IP is replaced by the local address that routes to the peers.
 async fn listen_address(
     list: &PeerList,
     config: &ClusterConfig,

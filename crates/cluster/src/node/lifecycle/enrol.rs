@@ -14,12 +14,13 @@ use crate::node::clock::now_ms;
 use crate::node::config::{ClusterConfig, Start};
 use crate::node::threads::log_writer::first_hard_state;
 
-/// The default port, if it is free.
+/// The default port of the cluster listener.
 pub(crate) const DEFAULT_PORT: u16 = 8082;
 /// The number of a cluster's first member.
 const FIRST: RaftId = 1;
-/// Folders in the data folder.
+/// The subfolder of the data folder that holds the Raft log.
 pub(crate) const LOG: &str = "log";
+/// The subfolder of the data folder that holds the catalogue.
 pub(crate) const CATALOGUE: &str = "catalogue";
 
 /// Removes the files of an interrupted first start.
@@ -46,8 +47,8 @@ pub(crate) fn listen_ip(config: &ClusterConfig) -> IpAddr {
     }
 }
 
-/// The address to listen on. Without a configured port, it is the port of the last start, so that the others find this node again. The
-/// socket reserves the port until the network takes it.
+/// Chooses the listen address, and returns it with a socket that reserves the port. Without a configured port, reuses the port from the
+/// previous run, so that other members can still reach this node.
 pub(crate) fn listen_address(
     config: &ClusterConfig,
     identity: &Identity,
@@ -76,7 +77,7 @@ pub(crate) fn listen_address(
     Ok((listen, socket))
 }
 
-/// The addresses that other members get.
+/// Returns the addresses to advertise to other members: the configured addresses, or else `listen`.
 pub(crate) fn advertised(config: &ClusterConfig, listen: SocketAddr) -> Vec<SocketAddr> {
     if config.advertise.is_empty() { vec![listen] } else { config.advertise.clone() }
 }
@@ -116,8 +117,8 @@ pub(crate) fn texts(addresses: &[SocketAddr]) -> Vec<String> {
     addresses.iter().map(ToString::to_string).collect()
 }
 
-/// Makes this node a member of a new cluster or of the ticket's. It may be interrupted at any point and is then repeated. If the cluster
-/// has admitted the node already, it must recognise it by the same log and addresses.
+/// Founds a new cluster, or joins the cluster in the configured ticket. Safe to repeat after a crash: the log ID and listen address are
+/// saved first, so a cluster that has already admitted this node recognises it.
 pub(crate) async fn enrol(
     config: &ClusterConfig,
     listen: SocketAddr,

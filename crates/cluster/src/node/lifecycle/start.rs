@@ -63,11 +63,12 @@ use crate::transfer::{TransferServer, Transfers};
 
 /// Maximum number of messages of peers that may wait between the network and Raft's thread.
 const INBOUND: usize = 256;
-/// Capacity of the applying thread's queue. Raft's thread lets far fewer batches wait there (`MAX_AHEAD` in `driver/feeding.rs`).
+/// Capacity of the task queue of the thread that applies committed entries. Normally, batches of entries take only a few slots (`MAX_AHEAD`
+/// in `driver/feeding.rs`).
 const TASKS: usize = 256;
 /// Maximum number of puts that continue to replicate in the background after they have returned.
 const LATE: usize = 1024;
-/// Capacity of the queue of the log's thread.
+/// Capacity of the log writer thread's job queue.
 const JOBS: usize = 1024;
 
 impl Cluster {
@@ -82,8 +83,8 @@ impl Cluster {
         Self::start_boxed(config, store, observer).await
     }
 
-    /// The body of [`Self::start`]. An `async fn` is compiled in the crate that awaits it, with all that it awaits or spawns. A boxed
-    /// future from a function that is never inlined is compiled here instead, which shortens the build of the program's crate.
+    /// Implements [`Self::start`]. The future is boxed and the function never inlined, so that the code is compiled in this crate. An
+    /// `async fn` would be compiled in the calling crate and slow its build.
     #[inline(never)]
     fn start_boxed(
         config: ClusterConfig,
@@ -115,7 +116,7 @@ impl Cluster {
     }
 }
 
-/// Checks the ticket of a node that is a member already. It is ignored, unless it is for another cluster.
+/// Fails if the configured join ticket is for a different cluster than the one this node already belongs to.
 fn check_ticket(config: &ClusterConfig, identity: &Identity) -> Result<(), ClusterError> {
     match (&config.start, identity.record().cluster) {
         (Start::Join(ticket), Some(cluster)) if ticket.cluster != cluster => {
@@ -416,8 +417,8 @@ fn spawn_tasks(node: &Node, repair_after: Duration) {
     tokio::spawn(watch_connections(Arc::downgrade(&node.peers)));
 }
 
-/// The callback that the applying thread runs after a change of members. Holds the peers weakly: the thread must not keep the network
-/// alive.
+/// Builds the callback that updates the connections and wakes the repair task after a membership change. It holds `peers` weakly, so that
+/// it does not keep the network alive.
 fn members_changed(peers: &Arc<Peers>, repair: Arc<RepairProgress>) -> Box<dyn Fn() + Send> {
     let peers = Arc::downgrade(peers);
     Box::new(move || {
@@ -436,7 +437,7 @@ fn fetcher(fetcher: &Arc<SnapshotFetcher>) -> FetchSnapshot {
     })
 }
 
-/// Sends each message on its lane.
+/// Sends each Raft message over the append or control connection, depending on its type.
 struct Lanes(Network);
 
 impl Outbox for Lanes {

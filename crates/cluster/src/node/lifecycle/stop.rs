@@ -12,7 +12,7 @@ use crate::node::threads::log_writer::LogJob;
 use crate::store::BoxFuture;
 
 const STOP_PAUSE: Duration = Duration::from_millis(10);
-/// How long a stopping leader tries to hand over.
+/// The timeout for transferring leadership during shutdown.
 const HAND_OVER: Duration = Duration::from_secs(2);
 
 impl Cluster {
@@ -23,7 +23,7 @@ impl Cluster {
         self.stop_boxed().await;
     }
 
-    /// The body of [`Self::stop`], boxed for the same reason as `Cluster::start_boxed`.
+    /// Implements [`Self::stop`]. The future is boxed so that its code is compiled in this crate, which shortens the calling crate's build.
     #[inline(never)]
     fn stop_boxed(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -60,7 +60,7 @@ impl Cluster {
     }
 }
 
-/// A leader that stops transfers leadership first, so that the others need not wait for an election.
+/// Transfers leadership before shutdown if this node is the leader, so that the other members need not wait for an election timeout.
 async fn hand_over(node: &Node) {
     let leader = &node.leader;
     if !leader.is_self() || leader.health.has_ended() {

@@ -18,7 +18,7 @@ use crate::timer::next_period;
 
 /// Pause while the queue of the Raft thread is full.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
-/// Pause between two checks of this node's entry in the catalogue.
+/// The interval between checks that the catalogue has this node's current name and addresses.
 const INTRODUCE_PAUSE: Duration = Duration::from_millis(500);
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -82,8 +82,8 @@ pub(crate) async fn tell_leader(progress: Weak<RaftProgress>, observer: Arc<dyn 
     }
 }
 
-/// Keeps this node's addresses and names in the catalogue up to date. Once at the start is not enough, because the catalogue may be
-/// behind then.
+/// Keeps this node's addresses and names in the catalogue up to date. Checks periodically, because the local catalogue may be stale at
+/// startup.
 pub(crate) async fn introduce(leader: Weak<LeaderClient>, me: NodeDescription) {
     loop {
         let Some(leader) = leader.upgrade() else { return };

@@ -18,16 +18,16 @@ use crate::store::BoxFuture;
 
 /// How long a request to join waits for a leader. The node that joins gives up after ten seconds, and may ask again.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Members that a cluster should have at least.
+/// The size of a newly formed cluster. A voter ticket issued in a smaller cluster admits enough nodes to reach this size.
 const FORMING: usize = 3;
 /// Number of learners that one ticket admits. This is the maximum of the ticket's use counter.
 const LEARNERS: u8 = u8::MAX;
-/// Lifetime of the ticket that a member issues and uses at once, for a node with the cluster secret.
+/// The lifetime of the temporary ticket that a member issues internally to admit a node that knows the cluster secret.
 const EXCHANGED: Duration = Duration::from_mins(1);
 /// Maximum number of members named in a ticket.
 const NAMED: usize = 3;
 
-/// A node that joins, as the log records it.
+/// The details of a joining node that are written to the Raft log.
 struct Forwarded {
     ticket: [u8; 32],
     key: NodeKey,

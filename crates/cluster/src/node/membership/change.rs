@@ -20,7 +20,7 @@ use crate::timer::next_period;
 /// How long a change of members may take.
 const DEADLINE: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(50);
-/// How often a leader checks whether learners may vote.
+/// How often the leader checks for learners to promote.
 const LOOK: Duration = Duration::from_millis(250);
 /// A learner has caught up when no more than this many entries are missing.
 const CAUGHT_UP: u64 = 1000;
@@ -30,13 +30,13 @@ const MAX_VOTERS: usize = 5;
 /// A change of members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MembershipChange {
-    /// A node that has joined begins to follow.
+    /// Add a newly joined node as a learner.
     AddLearner(RaftId),
-    /// Learners vote from now on, all at once.
+    /// Promote these learners to voters in one configuration change.
     Promote(Vec<RaftId>),
-    /// A member leaves.
+    /// Remove this member.
     Remove(RaftId),
-    /// Another voter leads.
+    /// Transfer leadership to this voter.
     Transfer(RaftId),
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// Lets a learner vote, even where that makes the number of voters even.
+    /// Promotes a learner to a voter, even if this results in an even number of voters.
     pub(crate) async fn add(&self, id: RaftId) -> Result<(), ClusterError> {
         self.known(id)?;
         self.change(MembershipChange::Promote(vec![id]), DEADLINE).await
@@ -130,7 +130,7 @@ impl Membership {
         Err(ClusterError::Config { what })
     }
 
-    /// Repeats a change of members until it is in force, even if the leader changes meanwhile.
+    /// Retries a membership change until it takes effect or the timeout `patience` expires, even across leader changes.
     pub(crate) async fn change(
         &self,
         change: MembershipChange,
@@ -175,7 +175,7 @@ impl Membership {
         Err(failure)
     }
 
-    /// Proposes a change of members here.
+    /// Submits a membership change to the local Raft thread. Fails unless this node is the leader.
     async fn begin(&self, change: &MembershipChange) -> Result<(), ClusterError> {
         if let MembershipChange::Transfer(to) = change {
             let to = *to;
@@ -192,8 +192,8 @@ impl Membership {
         Ok(Bytes::new())
     }
 
-    /// Picks the member of `among` with the longest log, preferring members that answer mesh heartbeats. The others stay eligible, because
-    /// a firewall may block the mesh but not Raft.
+    /// Picks the member of `among` with the longest log, preferring members that answer UDP heartbeats. Members that do not answer stay
+    /// eligible, because a firewall may block only the heartbeat port.
     pub(crate) fn healthiest(&self, among: impl Iterator<Item = RaftId>) -> Option<RaftId> {
         let progress = self.leader.progress.detail().members;
         let matched = |id: RaftId| {
@@ -204,7 +204,7 @@ impl Membership {
     }
 }
 
-/// Lets learners vote once they have caught up, as long as the node runs and leads.
+/// Promotes learners that have caught up, whenever this node is the leader. Runs until the node is dropped.
 pub(crate) async fn promote(membership: Weak<Membership>) {
     let mut ready_before: Vec<RaftId> = Vec::new();
     loop {

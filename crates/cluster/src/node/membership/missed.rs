@@ -19,14 +19,15 @@ use crate::timer::next_period;
 /// The pause between two requests for the list of members, and the timeout of each.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The members as of a log index, or later.
+/// A member list that includes all membership changes up to at least the log position `index`.
 #[derive(Serialize, Deserialize)]
 struct MemberList {
     index: u64,
     members: Vec<WrittenMember>,
 }
 
-/// Asks the connected members in turn, as long as the node runs and no leader grants it a lease.
+/// Polls the connected members for their member lists whenever this node has no lease. This lets it discover a leader that joined while it
+/// was offline.
 pub(crate) async fn ask_for_members(leader: Weak<LeaderClient>, lease: Arc<ServeLease>) {
     for turn in 0_usize.. {
         next_period(PAUSE).await;

@@ -10,13 +10,13 @@ use crate::ids::RaftId;
 use crate::node::threads::health::Health;
 use crate::node::threads::progress::RaftProgress;
 
-/// Interval between two checks.
+/// The interval between checks of whether a majority rejects this node as a non-member.
 const LOOK: Duration = Duration::from_secs(1);
-/// Number of consecutive checks at which the majority must refuse this node. A member that has just started may not have read its list of
-/// members yet.
+/// Number of consecutive checks at which a majority must reject this node before it considers itself removed. One check is not enough,
+/// because a member that has just started may not have loaded its member list.
 const PATIENCE: u32 = 5;
 
-/// The members that refused this node as a non-member, and have sent no Raft message since.
+/// Detects that this node was removed from the cluster, by tracking the members that reject it as a non-member.
 pub(crate) struct RemovalWatch {
     any: AtomicBool,
     members: Mutex<BTreeSet<RaftId>>,
@@ -57,8 +57,8 @@ impl RemovalWatch {
     }
 }
 
-/// Checks repeatedly until no member refuses this node any more, or the majority has refused it for long enough. A member reports its
-/// refusal once, and may do so before this node knows the voters.
+/// Stops this node if a majority of the other voters keeps rejecting it as a non-member. Returns early once no member rejects it. Polling
+/// is needed because each rejection is reported only once, possibly before this node knows the voters.
 async fn judge(watch: Weak<RemovalWatch>) {
     let mut looks = 0;
     while looks < PATIENCE {

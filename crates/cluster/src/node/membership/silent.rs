@@ -8,10 +8,11 @@ use crate::ids::RaftId;
 use crate::node::membership::change::Membership;
 use crate::timer::next_period;
 
-/// Interval between two checks. Shorter than an election timeout, after which Raft forgets who has answered.
+/// The interval between checks for unresponsive learners. It is shorter than the election timeout, at which Raft resets its "recently
+/// active" flags.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// Removes the learners that this node, as the leader, has not heard for `patience`. Zero: never.
+/// Removes learners that have been unresponsive for `patience`, whenever this node is the leader. A zero `patience` disables removal.
 pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, patience: Duration) {
     if patience.is_zero() {
         return;
@@ -49,8 +50,8 @@ fn silent_learners(membership: &Membership) -> Vec<RaftId> {
     ids.filter(|id| !detail.conf_state.voters.contains(id) && !is_heard(*id)).collect()
 }
 
-/// For how long each learner has been silent. Counts checks and not the clock, so the time in which the leader itself was stopped does
-/// not count.
+/// How long each learner has been unresponsive. The time advances by a fixed step per check, so a suspension of the leader does not count
+/// against learners.
 #[derive(Debug, Default)]
 struct Silences(HashMap<RaftId, Duration>);
 

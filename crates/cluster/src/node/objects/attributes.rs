@@ -25,19 +25,19 @@ use crate::transfer::AttributeSource;
 
 const _: () = assert!(MAX_ATTRIBUTES_BYTES <= MAX_CALL_BYTES);
 
-/// How long one member may take to answer.
+/// The timeout for fetching an object's attributes from one member.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// Maximum number of concurrent RPCs. A member handles 64 RPCs per peer at a time, and some of that capacity must stay free for proposals
 /// and leases.
 const AT_ONCE: usize = 16;
-/// Maximum number of objects whose attributes are remembered. A reader asks for them before the object is fetched, and the copy needs them
-/// after that.
+/// Maximum number of objects whose attributes are cached. The cache avoids fetching them twice: first for a reader, and again to store the
+/// local copy.
 const RECENT: usize = 64;
 /// How long the receiver of an object copy retries fetching the attributes from the sender before it rejects the copy.
 const COPY_PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Asks other members for attributes, and answers them.
+/// Fetches object attributes (metadata stored with the body) from other members, and serves their requests for attributes.
 pub(crate) struct AttributeExchange {
     peers: Arc<Peers>,
     replicas: Arc<Replicas>,
@@ -75,7 +75,8 @@ impl AttributeExchange {
         }
     }
 
-    /// The attributes of an object, from the nearest other member that has them.
+    /// Fetches an object's attributes (metadata stored with the body) from the nearest other member that has them. The result is empty if
+    /// no other member has any.
     pub(crate) async fn of(&self, entry: &ObjectEntry) -> Result<Bytes, ClusterError> {
         let object = entry.object;
         if !object.has_attributes() {
@@ -134,7 +135,7 @@ impl AttributeExchange {
         }
     }
 
-    /// Completes a fetched copy with its attributes. If they cannot be fetched now, each reader of the copy asks for them.
+    /// Fetches the object's attributes and commits the local copy in `sink`. If the fetch fails, the copy is stored without attributes.
     pub(crate) async fn finish_copy(
         &self,
         entry: &ObjectEntry,
@@ -164,7 +165,7 @@ impl AttributeExchange {
     }
 }
 
-/// Whether a member refused because its version does not know the call. It then stores no attributes. Any other refusal may be temporary.
+/// Whether the error message `refusal` comes from an older release that lacks the attributes RPC, and so stores no attributes.
 fn is_of_earlier_version(refusal: &str) -> bool {
     refusal.contains(&format!("there is no {:?}", methods::ATTRIBUTES))
 }

@@ -17,8 +17,9 @@ use crate::store::{ObjectInfo, StoreError};
 pub(crate) const LATE_COPIES: Duration = Duration::from_mins(1);
 /// The base delay for hedging: if replication takes longer than `HEDGE + body length / SLOW_RATE`, a copy is sent to one more member.
 const HEDGE: Duration = Duration::from_secs(1);
+/// The transfer rate, in bytes per second, that is assumed when computing the hedging delay.
 const SLOW_RATE: u64 = 16 << 20;
-/// Maximum number of holders that an entry can name.
+/// Maximum number of members that a catalogue entry can list as holding a copy.
 const MOST: u8 = 64;
 const _: () = assert!(MOST as usize == limits::HOLDERS);
 
@@ -30,13 +31,13 @@ pub(crate) struct PutReplication {
     under_way: JoinSet<(RaftId, Result<(), ClusterError>)>,
     /// Members to which a copy is being sent.
     asked: BTreeSet<RaftId>,
-    /// Members that were not asked yet, the next one first.
+    /// The remaining candidates for a copy, in order of preference.
     others: VecDeque<RaftId>,
     holders: Vec<RaftId>,
     failures: Failures,
-    /// Members that could not be reached, and are asked a second time.
+    /// Members that were unreachable and have been granted their one retry.
     again: BTreeSet<RaftId>,
-    /// Number of holders that the object should have.
+    /// The target number of copies of an object.
     due: usize,
     /// The permit that lets replication continue in the background after the put has returned.
     late: Option<OwnedSemaphorePermit>,
@@ -85,8 +86,8 @@ impl PutReplication {
         &self.holders
     }
 
-    /// Makes further copies after a change of members. `holders` are the present holders, and `needed` are required. Returns the new
-    /// holders.
+    /// Makes more copies after a membership change, until `needed` members hold the object. `holders` already have a copy. Returns the
+    /// members that gained a copy.
     pub(crate) async fn reach_more(
         &mut self,
         holders: &[RaftId],
@@ -110,7 +111,7 @@ impl PutReplication {
         u8::try_from(self.due).map_or(MOST, |due| due.min(MOST))
     }
 
-    /// Waits until there are `needed` holders.
+    /// Waits until `needed` members hold the object. Tries another member whenever a copy fails or is slow.
     pub(crate) async fn reach(&mut self, needed: usize) -> Result<(), ClusterError> {
         let patience = HEDGE + Duration::from_secs(self.info.len.unwrap_or(0) / SLOW_RATE);
         let mut hedge = std::pin::pin!(sleep(patience));
@@ -137,8 +138,8 @@ impl PutReplication {
         Ok(())
     }
 
-    /// Continues the copies that are in progress after the put has returned: all members know the object by now. Repair makes those that
-    /// fail.
+    /// Lets unfinished copies continue in the background after the put returns, or cancels them if the put has no background permit. The
+    /// repair task makes up for missing copies.
     pub(crate) fn go_on(mut self) {
         // Without a permit, too many copies are under way already, and these are cancelled.
         if self.late.is_some() && !self.under_way.is_empty() {

@@ -1,4 +1,4 @@
-//! Fetches objects from other members, each of them once for all its readers, and serves them while they arrive.
+//! Fetches objects from other members and serves them while they arrive. Concurrent readers share one transfer.
 //!
 //! All readers of an object that is being fetched share the transfer ([`fill`]), each at its own pace. None of them delays or ends it. A
 //! reader gets a passage of its own (`passage.rs`) if it wants a range, if there is no room for the object here, or if nothing arrives for
@@ -53,21 +53,21 @@ pub enum Fetched {
 #[derive(Debug)]
 pub struct Arriving {
     way: Way,
-    /// Receives the outcome of the fetch. `None` if the object is not being stored locally.
+    /// Receives the outcome of the fetch. `None` if this reader streams the bytes without storing them locally.
     ended: Option<watch::Receiver<Option<FetchOutcome>>>,
 }
 
 #[derive(Debug)]
 enum Way {
-    /// Reads the shared transfer.
+    /// Reads from the transfer that all readers of the object share.
     Along(Box<Along>),
-    /// Reads a passage: a transfer for this reader alone.
+    /// Reads from a separate transfer whose bytes are not stored locally.
     Past(PassageChunks),
-    /// The reader has reached its end.
+    /// The stream has ended with an error.
     Over,
 }
 
-/// A reader of the shared transfer.
+/// One reader of an object transfer that is shared among all concurrent readers.
 struct Along {
     fetches: Arc<ObjectFetcher>,
     entry: Arc<ObjectEntry>,
@@ -95,7 +95,7 @@ impl Arriving {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// Like [`Arriving::next`].
+    /// Polls for the next chunk, or `None` when the stream ends. This is the poll form of [`Arriving::next`].
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, ClusterError>>> {
         loop {
             let along = match &mut self.way {
@@ -269,7 +269,7 @@ impl ObjectFetcher {
         Ok(Arriving { way: Way::Past(pass(&self.replicas, entry, range, turn, None)), ended: None })
     }
 
-    /// Whether this node's store has an object. Its last fetch may have ended after the reader looked for it.
+    /// Whether the local store has the object with the expected digest. Another fetch may have stored it since the reader's lookup.
     async fn has(&self, entry: &ObjectEntry) -> bool {
         let found = self.replicas.store.describe(entry.object).await;
         found.is_ok_and(|found| found.is_some_and(|(info, _)| info.digest == Some(entry.digest)))
@@ -282,7 +282,8 @@ struct Fetch {
     entry: Arc<ObjectEntry>,
     ended: watch::Sender<Option<FetchOutcome>>,
     how: FetchOutcome,
-    /// Dropped last, so that a reader of a failed transfer knows whether the object is being fetched again.
+    /// Passes the arriving bytes to readers. Dropped after the outcome is sent, so that a reader whose stream breaks can tell a final
+    /// failure from a retry.
     publisher: Publisher,
 }
 
@@ -354,7 +355,7 @@ impl Fetch {
     }
 }
 
-/// The copy that this node makes.
+/// Writes a fetched object and its attributes to the local store.
 struct OwnCopy<'a> {
     attributes: &'a AttributeExchange,
     entry: &'a ObjectEntry,

@@ -15,12 +15,12 @@ use crate::node::agreement::leader::LeaderClient;
 const MAX_NEWS: usize = 16_384;
 /// Maximum number of gained or lost copies that one Raft command reports.
 const MAX_BATCH: usize = 2048;
-/// How long reports are gathered.
+/// How long reports of gained and lost copies are collected into one batch.
 const GATHER: Duration = Duration::from_millis(50);
-/// Pause after a failure.
+/// The delay before a failed report is retried.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A change of a copy.
+/// What happened to a member's copy of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Gained,
@@ -37,7 +37,7 @@ pub(crate) struct CopyReport {
     fate: Fate,
 }
 
-/// Queues reports without waiting.
+/// Queues reports of gained, lost and damaged copies for the catalogue. Drops a report if the queue is full.
 #[derive(Debug, Clone)]
 pub(crate) struct CopyReporter(mpsc::Sender<CopyReport>);
 

@@ -31,7 +31,7 @@ pub enum PutOutcome {
     Created,
     /// The put has replaced an object.
     Replaced,
-    /// The condition does not hold, so nothing was changed.
+    /// The put's precondition failed, so nothing was changed.
     Failed,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct ObjectWriter {
     pub(crate) peers: Arc<Peers>,
     pub(crate) leader: Arc<LeaderClient>,
     pub(crate) replicas: Arc<Replicas>,
-    /// Copies that an object should have, at most one for each voter.
+    /// The target number of copies of an object.
     pub(crate) copies: usize,
     /// Limits how many puts continue to replicate in the background after they have returned.
     pub(crate) late: Arc<Semaphore>,
@@ -48,7 +48,7 @@ pub(crate) struct ObjectWriter {
 }
 
 impl ObjectWriter {
-    /// See [`crate::Cluster::put`].
+    /// Replicates a locally stored object to a majority, then publishes it under its key. See [`crate::Cluster::put`].
     ///
     /// Cancel-safe: if the future is dropped, the object may or may not have been announced.
     pub(crate) async fn put(
@@ -92,7 +92,7 @@ impl ObjectWriter {
         announced
     }
 
-    /// See [`crate::Cluster::check`].
+    /// Checks that the metadata in `info` is within the catalogue's limits.
     ///
     /// # Errors
     /// [`ClusterError::Config`] with the field that is over its limit.
@@ -135,7 +135,8 @@ impl ObjectWriter {
         }
     }
 
-    /// Puts an attachment into the log. See [`crate::Cluster::append`].
+    /// Appends application data to the Raft log, optionally with a purge. Returns the number of purged objects. See
+    /// [`crate::Cluster::append`].
     pub(crate) async fn append(
         &self,
         attachment: &[u8],
@@ -152,7 +153,8 @@ impl ObjectWriter {
         self.leader.released(index).await.map(|()| count)
     }
 
-    /// Purges only data outside the log. See [`crate::Cluster::purge_softly`].
+    /// Asks every member to mark its matching cached data as stale, through [`crate::Observer::purging_softly`]. Objects in the catalogue
+    /// are unaffected.
     pub(crate) async fn purge_softly(
         &self,
         scope: PurgeScope,
@@ -168,7 +170,7 @@ impl ObjectWriter {
         self.leader.released(index).await
     }
 
-    /// Copies the bytes until the number of holders reaches the size of a majority of the voters.
+    /// Replicates the object until it has as many copies as a majority of the voters.
     async fn gather(
         &self,
         object: ObjectId,
@@ -220,8 +222,8 @@ impl ObjectWriter {
         Err(ClusterError::NoQuorum { waited: Duration::ZERO })
     }
 
-    /// Number of holders needed: a majority of the voters in the configuration that is applied here. After a change by this node, that
-    /// configuration is at least as new as the change's log entry.
+    /// Returns how many copies a put needs: a majority of the voters in the locally applied configuration. For a joint configuration, this
+    /// is the larger of the two majorities.
     fn needed(&self) -> usize {
         let catalogue = &self.peers.catalogue;
         let majority = |voters: usize| voters.max(1) / 2 + 1;

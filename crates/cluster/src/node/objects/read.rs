@@ -14,7 +14,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// How current a read must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Consistency {
-    /// The catalogue of this node, if it has a serve lease. May miss the newest puts, but never returns a purged object.
+    /// Reads this node's catalogue while the node holds a lease from the leader. May miss the newest puts, but never returns a purged
+    /// object.
     #[default]
     Local,
     /// The latest state of the cluster. Asks a majority.

@@ -34,10 +34,11 @@ const LOOK: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_secs(5);
 /// Maximum repair rate in bytes per second, averaged over several objects.
 const RATE: u64 = 64 << 20;
-/// An object that expires within this time gets no copy.
+/// Objects that expire within this many milliseconds are not repaired.
 const SOON_MS: u64 = 60_000;
 /// Repair of newly missing copies is delayed by `repair_after / GATHER_PART`, clamped between `GATHER_LEAST` and [`LATE_COPIES`].
 const GATHER_PART: u32 = 10;
+/// The minimum delay before newly missing copies are repaired.
 const GATHER_LEAST: Duration = Duration::from_secs(1);
 
 /// Makes missing copies.
@@ -48,7 +49,7 @@ pub(crate) struct Repairer {
     pub(crate) health: Arc<Health>,
 }
 
-/// Signals for the repair task, and what it has done.
+/// The repair task's wake-up signal and counters.
 #[derive(Debug, Default)]
 pub(crate) struct RepairProgress {
     news: Notify,
@@ -57,7 +58,7 @@ pub(crate) struct RepairProgress {
 }
 
 impl RepairProgress {
-    /// Records that the members have changed.
+    /// Wakes the repair task after a membership change.
     pub(crate) fn news(&self) {
         self.news.notify_one();
     }
@@ -68,7 +69,8 @@ impl RepairProgress {
     }
 }
 
-/// Makes missing copies until the node stops. A member that does not answer for `patience` counts as lost; zero: never.
+/// Recreates missing copies until the node stops. A member that is unreachable for `patience` counts as lost. A zero `patience` disables
+/// all repair.
 pub(crate) async fn run(repairer: Weak<Repairer>, patience: Duration) {
     if patience.is_zero() {
         return;
@@ -140,28 +142,28 @@ async fn work(repairer: &Weak<Repairer>, watch: &mut Watch, known: u64) -> Optio
 #[derive(Debug, PartialEq, Eq)]
 enum Walk {
     Done,
-    /// The walk continues after this key.
+    /// The scan continues after this key, or starts from the beginning if `None`.
     Due(Option<Arc<str>>),
 }
 
-/// The state of the members, and when to repair.
+/// Tracks the members' reachability and decides when to run a repair.
 struct Watch {
     patience: Duration,
     others: Vec<RaftId>,
     answering: BTreeSet<RaftId>,
     /// Members that do not answer, and since when.
     silent: HashMap<RaftId, Instant>,
-    /// Members that count as lost.
+    /// Members that have been unreachable for so long that their copies are recreated elsewhere.
     lost: BTreeSet<RaftId>,
-    /// [`Catalogue::fell_short`]: grows when copies are damaged or their members are removed.
+    /// The last seen value of [`Catalogue::fell_short`], a counter that grows when copies are damaged or their members are removed.
     fell_short: u64,
-    /// Whether membership, reachability or `fell_short` has changed since the last repair run.
+    /// Whether members or their reachability have changed, or more copies have gone missing, since the last repair run began.
     news: bool,
     /// The progress of the full catalogue scan that follows the loss of a member.
     walk: Walk,
     /// Whether the last full scan failed to repair some objects and must be repeated.
     again: bool,
-    /// Objects that were put up to this index were checked.
+    /// The log index up to which objects have been checked for missing copies.
     seen: u64,
     /// Whether the current repair run retries earlier failures.
     retried: bool,
@@ -219,12 +221,12 @@ impl Watch {
         self.fell_short = fell_short;
     }
 
-    /// Whether earlier failures are to be repeated.
+    /// Whether failed repairs should be retried now, because the cluster's state has changed or the backoff has elapsed.
     fn retries(&self) -> bool {
         self.news || self.tried.elapsed() >= self.wait
     }
 
-    /// Whether copies are missing, and another member answers that could take them.
+    /// Whether a repair run is due: copies are missing or a full scan is pending, and at least one other member is reachable.
     fn due(&mut self, catalogue: &Catalogue) -> bool {
         if self.again && self.retries() && self.walk == Walk::Done {
             self.walk = Walk::Due(None);
@@ -265,7 +267,7 @@ impl Watch {
 /// The result of repairing one object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mended {
-    /// No reachable member lacks the object.
+    /// Copies are missing, but every reachable member already holds the object.
     Nowhere,
     /// The object needs no copy, or another member repairs it.
     Nothing,
@@ -333,7 +335,7 @@ impl Repairer {
         self.copy_to_some(&targets, &entry, missing).await
     }
 
-    /// Copies the object to `wanted` of these members.
+    /// Tries the `targets` in order until `wanted` new copies of the object are stored.
     async fn copy_to_some(
         self: &Arc<Self>,
         targets: &[RaftId],
@@ -367,13 +369,12 @@ impl Repairer {
     }
 }
 
-/// Waits, to leave bandwidth for readers and puts.
+/// Sleeps after a copy of `len` bytes, to limit repair traffic to [`RATE`].
 async fn pace(len: u64) {
     sleep(Duration::from_millis(len.saturating_mul(1000) / RATE)).await;
 }
 
-/// The weight of a member for an object. The heaviest members get the copies (rendezvous hashing), and all members are chosen equally
-/// often.
+/// Computes the rendezvous hash of `object` for `member`. Repair prefers the members with the highest values, which spreads copies evenly.
 fn weight(object: ObjectId, member: RaftId) -> u64 {
     let mut hash = 0x9e37_79b9_7f4a_7c15_u64;
     for word in [object.node, object.serial, member] {

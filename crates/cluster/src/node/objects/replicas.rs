@@ -21,7 +21,7 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    /// Sends the copy of this node to another member.
+    /// Sends the local copy of `object` to `peer`.
     pub(crate) async fn copy_to(
         &self,
         peer: RaftId,

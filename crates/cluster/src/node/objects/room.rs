@@ -41,7 +41,8 @@ impl CatalogueRoom {
         self.limit.store(bytes, Ordering::Relaxed);
     }
 
-    /// Makes room for a put. Keep the permit until the put is applied.
+    /// Evicts old objects if the catalogue is over its memory limit, and reserves memory for the put's entry. Keep the returned permit
+    /// until the put is applied.
     pub(crate) async fn admit(
         &self,
         leader: &LeaderClient,

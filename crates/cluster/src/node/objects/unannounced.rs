@@ -15,16 +15,16 @@ use crate::ids::{ObjectId, RaftId};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::peers::methods;
 
-/// Maximum number of objects in one call.
+/// Maximum number of object IDs in one RPC.
 const MAX_IDS: usize = 2048;
-/// How long a member may take to answer.
+/// The timeout for asking a member about its running puts, and for the read barrier that follows.
 const PATIENCE: Duration = Duration::from_secs(2);
 const ID_BYTES: usize = 16;
 
 /// Allocates object IDs, and tracks the objects that running puts have not yet added to the catalogue.
 pub(crate) struct UnannouncedObjects {
     leader: Arc<LeaderClient>,
-    /// The next object's number; its upper bits count the starts of this node.
+    /// The serial number of the next object ID. Its upper bits hold the boot counter, so IDs stay unique across restarts.
     serial: AtomicU64,
     /// The objects that this node's running puts may still add to the catalogue.
     under_way: Mutex<HashSet<ObjectId>>,
@@ -56,7 +56,7 @@ impl Drop for NewObject {
 }
 
 impl UnannouncedObjects {
-    /// Begins without puts. `boot` counts the starts of this node.
+    /// Creates an allocator with no running puts. The node's boot counter `boot` keeps IDs unique across restarts.
     pub(crate) fn new(leader: Arc<LeaderClient>, boot: u64) -> Self {
         Self { leader, serial: AtomicU64::new(boot << 40), under_way: Mutex::default() }
     }

@@ -17,16 +17,16 @@ use crate::node::observer::Observer;
 use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
 
-/// How long the others may take to answer.
+/// The timeout for asking the other members whether they have data for a key.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// Maximum number of concurrent RPCs. A member handles 64 RPCs per peer at a time, and some of that capacity must stay free for proposals
 /// and leases.
 const AT_ONCE: usize = 16;
 
-/// Data that members keep outside the log, such as cached responses.
+/// Locates and queries data that members store outside the Raft log, such as cached responses.
 pub(crate) struct UnloggedData {
     peers: Arc<Peers>,
-    /// The program's observer. Weak, because the observer may hold the member.
+    /// The application's callbacks. The reference is weak to avoid a cycle, because the observer may own the cluster handle.
     observer: Weak<dyn Observer>,
     /// Limits the number of concurrent requests to other members.
     questions: Semaphore,
@@ -41,7 +41,8 @@ impl UnloggedData {
         Self { peers, observer, questions, long_questions, runtime }
     }
 
-    /// The member that is responsible for `key`; `None`: this one.
+    /// Picks the reachable member that is responsible for `key` by rendezvous hashing. Members that satisfy `is_preferred` rank first.
+    /// Returns `None` if this member is picked.
     pub(crate) fn keeper(
         &self,
         key: &str,
@@ -55,7 +56,7 @@ impl UnloggedData {
         (keeper.id != *id).then_some(keeper)
     }
 
-    /// The other members that answer, by their rank for `key`. See [`crate::Cluster::ranking`].
+    /// Returns the other reachable members in rendezvous hash order for `key`, highest rank first.
     pub(crate) fn ranking(&self, key: &str) -> Vec<Arc<Member>> {
         let Peers { id, catalogue, mesh, .. } = &*self.peers;
         let mut others = catalogue.members();
@@ -124,7 +125,8 @@ impl UnloggedData {
         answer.map_err(|reason| ClusterError::Refused { reason })
     }
 
-    /// Answers another member: whether this one keeps something under a key.
+    /// Handles an RPC that asks whether this member has data for `key` outside the Raft log. The response is one byte, 1 for yes and 0 for
+    /// no.
     pub(crate) async fn answer(&self, key: &[u8]) -> Result<Bytes, ClusterError> {
         let key = std::str::from_utf8(key).map_err(|error| ClusterError::Invalid {
             what: "the key in a question",

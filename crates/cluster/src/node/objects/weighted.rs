@@ -1,4 +1,4 @@
-//! The rendezvous hash of the members, for places of different sizes.
+//! Weighted rendezvous hashing, for candidates with different capacities.
 use super::unlogged::rank;
 
 /// Computes the weighted rendezvous hash of `key` for the candidate with ID `place`. Each candidate scores highest for a share of keys

@@ -37,7 +37,7 @@ fn begin(
     discovery::start(socket, GROUP, beacon, BEACON_PERIOD, Arc::new(is_member))
 }
 
-/// Passes the addresses in beacons of members to the network, which dials them.
+/// Passes the member addresses found by multicast discovery to the network, which tries to connect to them.
 async fn follow(peers: Weak<Peers>, mut hints: Receiver<Hint>) {
     while let Some(Hint { key, addresses }) = hints.recv().await {
         let Some(peers) = peers.upgrade() else { return };

@@ -15,7 +15,7 @@ use crate::node::peers::mesh::MemberMesh;
 /// releases skip list items that are not socket addresses.
 pub(crate) const PEER_NAME: &str = "peer:";
 
-/// The other members, as this one reaches them.
+/// Provides RPCs to the other members, and information about their reachability.
 #[derive(Debug)]
 pub(crate) struct Peers {
     /// This member.
@@ -23,7 +23,7 @@ pub(crate) struct Peers {
     pub(crate) catalogue: Catalogue,
     pub(crate) network: Network,
     pub(crate) mesh: MemberMesh,
-    /// This member's name in the list of peers, if discovery has found a new one.
+    /// The host name that discovery wants to register for this member. `None` keeps the name that is already in the catalogue.
     pub(crate) own_name: Mutex<Option<String>>,
     /// The log index of the member list that the network got from another member. Earlier changes of members must not replace that list.
     pub(crate) expected: Mutex<u64>,
@@ -33,7 +33,7 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Calls a method of `methods.rs`.
+    /// Sends an RPC to `peer` and waits up to `patience` for the response. `methods.rs` lists the methods.
     pub(crate) async fn call(
         &self,
         peer: RaftId,
@@ -59,12 +59,12 @@ impl Peers {
         others
     }
 
-    /// Whether a member is this one, or has a control connection with it.
+    /// Whether member `id` is this node or has a control connection with this node.
     pub(crate) fn is_connected(&self, id: RaftId) -> bool {
         id == self.id || self.network.exporter_key(id).is_some()
     }
 
-    /// Whether a member joined as a learner. It may be removed without an operator, so it should not have the only copies.
+    /// Whether a member joined as a learner. Learners can be removed automatically, so they should not hold an object's only copies.
     pub(crate) fn is_learner(&self, id: RaftId) -> bool {
         self.catalogue.member(id).is_some_and(|member| member.role == Role::Learner)
     }

@@ -11,7 +11,7 @@ use crate::mesh::driver::{MeshHandle, MeshStats, start};
 use crate::mesh::{MeshConfig, PeerStatus, Reach};
 use crate::net::Network;
 
-/// A handle to the mesh.
+/// Tracks the other members' reachability and round-trip times through UDP heartbeats.
 #[derive(Debug)]
 pub(crate) struct MemberMesh {
     me: RaftId,
@@ -38,7 +38,7 @@ impl MemberMesh {
         Ok(mesh)
     }
 
-    /// Applies a change of members.
+    /// Updates the set of heartbeat peers to match the members in `catalogue`.
     pub(crate) fn members(&self, catalogue: &Catalogue) {
         let members = catalogue.members();
         for (id, _) in self.handle.statuses() {
@@ -55,7 +55,7 @@ impl MemberMesh {
         }
     }
 
-    /// Passes the secrets of the present connections to the mesh. Each pair of members shares one.
+    /// Updates the secret that authenticates each peer's heartbeats, which is derived from the current connection to that peer.
     pub(crate) fn refresh(&self, network: &Network) {
         let mut given = self.secrets.lock();
         for (peer, _) in self.handle.statuses() {
@@ -82,13 +82,13 @@ impl MemberMesh {
         self.handle.stats()
     }
 
-    /// Whether a member answers.
+    /// Whether member `id` replies to heartbeats, directly or through a relay. Always `false` for this node's own ID.
     pub(crate) fn answers(&self, id: RaftId) -> bool {
         let reach = self.status(id).map(|status| status.reach);
         matches!(reach, Some(Reach::Direct | Reach::Relayed { .. }))
     }
 
-    /// Whether a member answers without the help of another one.
+    /// Whether member `id` replies to heartbeats without a relay.
     pub(crate) fn answers_directly(&self, id: RaftId) -> bool {
         self.status(id).is_some_and(|status| status.reach == Reach::Direct)
     }

@@ -3,21 +3,22 @@ use bytes::Bytes;
 
 use crate::error::ClusterError;
 
-/// Put a command into the log. Payload: the command. Answer: nothing.
+/// Asks the leader to append a command to the Raft log. The request is the encoded command, and the response is empty.
 pub(crate) const PROPOSE: &str = "propose";
-/// The index for a linearizable read. Answer: 8 bytes, little-endian, as are the indexes of all other calls.
+/// Asks the leader for the log index that a linearizable read must wait for. The response is a little-endian `u64`.
 pub(crate) const READ: &str = "read";
-/// A serve lease. Payload: [`Ask`](crate::lease::Ask). Answer: a grant.
+/// Asks the leader for a lease to serve reads locally. The request is an [`Ask`](crate::lease::Ask), and the response is the grant.
 pub(crate) const LEASE: &str = "lease";
-/// The index that the asking member has applied. Answer: nothing.
+/// Reports the caller's applied log index to the leader, as a little-endian `u64`. The response is empty.
 pub(crate) const APPLIED: &str = "applied";
-/// Wait until no member can serve the objects that the command at this index removed. Answer: nothing.
+/// Asks the leader to respond once no member can serve the objects that a command removed. The request is the command's log index, and the
+/// response is empty.
 pub(crate) const RELEASE: &str = "release";
-/// The asking member could not get the snapshot that it was offered. Answer: nothing.
+/// Tells the leader that the caller could not fetch the offered snapshot. The response is empty.
 pub(crate) const SNAPSHOT_FAILED: &str = "snapshot-failed";
 /// Add, remove or promote members, or transfer leadership. Payload: `MembershipChange` in `membership/change.rs`.
 pub(crate) const MEMBERS: &str = "members";
-/// The members that the asked one knows. Answer: `MemberList` in `membership/missed.rs`, as JSON.
+/// Asks a member for its member list. The response is `MemberList` in `membership/missed.rs`, as JSON.
 pub(crate) const MEMBER_LIST: &str = "member-list";
 /// Asks which of the given objects the member's running puts may still add to the catalogue. Request and response are lists of 16-byte
 /// object IDs.

@@ -17,7 +17,7 @@ pub struct Metrics {
     pub is_leader: bool,
     /// Whether the member knows of a leader.
     pub has_leader: bool,
-    /// The term.
+    /// The current Raft term.
     pub term: u64,
     /// The last index known to be committed.
     pub commit_index: u64,
@@ -33,7 +33,7 @@ pub struct Metrics {
     pub members: u64,
     /// Number of voters.
     pub voters: u64,
-    /// Whether this member has a serve lease.
+    /// Whether this member holds a valid lease to serve reads locally.
     pub lease_held: bool,
     /// Milliseconds until the lease expires.
     pub lease_remaining_ms: u64,
@@ -41,19 +41,19 @@ pub struct Metrics {
     pub log: LogStats,
     /// Transfers that this member served for others.
     pub transfers: TransferStats,
-    /// Missing copies that this member has made.
+    /// Number of missing copies that this member has recreated.
     pub repaired: u64,
-    /// Missing copies that the member failed to make.
+    /// Number of this member's failed attempts to recreate a missing copy.
     pub repairs_failed: u64,
-    /// Counters of the mesh.
+    /// Counters of the UDP heartbeat socket.
     pub mesh: MeshStats,
-    /// Datagrams that the mesh refused, by reason.
+    /// Number of datagrams rejected on the heartbeat socket, by reason.
     pub mesh_rejected: Vec<(&'static str, u64)>,
-    /// The network's refusals, by reason.
+    /// Number of rejected connections and messages, by reason.
     pub refused: Vec<(&'static str, u64)>,
-    /// Counters of all lanes together.
+    /// Framing statistics for Raft messages and RPCs, summed over all peers.
     pub wire: WireSnapshot,
-    /// The other members, by number.
+    /// Metrics for each other member, ordered by ID.
     pub peers: Vec<PeerMetrics>,
 }
 
@@ -63,20 +63,20 @@ pub struct Metrics {
 pub struct PeerMetrics {
     /// The member's ID.
     pub id: u64,
-    /// Whether the member answers.
+    /// Whether the member replies to heartbeats.
     pub healthy: bool,
-    /// Round-trip time in microseconds, as the mesh measures it; 0 while it is not known.
+    /// The heartbeat round-trip time in microseconds, or 0 if it is unknown.
     pub rtt_us: u64,
     /// Share of unanswered heartbeats among the last direct ones, in thousandths.
     pub loss_permille: u64,
-    /// The control lane.
+    /// Counters of the control connection, which carries votes, heartbeats and RPCs.
     pub control: LaneStats,
-    /// The append lane.
+    /// Counters of the connection that carries Raft log entries.
     pub append: LaneStats,
 }
 
 impl PeerMetrics {
-    /// The sum of a counter of both lanes.
+    /// Sums the counter that `read` selects over the control and append connections.
     pub fn both(&self, read: fn(&LaneStats) -> u64) -> u64 {
         read(&self.control).saturating_add(read(&self.append))
     }

@@ -21,7 +21,7 @@ pub struct Status {
     pub name: String,
     /// The leader's ID, or `None` if no leader is known.
     pub leader: Option<RaftId>,
-    /// The term.
+    /// The current Raft term.
     pub term: u64,
     /// The last index known to be committed.
     pub commit_index: u64,
@@ -31,13 +31,13 @@ pub struct Status {
     pub log_first: u64,
     /// Objects in the catalogue.
     pub objects: u64,
-    /// This node's serve lease.
+    /// The state of the lease that lets this node serve reads without contacting a majority.
     pub lease: LeaseStatus,
-    /// All members, by number.
+    /// All members, ordered by ID.
     pub members: Vec<MemberStatus>,
 }
 
-/// A node's serve lease.
+/// The state of the lease that lets this node serve reads without contacting a majority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct LeaseStatus {
     /// Whether the lease is in force.
@@ -57,9 +57,9 @@ pub struct MemberStatus {
     pub role: &'static str,
     /// Round-trip time in microseconds; 0 for the node itself, `None` while it is not known.
     pub rtt_us: Option<u64>,
-    /// Whether the member answers.
+    /// Whether the member replies to heartbeats. Always true for this node.
     pub healthy: bool,
-    /// Number of entries by which the member's log is behind the leader's. Only the leader knows it.
+    /// Number of committed entries that the member's log lacks. `None` unless this node is the leader.
     pub lag: Option<u64>,
     /// The addresses of the member's cluster listener.
     pub addresses: Vec<String>,

@@ -21,6 +21,7 @@ use crate::node::threads::wake::ThreadWaker;
 
 /// The interval at which the catalogue is synced to disk. The in-memory log can be compacted only up to the last sync.
 const SYNC_EVERY: Duration = Duration::from_secs(5);
+/// Number of unsynced bytes at which the catalogue is synced early.
 const SYNC_BYTES: u64 = 8 << 20;
 /// The shorter sync interval after a purge. A restart replays the entries since the last sync, and a replayed purge would also remove data
 /// that was stored after the original purge.
@@ -28,11 +29,11 @@ const SYNC_PURGES_EVERY: Duration = Duration::from_millis(100);
 /// Number of changed rows that triggers a database write. Unwritten changes can be recovered from the Raft log.
 const WRITE_ROWS: usize = 1024;
 
-/// A task of the applying thread. Tasks are done in order.
+/// A task for the thread that applies committed entries to the catalogue. Tasks run in order.
 pub(crate) enum ApplierTask {
     /// Apply these entries.
     Apply(Vec<Committed>),
-    /// Replace the catalogue by this snapshot, then answer.
+    /// Replace the catalogue with this snapshot, and send the result on the channel.
     Install(Box<Verified>, Sender<Result<(), ClusterError>>),
     /// Send the catalogue's current log position to the Raft thread, which needs it to offer a snapshot.
     Mark,
@@ -129,8 +130,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Applies a batch. Removed objects are invisible to all readers before any event or answer is sent. The rows are written to the
-    /// disk last, when no request waits for them any more.
+    /// Applies a batch of committed entries. Removed objects become invisible before any event or response is sent. The database is written
+    /// last, so that responses do not wait for the disk.
     fn apply(&mut self, batch: &[Committed]) -> Result<(), ClusterError> {
         let members: Vec<_> = batch.iter().map(encode_members).collect();
         let inputs: Vec<_> = batch
@@ -213,7 +214,7 @@ impl Applier {
     }
 }
 
-/// How long after the last sync these entries must be durable.
+/// Returns the catalogue sync interval that `batch` requires, which is shorter if the batch contains a purge.
 fn sync_interval(batch: &[Committed]) -> Duration {
     let is_purge = |committed: &Committed| match committed {
         Committed::Command { data, .. } => Command::purge_in(data).is_some(),

@@ -27,15 +27,16 @@ use crate::node::threads::inbox::{DriverInput, Inbox, PeerInput, ReplySender};
 use crate::node::threads::log_writer::{LogJob, LogJobSender, Outbox};
 use crate::node::threads::progress::{ProgressDetail, RaftProgress};
 
-/// Length of a tick.
+/// The interval between ticks of Raft's logical clock.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
-/// Maximum number of inputs that are taken before their output is handled.
+/// Maximum number of inputs that the Raft loop drains from each queue before it processes Raft's output.
 const MAX_INPUTS: usize = 1024;
 /// Log compaction keeps up to `cut_entries / KEEP_ONE_IN` entries, so that slightly lagging followers need no snapshot.
 const KEEP_ONE_IN: u64 = 10;
 /// The lower bound for the log size that triggers compaction. That size is `cut_entries * 1024` bytes, clamped between this value and
 /// [`MAX_CUT_BYTES`].
 const MIN_CUT_BYTES: u64 = 16 << 20;
+/// The upper bound for the log size that triggers compaction.
 const MAX_CUT_BYTES: u64 = 64 << 20;
 
 /// Starts to fetch the snapshot that a message announces. The result arrives as [`DriverInput::Snapshot`].
@@ -59,18 +60,19 @@ pub(crate) struct Driver {
     pub(crate) state: DriverState,
 }
 
-/// The state of the Raft thread between two rounds.
+/// The state that the Raft thread keeps between iterations of its loop.
 pub(crate) struct DriverState {
     lease: LeaseTable,
-    /// Reads and lease rounds that wait until a majority has confirmed this leader.
+    /// Linearizable reads and batches of lease requests that wait for a majority to confirm this node's leadership.
     reads: HashMap<ReadToken, Reader>,
     last_token: ReadToken,
-    /// Requests for a serve lease, the latest one of each member.
+    /// The reply channel for each member's latest pending lease request.
     asks: HashMap<RaftId, ReplySender<Grant>>,
-    /// Requests that wait until no member can serve the objects that the command at this index removed.
+    /// Removals and purges, each with its log index, that wait until no member can serve the removed objects.
     releases: Vec<(u64, ReplySender<()>)>,
     /// Committed entries that the applying thread has not taken yet.
     committed: Backlog,
+    /// Append messages that were deferred because too many committed entries are waiting to be applied.
     late: VecDeque<(Lane, Box<Message>, Held)>,
     /// Whether a snapshot is being fetched.
     fetching: bool,
@@ -196,7 +198,7 @@ impl Driver {
         }
     }
 
-    /// Adds all proposals of a round to the log together, so that each follower gets one append message.
+    /// Proposes all `proposals` as one batch, so that they can share an append message to each follower.
     fn propose(&mut self, proposals: Vec<(Bytes, ReplySender<()>)>) {
         if proposals.is_empty() {
             return;
@@ -292,7 +294,7 @@ impl Driver {
         self.core.step(message);
     }
 
-    /// Passes the progress of the other threads to Raft.
+    /// Tells Raft how far the log has been persisted and applied by the other threads.
     fn marks(&mut self) {
         let persisted = self.persisted.load(Ordering::Acquire);
         if persisted > self.state.persisted {
@@ -351,7 +353,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Regular work, once a tick.
+    /// Runs once per tick: passes on committed entries, publishes Raft's state, prepares a requested snapshot and compacts the log.
     fn housekeeping(&mut self) -> Result<(), ClusterError> {
         self.feed_applier();
         self.publish();
@@ -407,7 +409,7 @@ fn demotes(change: &ConfChangeV2, state: &ConfState) -> bool {
     })
 }
 
-/// All members that may hold a lease.
+/// Returns the sorted IDs of all voters and learners, including both sides of a joint configuration.
 pub(crate) fn members_of(conf_state: &ConfState) -> Vec<RaftId> {
     let mut members = [
         &conf_state.voters,

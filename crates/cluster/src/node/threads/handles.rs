@@ -10,7 +10,7 @@ use crate::node::threads::applier::ApplierTask;
 use crate::node::threads::health::Health;
 use crate::node::threads::log_writer::LogJobSender;
 
-/// The threads of a member, and how to end them.
+/// A member's thread handles, and the channels used to stop the threads.
 pub(crate) struct Threads {
     pub(crate) tasks: Sender<ApplierTask>,
     pub(crate) jobs: LogJobSender,
@@ -43,7 +43,7 @@ pub(crate) fn start(
         })
 }
 
-/// An error with its causes.
+/// Formats an error and its chain of sources, separated by colons.
 fn full(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -9,7 +9,7 @@ use crate::error::ClusterError;
 use crate::node::threads::lease::ServeLease;
 use crate::node::threads::progress::RaftProgress;
 
-/// Whether the member can go on.
+/// Tracks whether the member is running, stopping or stopped, and why it stopped.
 #[derive(Debug)]
 pub(crate) struct Health {
     /// Why the member has stopped, once it has.

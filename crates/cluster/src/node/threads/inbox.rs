@@ -18,11 +18,11 @@ pub(crate) type ReplySender<T> = oneshot::Sender<Result<T, NotProposed>>;
 
 /// A request to Raft's thread.
 pub(crate) enum DriverInput {
-    /// Put a command into the log; the answer says that the leader has it, not that it is committed.
+    /// Append a command to the log. A successful reply means that the leader has accepted it, not that it is committed.
     Propose(Bytes, ReplySender<()>),
-    /// The index that a linearizable read must wait for.
+    /// Request the log index that a linearizable read must wait for.
     Read(ReplySender<u64>),
-    /// A member asks for a serve lease.
+    /// A member requests a lease to serve reads locally.
     Ask(RaftId, Ask, ReplySender<Grant>),
     /// A member has applied the log up to this index.
     Applied(RaftId, u64),
@@ -42,24 +42,25 @@ pub(crate) enum DriverInput {
     Stop,
 }
 
-/// Maximum number of requests that may wait.
+/// Maximum number of queued requests to the Raft thread.
 const MAX_INPUTS: usize = 4096;
 /// Maximum number of queued messages from peers.
 const MAX_MESSAGES: usize = 4096;
+/// Maximum total size in bytes of the queued messages from peers.
 const MAX_BYTES: usize = 64 << 20;
 
-/// A message or report of a peer.
+/// An input from the network to the Raft thread.
 pub(crate) enum PeerInput {
     /// A Raft message whose sender was authenticated.
     Raft {
-        /// The lane that the message came on.
+        /// The kind of connection on which the message arrived.
         lane: Lane,
         /// The message.
         message: Box<Message>,
         /// A permit that charges a received message to its sender's memory budget until it is dropped.
         held: Held,
     },
-    /// The peer cannot be sent to.
+    /// Messages to this peer could not be delivered.
     Unreachable(RaftId),
 }
 
@@ -94,7 +95,8 @@ impl InboxSender {
         })
     }
 
-    /// Queues a request that must not be lost. Returns it if there is no room; `Err(None)`: the node is being stopped.
+    /// Tries to queue a request. Returns `Err(Some(input))` if the queue is full, so that the caller can retry, and `Err(None)` if the Raft
+    /// thread has stopped.
     pub(crate) fn offer(&self, input: DriverInput) -> Result<(), Option<DriverInput>> {
         self.inputs.try_send(input).map_err(|error| match error {
             TrySendError::Full(input) => Some(input),
@@ -102,7 +104,7 @@ impl InboxSender {
         })
     }
 
-    /// Queues a message of a peer. Returns it if there is no room.
+    /// Queues an input from the network that occupies `bytes` of memory. Returns the input as the error if the queue is full.
     pub(crate) fn arrived(&self, what: PeerInput, bytes: usize) -> Result<(), PeerInput> {
         self.peers.try_push(what, bytes)
     }

@@ -1,5 +1,5 @@
-//! Installs a snapshot safely. It replaces the catalogue first, then the log. A note on the disk marks the time between, so that a start
-//! after a crash does not mistake the log for one that has lost its end.
+//! Makes snapshot installation crash-safe. The catalogue is replaced first, then the log. A marker file lets recovery tell a crash between
+//! the two steps from a truncated log.
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
 use std::path::Path;

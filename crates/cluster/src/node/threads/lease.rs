@@ -6,7 +6,7 @@ use tokio::sync::Notify;
 
 use crate::lease::{LeaseGate, LeaseHolder};
 
-/// This member's serve lease.
+/// The state of the lease that lets this node serve reads without contacting a majority.
 #[derive(Debug)]
 pub(crate) struct ServeLease {
     pub(crate) holder: Mutex<LeaseHolder>,
@@ -23,8 +23,8 @@ impl ServeLease {
         Self { holder: Mutex::new(holder), gate, removed: Notify::new() }
     }
 
-    /// Records that the state machine has applied everything through `index`. `removed`: that may have removed objects, so the leader gets
-    /// a report.
+    /// Records that the log is applied up to `index`. If `removed` is true, also triggers a report to the leader, which waits for it to
+    /// acknowledge a removal or purge.
     pub(crate) fn applied(&self, index: u64, removed: bool) {
         self.holder.lock().applied(index);
         if removed {
@@ -33,7 +33,7 @@ impl ServeLease {
         }
     }
 
-    /// Waits for the next removal that has to be reported.
+    /// Waits until this node has applied a removal or purge that must be reported to the leader.
     pub(crate) async fn removal(&self) {
         self.removed.notified().await;
     }

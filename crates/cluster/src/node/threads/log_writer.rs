@@ -15,11 +15,12 @@ use crate::node::threads::wake::ThreadWaker;
 
 /// Number of entries at which a write batch stops accepting more.
 const MAX_BATCH: usize = 4096;
+/// The size in bytes at which a write batch stops accepting more entries.
 const MAX_BATCH_BYTES: usize = 8 << 20;
 
 /// A job of the log's thread. Jobs are done in order.
 pub(crate) enum LogJob {
-    /// Write and flush the data, report it, and send the messages that waited for it.
+    /// Write and flush log entries and Raft state, then send the messages that had to wait until they were durable.
     Persist(Persist),
     /// Install a snapshot: wait until the catalogue has it, then replace the log.
     Install(Persist, Receiver<Result<(), ClusterError>>),
@@ -33,7 +34,7 @@ pub(crate) enum LogJob {
 pub(crate) trait Outbox: Send {
     /// Sends a message or drops it. Raft repeats lost messages.
     fn send(&self, message: Message);
-    /// Closes a lane on which a peer has sent a message that no correct member sends.
+    /// Closes the connection on which `peer` has sent an invalid Raft message.
     fn refused(&self, peer: RaftId, lane: Lane, why: &dyn std::fmt::Display);
 }
 
@@ -41,10 +42,10 @@ pub(crate) trait Outbox: Send {
 pub(crate) struct LogWriter {
     pub(crate) log: Box<dyn LogStore>,
     pub(crate) outbox: Box<dyn Outbox>,
-    /// The last [`Persist::number`] that is on the disk.
+    /// The sequence number ([`Persist::number`]) of the last write that is durable.
     pub(crate) persisted: Arc<AtomicU64>,
     pub(crate) wake: ThreadWaker,
-    /// Gets the counters of the log.
+    /// Where this thread publishes the log's statistics.
     pub(crate) progress: Arc<RaftProgress>,
 }
 
@@ -67,7 +68,8 @@ impl LogWriter {
         }
     }
 
-    /// Writes `first` together with the jobs that wait behind it. Returns the first job that could not be added.
+    /// Writes `first` and the queued writes that follow it as one batch. Returns a job that was dequeued but could not join the batch, if
+    /// any.
     fn persist(
         &mut self,
         first: Persist,

@@ -25,7 +25,7 @@ pub(crate) struct SettledCommand {
     pub(crate) outcome: Outcome,
 }
 
-/// Commands in progress, by serial.
+/// The commands that this node has proposed but not yet applied, by serial number.
 #[derive(Debug)]
 pub(crate) struct PendingCommands {
     node: RaftId,

@@ -19,11 +19,11 @@ pub(crate) struct RaftProgress {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProgressDetail {
     pub(crate) commit_index: u64,
-    /// The first entry that the log has.
+    /// The index of the first entry in the Raft log.
     pub(crate) log_first: u64,
     /// Each member's replication progress as the leader sees it: `(member ID, matched index, recently active)`.
     pub(crate) members: Vec<(RaftId, u64, bool)>,
-    /// The present configuration.
+    /// The current Raft membership: voters and learners.
     pub(crate) conf_state: ConfState,
 }
 

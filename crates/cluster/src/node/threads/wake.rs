@@ -12,7 +12,7 @@ impl ThreadWaker {
         (Self(sender), receiver)
     }
 
-    /// Wakes the thread. Has no effect if it has not noticed the last call yet.
+    /// Wakes the thread. Does nothing if a wake-up is already pending.
     pub(crate) fn wake(&self) {
         let _ = self.0.try_send(());
     }

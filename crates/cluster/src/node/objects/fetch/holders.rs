@@ -12,7 +12,7 @@ use crate::node::objects::replicas::Replicas;
 use crate::store::{ObjectInfo, StoreError};
 use crate::transfer::Pull;
 
-/// The holders of an object, the nearest first. If one fails, the next one continues from the same position.
+/// Reads an object from the members that hold it, nearest first. If a member fails, the next member resumes at the same offset.
 pub(super) struct HolderReader {
     replicas: Arc<Replicas>,
     entry: Arc<ObjectEntry>,
@@ -35,7 +35,7 @@ impl HolderReader {
         }
     }
 
-    /// Whether a holder has not been asked yet.
+    /// Whether any member that holds the object has not been tried yet.
     pub(super) fn has_more(&self) -> bool {
         !self.others.as_slice().is_empty()
     }
@@ -89,7 +89,7 @@ impl Upstream for HolderReader {
     }
 }
 
-/// Checks that a member's object has the digest of the catalogue.
+/// Checks that the object found on `peer` has the digest recorded in the catalogue `entry`.
 pub(super) fn same(
     peer: RaftId,
     found: &ObjectInfo,

@@ -1,7 +1,7 @@
-//! A passage: bytes that go through this node to one reader and are not stored here.
+//! Pass-through transfers, which stream bytes from other members to one reader without storing them locally.
 //!
-//! Passages take turns at the other members, one part of the object at a time. A reader that falls behind gives its turn back until it has
-//! caught up, so that it does not block others.
+//! Each part of the range takes a new transfer permit. A slow reader releases its permit until it has caught up, so that it does not block
+//! other readers.
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::node::objects::replicas::Replicas;
 
 /// Number of 64 KiB chunks that are buffered between the network and the client.
 const CHUNKS: usize = 16;
-/// A client that takes nothing for this long is disconnected. It may come again.
+/// The timeout after which the transfer to a client that has stopped reading is ended.
 const STALLED: Duration = Duration::from_secs(5);
 /// If a client reads nothing for this long, its transfer permit is released for other readers.
 const BEHIND: Duration = Duration::from_millis(50);

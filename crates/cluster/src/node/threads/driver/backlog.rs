@@ -5,12 +5,14 @@ use crate::consensus::Committed;
 
 /// Maximum number of entries in one batch for the applying thread.
 const MAX_TASK: usize = 4096;
+/// Maximum size in bytes of one batch of entries to apply. A single entry may exceed it.
 const MAX_TASK_BYTES: usize = 4 << 20;
 /// Number of backlog entries at which further append messages are deferred.
 const MAX_WAITING: usize = 64 << 10;
+/// The backlog size in bytes at which further append messages are deferred.
 const MAX_WAITING_BYTES: usize = 64 << 20;
 
-/// Committed entries that the applying thread has not taken yet, in order and by reference.
+/// A queue of committed entries that have not yet been passed to the thread that applies them.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     entries: VecDeque<Committed>,
@@ -27,7 +29,7 @@ impl Backlog {
         self.entries.is_empty()
     }
 
-    /// Whether the limit is reached.
+    /// Whether the backlog has reached its limit in entries or in bytes.
     pub(super) fn is_full(&self) -> bool {
         self.entries.len() >= MAX_WAITING || self.bytes >= MAX_WAITING_BYTES
     }

@@ -28,7 +28,7 @@ impl Driver {
         }
     }
 
-    /// Passes on a task that must come after all committed entries.
+    /// Sends the whole backlog of committed entries to the applying thread, followed by `task`. Blocks while that thread's queue is full.
     pub(super) fn hand_over(&mut self, task: ApplierTask) -> Result<(), ClusterError> {
         let stopped = || ClusterError::Stopped { reason: "is being stopped".to_owned() };
         while !self.state.committed.is_empty() {
@@ -58,7 +58,7 @@ impl Driver {
         None
     }
 
-    /// Takes the messages that were kept back, as soon as the backlog has room.
+    /// Passes the deferred append messages to Raft, unless the backlog of unapplied entries is still full.
     pub(super) fn take_late(&mut self) -> Result<(), ClusterError> {
         while !self.state.committed.is_full() {
             let Some((lane, message, held)) = self.state.late.pop_front() else { break };

@@ -21,8 +21,8 @@ impl Driver {
         self.state.last_token
     }
 
-    /// Asks a majority to confirm this leader for the members that requested a lease. Timely renewals share the next heartbeat, so the
-    /// number of rounds does not grow with the members.
+    /// Asks a majority to confirm this node's leadership, which is required before granting the requested leases. Renewals that are not
+    /// urgent wait for the next heartbeat, so that they share one confirmation.
     pub(super) fn begin_leases(&mut self) {
         let now = boot_clock();
         if !self.core.is_read_free() && self.state.lease.can_wait(now) {
@@ -37,8 +37,8 @@ impl Driver {
         }
     }
 
-    /// Records changes of members in the lease table. Former members may still hold a lease, and every node keeps the table, because any of
-    /// them may lead next.
+    /// Records committed membership changes in the lease table, because a removed member may still hold a lease. Followers do this too,
+    /// since any of them may become the leader.
     pub(super) fn note_members(&mut self, committed: &[Committed]) {
         let now = boot_clock();
         for entry in committed {
