@@ -56,7 +56,7 @@ fn not_after_s(certificate: &[u8]) -> Option<u64> {
 
 /// Reads the DNS names and IP addresses in the extension `subjectAltName` (RFC 5280, 4.2.1.6).
 fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
-    /// The identifier 2.5.29.17.
+    /// The object identifier of the `subjectAltName` extension (2.5.29.17).
     const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
     const DNS_NAME: u32 = 2;
     const IP_ADDRESS: u32 = 7;

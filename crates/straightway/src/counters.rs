@@ -85,7 +85,7 @@ pub(crate) struct ThreadCounters {
     pub(crate) aborted_responses: AtomicU64,
     pub(crate) tls_failures: AtomicU64,
     pub(crate) top: HottestUrls,
-    /// The counters of requests handled by routes. They come last, because requests without a route do not use them.
+    /// The counters of requests handled by routes.
     served: ServedCounters,
 }
 

@@ -54,7 +54,8 @@ impl PendingDeliveries {
         self.pending.lock().len() < self.capacity
     }
 
-    /// Keeps a duplicate of a non-blocking socket that is about to be closed, unless its client has all bytes.
+    /// Keeps a closing connection open by duplicating its non-blocking socket, so that queued data can still be delivered. Does nothing if
+    /// the client has acknowledged all data.
     pub(crate) fn add(&self, socket: BorrowedFd<'_>) {
         let queued_bytes = unacknowledged_bytes(socket);
         if queued_bytes <= FIN_BYTES {
@@ -84,8 +85,8 @@ impl PendingDeliveries {
         }
     }
 
-    /// Waits until all clients have their bytes. After `timeout`, resets the remaining connections so that their clients get an error.
-    /// [`Self::sweep`] must have ended.
+    /// Waits at shutdown until clients have acknowledged all queued data. After `timeout`, resets the remaining connections so that their
+    /// clients get an error. Stop the [`Self::sweep`] task before calling this.
     pub(crate) async fn finish(&self, timeout: Duration) {
         let began = Instant::now();
         while self.check(Duration::MAX) > 0 && began.elapsed() < timeout {
@@ -103,7 +104,7 @@ impl PendingDeliveries {
         }
     }
 
-    /// Closes the sockets that are done or stalled, and returns the number of the others.
+    /// Closes the sockets that have finished or have made no progress for `send_timeout`. Returns the number of sockets still open.
     fn check(&self, send_timeout: Duration) -> usize {
         // Taken out, so that no network thread waits for these system calls.
         let mut checked = std::mem::take(&mut *self.pending.lock());
@@ -114,7 +115,7 @@ impl PendingDeliveries {
     }
 }
 
-/// Sets whether the kernel resets a connection when it is closed, even by the end of the process.
+/// Sets whether closing the socket sends a TCP reset (`SO_LINGER` with a zero timeout). This also applies when the process exits.
 pub(crate) fn set_reset_on_close(socket: BorrowedFd<'_>, resets: bool) {
     if let Err(error) = sockopt::set_socket_linger(socket, resets.then_some(Duration::ZERO)) {
         tracing::debug!(%error, "SO_LINGER could not be set");

@@ -4,10 +4,10 @@ use percent_encoding::percent_decode_str;
 use crate::config::settings::PathPrefix;
 use straightway_proxy::reading;
 
-/// A set of path prefixes.
+/// A set of path prefixes for access control.
 ///
-/// The node uses a path as it is or with its dot segments resolved, and origins differ in how they decode paths. Rights must not
-/// depend on that, so each possible reading of a path is checked.
+/// The node and its origins may decode a path and resolve its `..` segments in different ways. Access rights must not depend on those
+/// differences, so every possible interpretation of a path is checked.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PathPrefixes {
     all: Vec<PathPrefix>,
@@ -54,7 +54,8 @@ impl PathPrefixes {
         self.hold_all(path, false)
     }
 
-    /// Like [`Self::hold`], but also accepts a path that equals a prefix without its last slash.
+    /// Whether `path` starts with one of the prefixes under every way of decoding and normalizing it. Unlike in [`Self::hold`], `/a` also
+    /// matches the prefix `/a/`.
     pub(super) fn hold_folder(&self, path: &str) -> bool {
         self.hold_all(path, true)
     }

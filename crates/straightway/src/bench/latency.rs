@@ -1,12 +1,11 @@
-//! A histogram of latencies with a fixed number of counters. There are sixteen for each power of two, so no result is off by more
-//! than a sixteenth.
+//! A fixed-size latency histogram. It has 16 buckets per power of two, so the relative error is at most 1/16.
 
 /// Number of histogram buckets between two consecutive powers of two.
 const PARTS: u64 = 1 << PART_BITS;
 const PART_BITS: u32 = 4;
 const BUCKETS: usize = (64 - PART_BITS as usize + 1) << PART_BITS;
 
-/// Counted latencies.
+/// A histogram of request latencies.
 ///
 /// ```
 /// use straightway::bench::Latencies;
@@ -77,7 +76,7 @@ impl Latencies {
         self.count
     }
 
-    /// The exact maximum.
+    /// Returns the highest recorded latency in nanoseconds. The value is exact, not a bucket bound.
     pub fn max_ns(&self) -> u64 {
         self.max_ns
     }

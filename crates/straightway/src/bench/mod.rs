@@ -1,4 +1,4 @@
-//! Load on a running node: requests on kept connections, counted and timed.
+//! A load generator that sends requests to a node over keep-alive connections, and measures throughput and latency.
 mod latency;
 mod plan;
 mod run;

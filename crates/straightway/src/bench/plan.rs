@@ -1,4 +1,4 @@
-//! The requests of a benchmark and their number. Has no clock and no socket.
+//! The options of a benchmark, and the random generator that chooses its requests. This module does no I/O.
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ impl Default for Options {
 pub enum Until {
     /// Stop sending new requests after this duration.
     Elapsed(Duration),
-    /// After this number of requests.
+    /// Stop after sending this number of requests.
     Requests(u64),
 }
 
@@ -59,7 +59,7 @@ pub struct Mix {
 }
 
 impl Mix {
-    /// Whether a request with this random number is a read.
+    /// Chooses the type of the next request from a `random` number, according to the read/write ratio. Returns true for a read.
     pub(super) fn reads(self, random: u64) -> bool {
         random % (u64::from(self.get) + u64::from(self.put)).max(1) < u64::from(self.get)
     }
@@ -83,7 +83,7 @@ impl FromStr for Mix {
     }
 }
 
-/// A pseudo-random generator (xorshift64*). The order of the keys need not be unpredictable.
+/// A non-cryptographic random generator (xorshift64*) for the benchmark's requests and body.
 #[derive(Debug)]
 pub(super) struct Xorshift(u64);
 

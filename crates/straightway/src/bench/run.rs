@@ -1,4 +1,4 @@
-//! The requests of a run, and their results.
+//! Runs a benchmark and collects its results.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -12,7 +12,7 @@ use super::latency::Latencies;
 use super::plan::{Options, Until, Xorshift};
 use crate::client::{Client, ClientError, Kept};
 
-/// Pause after a connection was refused.
+/// Delay after a failed attempt to reconnect.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The progress of a run.
@@ -28,7 +28,7 @@ pub struct Live {
 }
 
 impl Live {
-    /// Starts no more requests and waits for the current ones.
+    /// Signals the benchmark to start no more requests, and returns immediately. Requests in flight still complete.
     pub fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }
@@ -71,7 +71,7 @@ impl Outcome {
         self.errors.values().sum()
     }
 
-    /// Reads and writes together.
+    /// Returns the combined results of reads and writes.
     pub fn all(&self) -> Side {
         let mut all = self.get.clone();
         all.merge(&self.put);
@@ -136,7 +136,8 @@ impl Bench {
         self.0.clone().each_key(Method::DELETE, gone).await
     }
 
-    /// Sends the requests. Fails only if no connection can be opened at the start. Later failures are counted.
+    /// Runs the timed phase of the benchmark. Fails if any of the initial connections cannot be opened. Later failures are only counted in
+    /// the [`Outcome`].
     pub async fn measure(&self) -> Result<Outcome, ClientError> {
         let live = &self.0.live;
         for counter in [&live.requests, &live.failed, &live.bytes] {

@@ -1,5 +1,5 @@
-//! Tips for an argument that a command could not use, such as a name without its kind. They never change what the command does, because
-//! each such text may also be a key.
+//! Tips for an argument that a command could not use, such as `ORG/MODEL` without `huggingface:`. Arguments are never corrected
+//! automatically, because they may also be valid object keys.
 use std::error::Error;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -28,7 +28,7 @@ pub(super) fn print(global: &GlobalOptions, tip: Option<String>) {
     }
 }
 
-/// The tip for a command that has failed.
+/// Returns a tip if a mistaken argument probably caused `failure`.
 pub(super) fn for_failure(matches: &ArgMatches, failure: &Failure) -> Option<String> {
     if let Failure::Error(error) = failure {
         if let Some(tip) = for_cache_folder(&**error) {

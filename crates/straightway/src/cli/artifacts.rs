@@ -36,8 +36,10 @@ pub(super) fn has_kind(typed: &str) -> bool {
     ArtifactName::beginning(typed) != Err(NameError::NoKind)
 }
 
-/// Parses the user input `typed` as an artifact name. Returns `None` if it should be treated as an object key: the node has no mirror of
-/// that kind, or has an object with that key or key prefix.
+/// Parses the user input `typed` as an artifact name, or as a name prefix if `is_beginning` is true.
+///
+/// Returns `None` if the input should be treated as an object key instead. That is the case if it names no mirror kind that the node has,
+/// if it matches a stored object's key, or if the node cannot be queried.
 pub(super) async fn name_in(
     admin: &Client,
     typed: &str,
@@ -86,8 +88,8 @@ async fn is_own(admin: &Client, typed: &str, is_beginning: bool) -> bool {
     })
 }
 
-/// Reports that `typed` matched nothing. Returns an error if `name` includes a repository. A key prefix, or a bare kind such as
-/// `huggingface:`, only prints a notice.
+/// Reports that the user input `typed` matched nothing. Returns an error if the parsed `name` includes a repository, as in
+/// `huggingface:ORG/MODEL`. Otherwise prints at most a notice.
 pub(super) fn nothing_matches(
     global: &GlobalOptions,
     typed: &str,
@@ -168,7 +170,8 @@ pub(super) fn print_list(global: &GlobalOptions, list: ArtifactList) -> Result<(
     Ok(())
 }
 
-/// Describes an artifact, for `stat`. A name without a version means the default version if that is stored, and else all versions.
+/// Prints an artifact's details for `stat`, and fails if the artifact is incomplete. If `name` has no version, shows the default version,
+/// or all versions if the default is not stored.
 pub(super) async fn describe(
     global: &GlobalOptions,
     admin: &Client,
@@ -357,7 +360,8 @@ fn print_clients(row: &ArtifactRow) -> std::io::Result<()> {
     print_table(&["PULLED BY", "TOKEN", "LAST PULL"], &rows)
 }
 
-/// Formats a row's revision, with the branches and tags that point to it, unless the row's name already shows them.
+/// Formats an artifact's revision as `REVISION (TAG, …)`. Omits the branches and tags if the row's name already shows them. `is_short`
+/// abbreviates a hash.
 fn revision(row: &ArtifactRow, is_short: bool) -> String {
     let revision = row.revision.as_deref().unwrap_or("-");
     let digits = revision.rsplit(':').next().unwrap_or(revision);

@@ -1,4 +1,4 @@
-//! `bench`: load on a running node.
+//! `bench`: runs a load test against a node.
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::sync::Arc;

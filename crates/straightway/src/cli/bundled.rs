@@ -1,4 +1,4 @@
-//! What a bundle holds, as `export` and `import` print it.
+//! Lists the artifacts in a bundle, for the output of `export` and `import`.
 use serde_json::{Value, json};
 use straightway_artifacts::bundle::ImportedArtifact;
 use straightway_mirrors::bundle::{BundleReader, ImportMode};
@@ -12,7 +12,7 @@ pub(super) struct BundleListing {
     reader: Option<BundleReader>,
     held: Vec<u8>,
     pub(super) artifacts: Vec<Value>,
-    /// The number and the total bytes of the files that are omitted because earlier bundles have them.
+    /// `(count, total bytes)` of the files that this bundle omits because an earlier bundle contains them.
     pub(super) reused: (usize, u64),
 }
 

@@ -1,4 +1,4 @@
-//! `du`: what takes the space of a node.
+//! `du`: shows a node's disk usage by route and path.
 use std::path::PathBuf;
 
 use clap::Args;

@@ -1,4 +1,4 @@
-//! How a command ends if it fails.
+//! The error type of the commands.
 use std::error::Error;
 
 /// A command's outcome other than success.

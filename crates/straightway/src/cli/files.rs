@@ -17,7 +17,7 @@ pub(super) struct LocalFile {
 pub(super) struct SkippedPath {
     pub(super) path: PathBuf,
     pub(super) why: String,
-    /// Whether skipping the path is an error, because the node then lacks an object. Otherwise it is a warning.
+    /// Whether the skipped path is reported as an error (such as an unreadable file) instead of a warning (such as an empty folder).
     pub(super) is_failure: bool,
 }
 
@@ -59,7 +59,8 @@ impl LocalFiles {
         }
     }
 
-    /// Adds all files below a folder, in the order of their names.
+    /// Recursively adds the files in `folder`, with `prefix` before their keys. A folder's files are added in name order, before its
+    /// subfolders.
     pub(super) fn add_folder(&mut self, folder: &Path, prefix: &str) {
         let mut folders = vec![(folder.to_path_buf(), prefix.to_owned())];
         while let Some((folder, prefix)) = folders.pop() {
@@ -97,7 +98,7 @@ impl LocalFiles {
         }
     }
 
-    /// Removes files that have the same key as another one, because the node would keep only one of them.
+    /// Keeps only the first file for each key. Later files with that key are recorded as errors, because they would overwrite the object.
     pub(super) fn refuse_duplicates(&mut self) {
         let mut first: HashMap<String, PathBuf> = HashMap::new();
         for file in std::mem::take(&mut self.found) {

@@ -30,7 +30,7 @@ pub(super) struct GlobalOptions {
     /// Print nothing but errors
     #[arg(long, short, global = true)]
     pub(super) quiet: bool,
-    /// The node of the configuration file, or why that file is not used.
+    /// The node described by the local configuration file, or the reason why that file is ignored. `None` if no file was read.
     #[arg(skip)]
     pub(super) local: Option<Result<LocalNode, String>>,
 }

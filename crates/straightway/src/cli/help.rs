@@ -1,5 +1,5 @@
-//! The layout of the help. The program's own has an example, and the commands in groups. For `serve`, `-h` shows the common flags, and
-//! `--help` all of them, in the groups of docs/reference/settings.md.
+//! The layout of the help output. The top-level help shows an example and the commands in groups. For `serve`, `-h` shows the common flags,
+//! and `--help` shows all flags, grouped as in docs/reference/settings.md.
 use clap::{Arg, Command};
 
 const EXAMPLE: &str = "\
@@ -18,7 +18,7 @@ Examples:
 
 'serve -h' shows only the common flags. An index of all flags is at the end.";
 
-/// Each heading with its commands, in the order in which they are shown.
+/// The command groups in the top-level help, in display order, as `(heading, space-separated commands)`.
 const COMMAND_GROUPS: &[(&str, &str)] = &[
     ("Mirror models, images and packages", "serve warm ls stat"),
     ("Back up, or supply an air-gapped site", "export import verify"),
@@ -33,7 +33,7 @@ const COMMAND_GROUPS: &[(&str, &str)] = &[
 const COMMON: &str =
     "origin mirror offline listen admin tls-cert tls-key cache size token-file access-log config";
 
-/// Each heading with its flags, in the order in which they are shown.
+/// The flag groups in the help of `serve`, in display order, as `(heading, space-separated flags)`.
 const GROUPS: &[(&str, &str)] = &[
     (
         "Origins and protocols",

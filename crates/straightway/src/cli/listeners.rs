@@ -101,10 +101,10 @@ fn token_to_read(token_file: Option<&PathBuf>) -> Result<Option<Secret>, ConfigE
     }
 }
 
-/// Returns the admin URL that the user gave, or else the data listener's address with its port + 1.
+/// Returns the admin URL that the user gave, or else derives it from the data listener's URL by adding 1 to the port.
 ///
-/// Falls back to `default` if that derived address is on loopback and only `default` accepts connections, because the node may have been
-/// started with just `--listen` changed.
+/// If the derived address is on loopback and refuses connections, `default` is used provided that it accepts them. This finds a node that
+/// was started with `--listen` but without `--admin`.
 async fn admin_url(global: &GlobalOptions, default: &str) -> String {
     if let Some(url) = &global.admin_url {
         return url.clone();

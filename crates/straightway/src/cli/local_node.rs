@@ -1,6 +1,7 @@
-//! [`LocalNode`]: the node of the configuration file beside a command.
+//! [`LocalNode`]: finds a node's addresses and token in the local configuration file.
 //!
-//! That file may have come with a download. So it leads only to IP addresses of this machine, and its token goes only to those.
+//! The file may be untrusted, for example if it came with a download. Commands therefore use it only if all its listener addresses belong
+//! to this machine, and send its token only to those addresses.
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -28,12 +29,13 @@ pub(super) struct LocalNode {
     /// Whether the node's first cache file exists, which shows that it has run on this machine.
     pub(super) has_cache: bool,
     pub(super) certificate: Option<PathBuf>,
-    /// The file of the token with the most rights.
+    /// The path of the most privileged token file in the settings.
     pub(super) token_file: Option<PathBuf>,
 }
 
 impl LocalNode {
-    /// Reads the node from the configuration file. `None` if there is no such file. An error says why the file is not used.
+    /// Reads the node's settings from the file in `STRAIGHTWAY_CONFIG`, or else from `straightway.toml`. Returns `None` if the variable is
+    /// unset and that file does not exist, and an error message if the file cannot be used.
     pub(super) fn find() -> Option<Result<Self, String>> {
         let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
         let named = variable(CONFIG_VARIABLE);
@@ -126,7 +128,7 @@ impl LocalNode {
         })
     }
 
-    /// The address of [`Self::url`].
+    /// Returns the address for connecting to the preferred data listener. `None` if all configured ports are 0.
     pub(super) fn data(&self) -> Option<SocketAddr> {
         self.data.first().map(|(_, address)| reachable(*address))
     }
@@ -156,8 +158,8 @@ impl LocalNode {
         })
     }
 
-    /// Reads the token in `file`. If the configuration file was found automatically, `file` must be below the same folder or end in
-    /// `.token`. Otherwise an untrusted configuration could make the command send any of the user's files as a token.
+    /// Reads the token in `file`. Unless the user chose the configuration file explicitly, `file` must be inside that file's folder or end
+    /// in `.token`. This prevents an untrusted configuration from sending an arbitrary file as a token.
     pub(super) fn token(&self, file: &Path) -> Result<Secret, String> {
         check_regular(file)?;
         let real = file.canonicalize().map_err(|error| format!("{}: {error}", file.display()))?;
@@ -189,8 +191,8 @@ pub(super) fn reachable(listener: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Whether an address belongs to this machine. Asks the routing table, and sends no packet. Binding would prove nothing on a system with
-/// `ip_nonlocal_bind`.
+/// Whether `address` belongs to this machine, according to the routing table. Sends no packet. Trying to bind the address would be
+/// unreliable, because `ip_nonlocal_bind` allows binding any address.
 fn is_of_this_machine(address: SocketAddr) -> bool {
     let any: IpAddr =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

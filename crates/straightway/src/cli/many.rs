@@ -65,7 +65,7 @@ fn is_of_one_file(error: &(dyn std::error::Error + 'static)) -> bool {
     }
 }
 
-/// Prints the paths that are not stored. Returns whether all of them are only warnings.
+/// Prints an error or a warning for each skipped path. Returns true if there were no errors.
 pub(super) fn tell_skipped(skipped: &[SkippedPath], quiet: bool) -> bool {
     for SkippedPath { path, why, is_failure } in skipped {
         let word = if *is_failure { "error" } else { "warning" };

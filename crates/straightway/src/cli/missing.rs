@@ -1,4 +1,4 @@
-//! Warns of members of a cluster that an answer leaves out.
+//! Warns when a result is incomplete because cluster members did not respond.
 use std::collections::BTreeMap;
 
 use serde_json::Value;
@@ -25,7 +25,8 @@ impl MissingMembers {
         self.0.values().collect()
     }
 
-    /// Prints a warning per missing member: "the responses on member … are not {done}". `done` is a participle such as `"listed"`.
+    /// Warns, for each member that did not respond, that the command did not cover its cached responses. `done` is the verb for the
+    /// message, such as `"listed"` or `"counted"`.
     pub(super) fn warn(&self, done: &str) {
         for MissingMember { id, name, reason } in self.0.values() {
             let name = harmless(name);

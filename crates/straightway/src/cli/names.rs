@@ -1,5 +1,4 @@
-//! What a typed name stands for: one of the node's own objects, or behind a route a path, a URL or a key. The node knows its routes,
-//! so it is asked.
+//! Resolves user input (an object key, a path or a URL) to cache keys. The mapping depends on the routes, so the node performs it.
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -36,9 +35,9 @@ pub(super) fn refuse_redacted(typed: &str) -> Result<(), Failure> {
 #[derive(Debug)]
 pub(super) struct ObjectRemover<'a> {
     client: &'a Client,
-    /// The value to send in the [`COMMAND`] header.
+    /// The value of the [`COMMAND`] header. It tells the node whether the path is user input to resolve, or the key of an uploaded object.
     kind: &'static str,
-    /// Whether the node is known not to forward a `DELETE` with the header [`COMMAND`] to an origin.
+    /// Whether the node has confirmed that it supports the [`COMMAND`] header, and so will not forward our `DELETE` requests to an origin.
     is_safe: bool,
 }
 
@@ -69,7 +68,8 @@ impl<'a> ObjectRemover<'a> {
         }
     }
 
-    /// Removes an object, and returns the kept artifacts that this affects. `None` if no object meets the conditions in `headers`.
+    /// Removes an object, and returns the kept (eviction-protected) artifacts that it belonged to. Returns `None` if the object does not
+    /// exist, or if a precondition in `headers` fails.
     pub(super) async fn remove(
         &mut self,
         name: &str,

@@ -1,6 +1,7 @@
-//! Chooses between the node of the configuration file and the one at the default addresses.
+//! Decides whether a command contacts the node in the local configuration file, or the node at the default addresses.
 //!
-//! Flags may have overridden the file, it may have been edited since the start, or its node may be stopped. So the nodes are asked.
+//! The file alone is unreliable: flags may have overridden it, it may have been edited since startup, or its node may be stopped. This
+//! module therefore probes the listeners.
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -148,8 +149,8 @@ fn locate(node: &mut LocalNode, usual_admin: SocketAddr, machine: &impl Machine)
     machine.accepts(node.admin()) && node.data().is_some_and(|data| machine.accepts(data))
 }
 
-/// Whether to use the configuration file's admin address for the node that listens on `data`. A flag may have overridden that address when
-/// the node was started.
+/// Whether the admin address in the configuration file should be used for the node that listens on `data`. Probes that address, because the
+/// node may have been started with a different `--admin`.
 fn knows_admin_of(node: &LocalNode, data: SocketAddr, machine: &impl Machine) -> bool {
     // For this address, commands try the next port and then the default anyway.
     if !node.has_admin && data.ip() == std::net::Ipv4Addr::LOCALHOST {

@@ -161,7 +161,7 @@ pub(super) async fn list(client: &Client, prefix: &str) -> Result<Vec<Value>, Fa
     list_noting(client, prefix, &mut MissingMembers::default()).await
 }
 
-/// Like [`list`], but also records the cluster members whose cached responses could not be listed.
+/// Lists the objects whose keys start with `prefix`, sorted by key. Adds the cluster members that did not respond to `missing`.
 async fn list_noting(
     client: &Client,
     prefix: &str,

@@ -88,7 +88,7 @@ impl TransferBar {
         Self(bar)
     }
 
-    /// A bar for several files with this many bytes in total.
+    /// Creates one progress bar for `files` files with a total size of `bytes`.
     pub(super) fn of_many(files: usize, bytes: u64, quiet: bool) -> Self {
         let bar = Self::new(&counted(files, "file"), quiet);
         bar.total(bytes);

@@ -1,4 +1,4 @@
-//! Keeps `put` and `sync` to the node's own objects, because behind a route their requests would reach an origin.
+//! Prevents `put` and `sync` from writing to keys that a route would forward to an origin.
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode};

@@ -1,4 +1,4 @@
-//! `prune`: shows which old versions would go, and removes them with `--yes`.
+//! `prune`: lists the old artifact versions that can be removed, and removes them with `--yes`.
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -148,8 +148,8 @@ impl PruneArgs {
     }
 }
 
-/// Parses an age, and refuses `30` and `6m`. Other tools read these as days and months, but as seconds and minutes they would remove nearly
-/// everything.
+/// Parses a duration, but rejects ambiguous values such as `30` and `6m`. The user may mean days and months, and reading them as seconds
+/// and minutes would prune nearly everything.
 fn age(typed: &str) -> Result<Duration, String> {
     let time = duration(typed)?;
     let unit = clean(typed).trim_start_matches(|char: char| !char.is_alphabetic());

@@ -1,4 +1,4 @@
-//! `purge`: objects of a running node, by key, prefix, tag, or all.
+//! `purge`: purges objects from a node by name, key, prefix or tag, or purges all objects.
 use std::path::PathBuf;
 
 use bytes::Bytes;
@@ -138,8 +138,8 @@ impl PurgeArgs {
     }
 }
 
-/// Asks the node which kept (eviction-protected) artifacts would be deleted by purging the artifact name or, without a name, by the purge
-/// requests in `wanted`.
+/// Does a dry run of a purge, and returns the kept (eviction-protected) artifacts that it would delete. Uses `name` if given, and otherwise
+/// the purge requests in `wanted`.
 async fn preview(
     client: &Client,
     name: Option<&ArtifactName>,

@@ -65,7 +65,7 @@ impl MetadataOptions {
         self.max_age.is_some() || !self.tags.is_empty()
     }
 
-    /// The options for one object, whose type is guessed from its key if it is not given.
+    /// Builds the upload options for one object. If `content_type` is `None`, guesses the MIME type from `key`.
     pub(super) fn options(&self, key: &str, content_type: Option<&String>) -> PutOptions {
         PutOptions {
             content_type: content_type

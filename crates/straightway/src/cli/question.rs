@@ -1,4 +1,5 @@
-//! Asks before a command takes kept artifacts, and names them afterwards. Both go to standard error, because scripts parse the other.
+//! Asks for confirmation before a command deletes kept (eviction-protected) artifacts, and lists them afterwards. Prints to standard error,
+//! because scripts parse standard output.
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
 use rustix::process::getpgrp;
@@ -10,7 +11,7 @@ use super::global::GlobalOptions;
 use super::output::harmless;
 use crate::shown::{counted, redacted_key};
 
-/// Maximum size of a node's response that lists kept artifacts.
+/// Maximum number of bytes read from a node's response to a purge, an object removal or a dry run.
 pub(super) const MAX_ANSWER_BYTES: usize = 4 << 20;
 /// Maximum length of the user's reply to a confirmation prompt.
 const MAX_REPLY_BYTES: u64 = 4096;

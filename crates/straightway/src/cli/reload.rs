@@ -1,4 +1,4 @@
-//! `reload`: has a running node read its settings again.
+//! `reload`: makes a running node reload its settings.
 use std::path::PathBuf;
 
 use clap::Args;

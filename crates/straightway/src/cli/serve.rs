@@ -163,7 +163,7 @@ fn warn_of_origin(routes: &[RouteSettings]) {
     }
 }
 
-/// Ends the export of traces after the node has ended.
+/// A handle for flushing and shutting down the OpenTelemetry exporter after the node stops.
 #[must_use]
 struct Tracing {
     #[cfg(feature = "otel")]

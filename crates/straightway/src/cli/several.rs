@@ -1,9 +1,9 @@
-//! Makes flags such as `--listen` repeatable. [`ServeOptions`] has one text for all values of each.
+//! Makes flags such as `--listen` repeatable, by joining their values into the single string that [`ServeOptions`] stores.
 use clap::{ArgAction, ArgMatches, Args, Command, Error, FromArgMatches};
 
 use crate::config::options::{JOINED, ServeOptions, separator};
 
-/// The options as typed on the command line.
+/// A wrapper for parsing [`ServeOptions`] that allows flags such as `--listen` to be repeated.
 #[derive(Debug)]
 pub(super) struct TypedOptions(pub(super) ServeOptions);
 

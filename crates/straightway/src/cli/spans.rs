@@ -1,5 +1,5 @@
-//! Spans of requests to an OpenTelemetry collector: OTLP over HTTP, to `OTEL_EXPORTER_OTLP_ENDPOINT`. Without that variable
-//! nothing is sent, and a span costs nothing.
+//! Exports request spans to the OpenTelemetry collector at `OTEL_EXPORTER_OTLP_ENDPOINT`, using OTLP over HTTP. Disabled if that variable
+//! is unset.
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SdkTracerProvider;

@@ -48,7 +48,7 @@ pub(super) struct SyncArgs {
     token_file: Option<PathBuf>,
 }
 
-/// Counts of the files that were uploaded, or would be in a dry run.
+/// The totals for the summary of `sync`: uploaded files and bytes, unchanged files, and removed objects.
 #[derive(Debug, Default)]
 struct Tally {
     stored: AtomicU64,
@@ -99,7 +99,7 @@ impl SyncArgs {
         if is_complete { Ok(()) } else { Err(Failure::Printed) }
     }
 
-    /// Stores a file unless the node has the same bytes.
+    /// Uploads a file, or only reports it in a dry run. Skips the file if the node has the same content and no metadata option is set.
     async fn send(
         &self,
         client: &Client,

@@ -1,4 +1,4 @@
-//! Paths in flags and variables, which may end with the carriage return of a file that Windows saved.
+//! Parses paths in flags and environment variables, removing the stray characters that Windows text files leave in them.
 use std::path::PathBuf;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
@@ -10,7 +10,7 @@ pub(super) fn typed_path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().map(cleaned)
 }
 
-/// Strips a byte order mark and a trailing carriage return, unless a file has that name.
+/// Strips a byte order mark and a trailing line ending from `path`, unless the unmodified path exists.
 pub(super) fn cleaned(path: PathBuf) -> PathBuf {
     path.to_str().map(values::path).unwrap_or(path)
 }

@@ -1,4 +1,5 @@
-//! Tips for an unknown command or flag: those for the words of other tools, or else the harmless ones of clap.
+//! Tips for an unknown command or flag. Terms from other tools, such as `pull`, get a specific tip. Otherwise clap's suggestion is shown,
+//! unless it is destructive.
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};

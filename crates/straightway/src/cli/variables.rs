@@ -1,4 +1,4 @@
-//! Finds environment variables that look like ours and are not.
+//! Detects misspelled `STRAIGHTWAY_*` environment variables.
 use clap::Command;
 
 use crate::suggestion::may_suggest;

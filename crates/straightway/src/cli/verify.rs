@@ -1,4 +1,4 @@
-//! `verify`: has a node check and mend each replica of some artifacts.
+//! `verify`: makes a node check and repair every replica of the given artifacts.
 use std::path::PathBuf;
 
 use clap::Args;

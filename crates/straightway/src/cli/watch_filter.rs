@@ -1,4 +1,4 @@
-//! [`EventFilter`]: the part of the filter of `watch` that the feed, which knows only one prefix, cannot apply.
+//! [`EventFilter`]: client-side filtering for `watch`. The node's feed can filter by only one key prefix.
 use serde_json::Value;
 
 use super::artifacts::name_in;

@@ -42,7 +42,7 @@ pub enum ClientError {
         #[source]
         source: std::io::Error,
     },
-    /// Certificates that cannot be used or trusted.
+    /// TLS could not be set up, for example because the node's certificate is not trusted.
     #[error(
         "TLS with {authority} cannot be set up; give the certificate that signed the node's with --ca-file"
     )]
@@ -83,7 +83,7 @@ pub enum ClientError {
     Refused {
         /// The method.
         method: Method,
-        /// The key.
+        /// The object key or API path that was requested.
         key: String,
         /// The response status.
         status: StatusCode,
@@ -101,7 +101,7 @@ pub enum ClientError {
     /// An operation on a local file failed.
     #[error("{act} {} failed", path.display())]
     File {
-        /// The operation.
+        /// The operation that failed, such as `"writing"`.
         act: &'static str,
         /// The file's path.
         path: PathBuf,
@@ -150,12 +150,12 @@ pub struct Reply {
     note: Option<Arc<str>>,
 }
 
-/// How long connecting may take, encryption included.
+/// Timeout for connecting, including the TLS handshake.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the node may send nothing while a response is expected.
 pub(super) const SILENCE: Duration = Duration::from_mins(1);
 
-/// Waits for an operation of the node, up to a time limit.
+/// Awaits `act` with the timeout `at_most`. On timeout, returns [`ClientError::Silent`] with `authority` and `what`.
 pub(super) async fn heard<T>(
     authority: &str,
     what: &'static str,
@@ -220,12 +220,12 @@ pub struct Client {
     base: Uri,
     token: Option<Secret>,
     is_token_kept_back: bool,
-    /// Whether reads ask the node to resolve the key as user input, which may be a path or URL served by a route.
+    /// Whether requests ask the node to resolve the key first, because the user may have entered a path or URL instead of an object key.
     is_key_typed: bool,
     /// Whether to ask the node to reject a `PUT` or `HEAD` that a route would forward to an origin.
     are_keys_own: bool,
     tls: Option<Arc<rustls::ClientConfig>>,
-    /// Where the address and the token came from, for errors.
+    /// A note for error messages that says where the node's address and the token were configured.
     note: Option<Arc<str>>,
 }
 
@@ -253,7 +253,7 @@ impl Client {
         Self::trusting(url, token, || pinned(file))
     }
 
-    /// Adds a text to the errors for an unreachable node and for a refused token.
+    /// Sets a note that is appended to connection, TLS and authentication errors.
     pub(crate) fn with_note(self, note: Option<&str>) -> Self {
         Self { note: note.map(Arc::from), ..self }
     }
@@ -293,8 +293,8 @@ impl Client {
         })
     }
 
-    /// Makes the client send its token only after the node demands authentication, because a node may forward the headers of a `GET` to an
-    /// origin.
+    /// Makes the client send each request without a body unauthenticated first, and retry with the token if the node demands it. This
+    /// protects the token, because a node may forward request headers to an origin.
     #[must_use]
     pub fn keep_token_back(mut self) -> Self {
         self.is_token_kept_back = true;
@@ -430,7 +430,8 @@ impl Client {
         })
     }
 
-    /// Like [`Self::send`], but a status outside 200 to 299 is an error with the node's explanation.
+    /// Sends a request and waits for the response headers. Returns [`ClientError::Refused`] unless the status is 2xx. `key` names the
+    /// object in that error.
     pub async fn expect_success(
         &self,
         method: Method,

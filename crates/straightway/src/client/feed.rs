@@ -52,12 +52,12 @@ type Socket = WebSocketStream<Pin<Box<dyn ByteStream>>>;
 pub struct FeedClient {
     client: Client,
     wanted: Subscribe,
-    /// Parameters of the query that a [`Subscribe`] cannot express.
+    /// Extra query parameters for the feed's URL, for filters that [`Subscribe`] has no field for.
     parameters: Vec<(&'static str, String)>,
     registry: Arc<TypeRegistry>,
     pool: BufferPool,
     encoding: Encoding,
-    /// Whether the node's rkyv message layouts differ from this build's. If so, the client requests JSON.
+    /// Whether the client has fallen back to JSON, because the node's rkyv messages were incompatible or unreadable.
     foreign: bool,
     link: Option<Link>,
     place: FeedPosition,
@@ -97,7 +97,7 @@ impl FeedClient {
     /// Creates a feed client. `client` must point to the node's admin listener. The first call of [`Self::next`] connects.
     ///
     /// # Errors
-    /// [`ClientError::Codec`], if the types of this build contradict each other.
+    /// Returns [`ClientError::Codec`] if the message type registry or the buffer pool cannot be created.
     pub fn new(client: Client, wanted: Subscribe) -> Result<Self, ClientError> {
         let place = FeedPosition::of(&wanted);
         let pool = BufferPool::new(PoolConfig { name: "feed-client", ..PoolConfig::tiered() });
@@ -117,7 +117,7 @@ impl FeedClient {
         })
     }
 
-    /// Requests another encoding than rkyv.
+    /// Sets the message encoding to request from the node. The default is rkyv.
     #[must_use]
     pub fn with_encoding(mut self, encoding: Encoding) -> Self {
         self.encoding = encoding;
@@ -145,8 +145,8 @@ impl FeedClient {
         self.reconnects
     }
 
-    /// Returns the offset of the next event and the epoch, which identifies the current run of the feed. A new subscription can resume from
-    /// this position.
+    /// Returns `(epoch, offset of the next event)`, from which a new subscription can resume. The epoch identifies the current run of the
+    /// node's feed. Each value is `None` until it is known.
     pub fn place(&self) -> (Option<u64>, Option<u64>) {
         (self.place.epoch, self.place.next)
     }
@@ -238,7 +238,8 @@ impl FeedClient {
         }
     }
 
-    /// Connects. After a failure it waits and tries again, unless no connection has ever succeeded.
+    /// Connects to the feed, retrying with backoff. Fails without retrying if this is the first connection, or if the node rejects the
+    /// request permanently.
     async fn connect(&mut self) -> Result<(), ClientError> {
         loop {
             if let Some(until) = self.backoff.until() {
@@ -265,7 +266,7 @@ impl FeedClient {
         }
     }
 
-    /// Opens a connection. Also returns the position at which it starts.
+    /// Makes one attempt to open the WebSocket. Also returns the feed's `(epoch, first offset)`, if the node reports them.
     async fn try_connect(&self) -> Result<(Socket, Option<(u64, u64)>), ClientError> {
         let json = self.foreign || self.encoding == Encoding::Json;
         let offers = if json {
@@ -399,7 +400,8 @@ impl FeedClient {
         Some(if new { Said::Message(FeedMessage(MessageForm::Text(value))) } else { Said::Nothing })
     }
 
-    /// Compares the node's message layouts with this build's, because validation cannot detect all differences.
+    /// Handles the node's `Hello` message and updates the feed position. Fails if the node's message layouts differ from this build's,
+    /// which rkyv's validation alone cannot always detect.
     fn meet(&mut self, header: &Header, payload: &[u8]) -> Result<(), CodecError> {
         let hello = self.registry.check(header, payload)?.view::<Hello>()?;
         for theirs in hello.types.iter() {

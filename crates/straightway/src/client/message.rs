@@ -49,7 +49,7 @@ impl FeedMessage {
     /// Validates the message and returns a zero-copy view of it.
     ///
     /// # Errors
-    /// Those of [`TypeRegistry::check`].
+    /// Fails if a binary message is invalid or has an unexpected type. See [`TypeRegistry::check`].
     pub fn view(&self) -> Result<FeedView<'_>, CodecError> {
         match &self.0 {
             MessageForm::Text(text) => Ok(FeedView::Json(text)),

@@ -1,4 +1,4 @@
-//! Trust in the certificate that a node's settings name, whatever its hosts and its issuer.
+//! Certificate pinning: trusts the certificate in a node's settings, regardless of its host names and issuer.
 use std::path::Path;
 use std::sync::Arc;
 

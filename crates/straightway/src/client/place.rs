@@ -1,4 +1,4 @@
-//! The position of a subscriber in the stream, and its pauses between attempts to connect.
+//! A subscriber's position in the event feed, and its reconnect backoff.
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -73,18 +73,18 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// The end of the current pause.
+    /// Returns the earliest time for the next connection attempt, or `None` before the first attempt.
     pub(super) fn until(&self) -> Option<Instant> {
         self.next
     }
 
-    /// Records the start of an attempt.
+    /// Counts a new connection attempt, and schedules the next one.
     pub(super) fn begin(&mut self) {
         self.attempts = self.attempts.saturating_add(1);
         self.rest();
     }
 
-    /// Records a failed attempt.
+    /// Restarts the reconnect delay from now.
     pub(super) fn rest(&mut self) {
         self.next = Some(Instant::now() + pause(self.attempts.max(1)));
     }
@@ -99,7 +99,8 @@ impl Backoff {
     }
 }
 
-/// A random pause, so that the subscribers of a restarted node do not all reconnect at once.
+/// Returns a random reconnect delay whose upper bound grows exponentially with `attempt`. The jitter keeps the subscribers of a restarted
+/// node from reconnecting simultaneously.
 fn pause(attempt: u32) -> Duration {
     let max_pause = FIRST_PAUSE.saturating_mul(1 << (attempt - 1).min(10)).min(LONGEST_PAUSE);
     let mut random = [0; 4];

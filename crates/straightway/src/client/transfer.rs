@@ -21,7 +21,7 @@ use crate::http::cache_status::{HIT, MEMBER_HIT, MISS};
 pub trait Progress: Send + Sync {
     /// Called when the total length of the transfer becomes known.
     fn total(&self, bytes: u64);
-    /// Called with the number of bytes transferred.
+    /// Called with the total number of bytes transferred so far.
     fn done(&self, bytes: u64);
 }
 
@@ -32,16 +32,16 @@ pub struct PutOptions {
     pub content_type: Option<String>,
     /// Lifetime in seconds.
     pub max_age: Option<u64>,
-    /// Tags.
+    /// Tags by which the object can be purged.
     pub tags: Vec<String>,
 }
 
-/// The result of a download.
+/// The result of a download or an upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Fetched {
     /// The body's length in bytes.
     pub bytes: u64,
-    /// Bytes that were already there from an interrupted download.
+    /// Number of bytes reused from an earlier, interrupted download.
     pub resumed: u64,
     /// The body's SHA-256 in hex.
     pub sha256: String,
@@ -189,7 +189,8 @@ pub async fn fetch_to_file(
     Ok(download_to_file(client, key, path, progress).await?.0)
 }
 
-/// Like [`fetch_to_file`]. Also returns whether a digest was verified.
+/// Downloads an object to `path`, resuming an interrupted download if possible. The returned flag is true if the digest was verified, and
+/// false for an origin's response, which has no digest.
 pub(crate) async fn download_to_file(
     client: &Client,
     key: &str,
@@ -262,7 +263,8 @@ pub async fn fetch_to_writer(
     Ok(download_to_writer(client, key, writer, progress).await?.0)
 }
 
-/// Like [`fetch_to_writer`]. Also returns whether a digest was verified.
+/// Downloads an object to `writer`. The returned flag is true if the digest was verified, and false for an origin's response, which has no
+/// digest.
 pub(crate) async fn download_to_writer(
     client: &Client,
     key: &str,

@@ -1,4 +1,4 @@
-//! The key of a bucket in the forms that AWS hands out. No message repeats the text, because it is a secret.
+//! Parses S3 credentials in the formats that AWS provides. Error messages never quote the input, because it is secret.
 use serde_json::Value;
 use straightway_proxy::key_flaw;
 use straightway_proxy::route::BucketKey;

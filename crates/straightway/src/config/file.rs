@@ -1,4 +1,4 @@
-//! The configuration file: its options, its routes and its faults.
+//! Parses the configuration file into options and routes, and collects its errors and warnings.
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -34,7 +34,7 @@ use findings::ConfigFindings;
 pub(crate) struct ConfigFile {
     /// The file's path.
     pub(crate) path: PathBuf,
-    /// The options set in the file, except for options that failed to parse.
+    /// The options set in the file. Values of the wrong TOML type are omitted, but other invalid values are included.
     pub(crate) options: ServeOptions,
     /// The file's routes, and its options that are not part of [`ServeOptions`].
     pub(crate) more: MoreOptions,
@@ -276,8 +276,8 @@ struct Fault {
     next: Option<Box<Fault>>,
 }
 
-/// Parses one option into `group`, and records its problems in `found`. `judge` validates the option, and returns `Ok(Some(_))` for an
-/// error that does not affect this node.
+/// Adds one option to the table `group`, and records its problems in `found`. `judge` validates the option: it returns `Err` for an error,
+/// `Ok(Some(_))` for a warning, and `Ok(None)` for a valid value.
 fn read_option<T: DeserializeOwned>(
     name: &str,
     value: &Spanned<DeValue<'_>>,

@@ -27,7 +27,7 @@ pub(crate) struct Settings {
     pub(crate) requests: RequestSettings,
     pub(crate) storage: StorageSettings,
     pub(crate) events: EventSettings,
-    /// The cluster that the node is a member of.
+    /// The cluster settings, or `None` if no cluster is configured.
     pub(crate) cluster: Option<ClusterSettings>,
     pub(crate) peers: PeerSettings,
     pub(crate) live: LiveSettings,
@@ -48,7 +48,7 @@ pub(crate) struct ListenerSettings {
     pub(crate) proxy_protocol: Vec<ProxyPeers>,
 }
 
-/// How requests are read and admitted.
+/// Settings for handling requests: host names, stored headers, trusted proxies and rate limits.
 #[derive(Debug, Clone)]
 pub(crate) struct RequestSettings {
     pub(crate) hosts: Vec<ServedHost>,
@@ -94,7 +94,7 @@ pub(crate) struct EventSettings {
 #[derive(Debug, Clone)]
 pub(crate) struct LiveSettings {
     pub(crate) access: AccessSettings,
-    /// Origins of the web pages that may talk to the node.
+    /// The web origins that browsers may call the node from (CORS).
     pub(crate) pages: Vec<String>,
     pub(crate) routing: RoutingSettings,
     pub(crate) limits: ConnectionLimits,
@@ -105,16 +105,16 @@ pub(crate) struct LiveSettings {
     pub(crate) serve_without_majority: bool,
 }
 
-/// Which clients may read and change what.
+/// Access control settings.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AccessSettings {
-    /// All tokens, including the one that may do everything.
+    /// All access tokens, including the admin token from `token_file`.
     pub(crate) tokens: Vec<TokenSettings>,
     pub(crate) private: Vec<PathPrefix>,
     pub(crate) insecure: bool,
 }
 
-/// Which requests go to origins, and how the others are answered.
+/// The routes, the allowed client networks, and the settings for serving uploaded objects.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RoutingSettings {
     pub(crate) routes: Vec<RouteSettings>,
@@ -169,7 +169,7 @@ fn admitting(mut routes: Vec<RouteSettings>, clients: &[Network]) -> Vec<RouteSe
 }
 
 impl Settings {
-    /// Sorts the public settings into their groups.
+    /// Converts the two public settings structs to the internal form, which is grouped by subject.
     #[expect(
         clippy::too_many_lines,
         reason = "a line for each setting, so that the compiler asks for a new one"

@@ -1,13 +1,13 @@
-//! Settings for the node's own objects, which have no effect if all requests go to origins.
+//! Warns about settings for uploaded objects, which have no effect if all requests go to origins.
 use super::groups::Settings;
 use super::settings::RouteSettings;
 
-/// Advice for users who expect the node-wide `ttl` to apply to origin responses. Routes do not inherit it, because a route's `ttl` also
-/// shares responses between users.
+/// Advice for users who expect the node-wide `ttl` to apply to origin responses. Routes do not inherit that setting, because a route's
+/// `ttl` also serves responses fetched with one user's cookie or API key to all users.
 pub(crate) const TTL_OF_ROUTES: &str = "for responses of an origin, set ttl in a [[route]]; all clients then get them, also those that \
                                         were fetched with a cookie or an API key";
 
-/// The settings without an effect, each with its warning.
+/// Returns `(setting name, warning)` for each setting that has no effect because all requests go to origins.
 pub(crate) fn warnings(settings: &Settings) -> Vec<(&'static str, String)> {
     let routing = &settings.live.routing;
     let everything = RouteSettings::new(Vec::new());

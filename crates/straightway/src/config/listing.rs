@@ -11,7 +11,7 @@ const HEAD: &str = "\
 # \"# NAME =\" show defaults. Saved as straightway.toml, this sets the same again, except secrets, which are left out.
 ";
 
-/// Writes all settings, with the values that are set or else their defaults.
+/// Renders all settings as a configuration file. Unset settings appear as comments with their defaults, and secrets are omitted.
 pub(crate) fn of(options: &ServeOptions, more: &MoreOptions) -> Result<String, toml::ser::Error> {
     let mut set = Table::try_from(options)?;
     set.extend(Table::try_from(more)?);

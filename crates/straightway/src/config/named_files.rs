@@ -9,6 +9,7 @@ use super::{encoding, token_file};
 
 /// The configuration keys, top-level or inside a table, whose value is the path of a token file.
 const TOKEN_KEYS: [&str; 4] = ["token_file", "read_token_file", "cluster_secret_file", "file"];
+/// The configuration keys whose value is the path of a certificate, a private key or a file with origin credentials.
 const OTHER_KEYS: [&str; 7] = [
     "credentials_file",
     "tls_cert",
@@ -19,10 +20,10 @@ const OTHER_KEYS: [&str; 7] = [
     "client_key",
 ];
 
-/// A file that a setting names.
+/// A token, key or certificate file that a setting refers to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NamedFile {
-    /// The key of the setting, or the name of its table.
+    /// The setting that refers to the file. For a setting inside a table, this is the table's name, such as `route`.
     pub(crate) setting: String,
     /// The file's path as the user wrote it.
     pub(crate) name: String,
@@ -55,8 +56,8 @@ impl NamedFile {
         files.collect()
     }
 
-    /// Hashes the file's text, ignoring differences in how editors save it. Returns `None` for an unreadable file, and for a pipe, which
-    /// can be read only once.
+    /// Hashes the file's content, ignoring the text encoding, blank lines and surrounding white space. Returns `None` if the file is
+    /// unreadable or not a regular file, because a pipe can be read only once.
     pub(crate) fn digest(&self) -> Option<[u8; 32]> {
         let path = path(&self.name);
         let bytes = path.is_file().then(|| std::fs::read(&path))?.ok()?;
@@ -64,7 +65,8 @@ impl NamedFile {
         Some(Sha256::digest(text.map_or(bytes, String::into_bytes)).into())
     }
 
-    /// Returns a warning if this is a world-readable token file.
+    /// Returns a warning if this is a world-readable token file. Files on a separate read-only mount, such as container secrets, are
+    /// exempt.
     pub(crate) fn warning(&self) -> Option<String> {
         let name = &self.name;
         let path = path(name);

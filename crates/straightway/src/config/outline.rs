@@ -10,10 +10,10 @@ use toml::de::DeTable;
 use super::disks::disks;
 use super::values::{listener, path, text_of};
 
-/// The largest configuration file, token file or certificate chain that is read.
+/// Maximum size of a configuration file, token file or certificate chain that [`check_regular`] accepts.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
-/// The text of a configuration file.
+/// The raw text of a configuration file, for looking up single settings without validating the whole file.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigOutline(String);
 
@@ -49,7 +49,7 @@ impl ConfigOutline {
     }
 }
 
-/// Reads the value of a setting such as `listen`.
+/// Parses a comma-separated list of listener addresses.
 pub(crate) fn listeners(text: &str) -> Result<Vec<SocketAddr>, String> {
     text.split(',').map(listener).collect()
 }

@@ -1,7 +1,7 @@
-//! Certificates and private keys as people have them: PEM with the line ends and marks of any editor, or DER.
+//! Reads certificates and private keys in DER or PEM, tolerating any line endings and byte order marks.
 //!
-//! The library that decodes PEM passes over a block that follows another one on the same line, and does not say where a fault is.
-//! So the blocks are found here.
+//! This module splits PEM blocks itself, because the PEM library reports no line numbers, and skips a block that starts on the line where
+//! the previous block ends.
 use std::borrow::Cow;
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -15,7 +15,7 @@ use super::units::clean;
 const CERTIFICATE: &str = "CERTIFICATE";
 const KEYS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
 
-/// Reads all certificates in a PEM file. Fails if the file has no certificate.
+/// Reads all certificates in a PEM file, or the single certificate in a DER file. Fails if the file has no certificate.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     certificates_in(&std::fs::read(path).map_err(Error::Io)?)
 }

@@ -1,4 +1,4 @@
-//! Tokens and logins as people put them into files and variables. No message repeats the text, because it is a secret.
+//! Parses tokens and logins from files and environment variables. Error messages never quote the input, because it is secret.
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 

@@ -1,4 +1,4 @@
-//! The checked settings of a node. They do not know where their values come from.
+//! The validated settings of a node, independent of whether they came from flags, the environment or a file.
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -45,17 +45,17 @@ pub struct NodeSettings {
     pub io: IoMode,
     /// The bearer token required for requests that modify data, such as PUT and DELETE.
     pub token: Option<Secret>,
-    /// Certificate and key; the data listeners then speak TLS only.
+    /// The TLS certificate and private key. If set, the listeners in `listen` accept only TLS.
     pub tls: Option<TlsPaths>,
     /// Whether listening beyond loopback without a token is allowed.
     pub insecure: bool,
-    /// Whether a file that is not a cache may be overwritten.
+    /// Whether the cache file may be erased if it is not a usable cache, or has a different size or block size.
     pub format: bool,
     /// Alignment of large objects in bytes.
     pub block_size: u32,
     /// Default time to live for objects stored without an explicit lifetime. Zero means that they never expire.
     pub ttl: Duration,
-    /// Largest object in bytes; a quarter of the cache when `None`.
+    /// Maximum object size in bytes. `None` means a quarter of the cache, or 7/8 of it for an origin response of known length.
     pub max_object: Option<u64>,
     /// Which zero-copy methods are used to send cached bytes to clients.
     pub zero_copy: ZeroCopyConfig,
@@ -78,7 +78,7 @@ pub struct NodeSettings {
     pub max_connections: usize,
     /// The folder for the node's state, such as a cluster member's identity and Raft log.
     pub data_dir: PathBuf,
-    /// The cluster that the node is a member of.
+    /// The cluster settings, or `None` if no cluster is configured.
     pub cluster: Option<ClusterSettings>,
     /// The node's name in events; the host's name when `None`.
     pub node_name: Option<String>,
@@ -114,7 +114,7 @@ pub struct ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// The defaults for a node with these data listeners.
+    /// Creates the default cluster settings. The cluster listener uses the IP address of the first listener in `data`.
     pub(in crate::config) fn new(start: Start, data: &[SocketAddr]) -> Self {
         let ip = data.first().map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), SocketAddr::ip);
         Self {

@@ -22,8 +22,8 @@ pub(crate) fn tokens(secret: &Secret) -> impl Iterator<Item = &str> {
     secret.expose().split('\n')
 }
 
-/// Returns the first token in a file that holds several during a token rotation, for sending to an upstream node. Returns `None` if the
-/// file is unusable, or if a line is so short that the file may hold a user name and password instead.
+/// Returns the first token in a file with one token per line, as used during token rotation. Returns `None` if the file is unusable. Also
+/// returns `None` if any line is shorter than [`RANDOM_BYTES`], because the lines may be a user name and a password.
 pub(super) fn first_of_several(path: &Path) -> Option<Secret> {
     let secret = path.is_file().then(|| read(path))?.ok()?;
     let are_random = tokens(&secret).all(|token| token.len() >= RANDOM_BYTES);

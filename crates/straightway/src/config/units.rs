@@ -29,7 +29,7 @@ pub fn size(text: &str) -> Result<u64, String> {
     })
 }
 
-/// Reads a share such as `80%`, in percent. `None` if the text has no percent sign.
+/// Parses a percentage from `1%` to `99%`. Returns `None` if `text` does not end in a percent sign.
 pub(crate) fn percent(text: &str) -> Result<Option<u8>, String> {
     let Some(number) = clean(text).strip_suffix('%') else { return Ok(None) };
     let percent = number.trim().parse().ok().filter(|percent| (1..=99).contains(percent));
@@ -136,7 +136,7 @@ fn scaled(number: &str, factor: u64) -> Option<u64> {
     u64::try_from(product).ok().filter(|product| *product > 0 || digits == 0)
 }
 
-/// Writes bytes with three significant digits and a binary unit.
+/// Formats a size in bytes with three significant digits and a binary unit.
 ///
 /// ```
 /// # use straightway::config::units::human_bytes;
@@ -147,7 +147,7 @@ pub fn human_bytes(bytes: u64) -> String {
     straightway_artifacts::human_bytes(bytes)
 }
 
-/// Writes a duration in its largest unit, rounded down: `45 s`, `10 min`, `2 h`, `3 d`. [`duration`] reads all of them.
+/// Formats a duration in its largest unit, rounded down: `45 s`, `10 min`, `2 h`, `3 d`. [`duration`] can parse the result.
 pub(crate) fn human_duration(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {

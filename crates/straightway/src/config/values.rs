@@ -78,7 +78,8 @@ pub(super) fn choice<T: Copy>(text: &str, what: &str, names: &[(&str, T)]) -> Re
     Err(format!("{text:?} is no {what}; choose {} or {last}", others.join(", ")))
 }
 
-/// Like [`choice`], but also accepts a boolean: false gives `off`, and true gives `on`. True is rejected if `on` is `None`.
+/// Parses `text` as a boolean or as one of `names`. A false value such as `no` gives `off`, and a true value gives `on`. If `on` is `None`,
+/// a true value is looked up in `names` like any other text.
 pub(super) fn choice_or_switch<T: Copy>(
     text: &str,
     what: &str,
@@ -132,7 +133,8 @@ pub(super) fn token(path: &Path) -> Result<Secret, String> {
     }
 }
 
-/// Creates the route for the mirror kind `name`. If `origins` is empty, the route uses that kind's public service as its origin.
+/// Creates the route for the mirror kind `name`, such as `huggingface`. If `origins` is empty, uses that kind's default origin, or a
+/// placeholder if the kind has no default.
 pub(super) fn mirror_route(
     name: &str,
     origins: Vec<OriginAddress>,

@@ -1,4 +1,4 @@
-//! Requests behind routes: how they were answered, and what the origins were asked for.
+//! Counters for requests handled by routes: cache results, status codes and origin statistics.
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use straightway_proxy::{OriginStats, Reason, RouteId, bump};
@@ -6,8 +6,8 @@ use straightway_proxy::{OriginStats, Reason, RouteId, bump};
 use super::names::METHODS;
 use crate::served::{RouteOutcome, Served};
 
-/// HTTP statuses that occur only when proxying: in an origin's response, or when the origin fails. They are counted here because the public
-/// [`HttpStats`](super::HttpStats) has a fixed status list, and counts them as "other".
+/// Additional HTTP statuses with separate counters, mostly seen when proxying. The public [`HttpStats`](super::HttpStats) has a fixed
+/// status list, and counts these statuses as "other".
 pub(crate) const ORIGIN_STATUSES: [u16; 11] =
     [301, 302, 303, 307, 308, 403, 410, 429, 451, 502, 504];
 
@@ -22,12 +22,12 @@ pub(crate) struct ServedCounters {
     routes: [RouteCounts<AtomicU64>; PLACES],
 }
 
-/// The counts of one route, or of several together.
+/// The request and byte counters of one route, or their sums over several routes.
 #[derive(Debug, Clone)]
 pub(crate) struct RouteCounts<N = u64> {
-    /// Requests, by [`Served`].
+    /// Number of requests for each cache result (hit, miss and so on), indexed by [`Served`].
     pub(crate) requests: [N; Served::ALL.len()],
-    /// Bytes sent to clients, headers included, by [`Served`].
+    /// Bytes sent to clients, including headers, for each cache result (hit, miss and so on). Indexed by [`Served`].
     pub(crate) sent_bytes: [N; Served::ALL.len()],
     /// Requests that were not fresh cache hits, by [`Reason`].
     pub(crate) reasons: [N; Reason::ALL.len()],
@@ -98,7 +98,8 @@ impl RouteCounts<AtomicU64> {
 }
 
 impl ServedStats {
-    /// The ID under which a route is counted, and the counts of that ID. Routes beyond [`MAX_ROUTES`] share [`RouteId::OTHER`].
+    /// Returns the counters for `route`, and the ID that they are recorded under. That ID is [`RouteId::OTHER`] for routes beyond
+    /// [`MAX_ROUTES`], which share one set of counters.
     pub(crate) fn of(&self, route: RouteId) -> (RouteId, RouteCounts) {
         let counted_as = if route.0 < MAX_ROUTES { route } else { RouteId::OTHER };
         (counted_as, self.routes.get(place(route)).cloned().unwrap_or_default())

@@ -1,4 +1,4 @@
-//! One subscriber: a socket, a cursor, a filter, and the rest of an unfinished write.
+//! The WebSocket connection of one feed subscriber, with its position in the feed, its filter and its write queue.
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Write};
 use std::net::Shutdown;
@@ -16,7 +16,7 @@ use super::seats::SubscriberSeat;
 
 /// Maximum number of fragments in a message of a subscriber.
 const MAX_FRAGMENTS: u32 = 16;
-/// Maximum number of frames that are queued behind an unfinished write.
+/// The write queue length at which replies to the subscriber, such as pongs, can no longer be queued.
 const MAX_WAITING: usize = 96;
 /// Maximum number of frames in one write.
 const MAX_SLICES: usize = 64;
@@ -29,7 +29,7 @@ pub(super) struct SubscriberConnection {
     pub(super) peer: Peer,
     pub(super) zstd: bool,
     pub(super) deflate: bool,
-    /// The number of the subscriber's filter in the hub's [`FilterTable`](super::view::FilterTable).
+    /// The index of the subscriber's event filter in the shared [`FilterTable`](super::view::FilterTable).
     pub(super) filter: u32,
     /// The offset of the next event to send.
     pub(super) cursor: u64,
@@ -42,7 +42,7 @@ pub(super) struct SubscriberConnection {
     pub(super) talkative: bool,
     /// Maximum number of events that the subscriber may lag behind. The limit is raised while a resumed subscriber replays past events.
     pub(super) may_lag: u64,
-    /// The connection's index in the hub's list of connections.
+    /// The connection's index in the connection list of [`FeedHub`](super::hub::FeedHub).
     pub(super) index: usize,
     pub(super) stats_seen: u64,
     pub(super) on_lag: OnLag,
@@ -169,7 +169,7 @@ impl SubscriberConnection {
         drop(self.queue(Opcode::Close, &close_payload(code, reason)));
     }
 
-    /// Like [`Self::close`], but discards further input, because the peer broke the protocol.
+    /// Starts the WebSocket closing handshake after a protocol violation, and discards all further input from the peer.
     pub(super) fn close_deaf(&mut self, code: CloseCode, reason: &str) {
         self.close(code, reason);
         if let Some(closing) = &mut self.closing {
@@ -227,7 +227,7 @@ impl SubscriberConnection {
         Ok(WriteProgress::All)
     }
 
-    /// Writes a frame. The part that the socket does not take is queued by reference. The queue must be empty.
+    /// Writes a frame, and queues any unwritten remainder without copying it. The write queue must be empty before the call.
     pub(super) fn send(&mut self, frame: &SharedPacket) -> io::Result<WriteProgress> {
         let written = write(|| self.socket.write(frame))?;
         match written {

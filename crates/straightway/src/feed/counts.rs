@@ -64,9 +64,9 @@ pub struct FeedStats {
     pub silent: u64,
     /// Events written as JSON.
     pub json_encoded: u64,
-    /// JSON texts deflated.
+    /// Number of JSON messages compressed with deflate.
     pub deflated: u64,
-    /// Events compressed.
+    /// Number of events compressed with zstd.
     pub zstd_encoded: u64,
     /// Times that JSON was used in place of rkyv.
     pub fallbacks: u64,

@@ -29,7 +29,7 @@ pub(super) fn open(path: &Path) -> Result<BundleSource, SourceError> {
     in_file(path, file, &places)
 }
 
-/// Reads the manifests of a bundle. A bundle from `export` is read only up to its first file, so its beginning is enough.
+/// Reads the manifests of the bundle at `path`. `export` writes the manifests first, so only the beginning of an exported bundle is read.
 pub(super) fn contents(path: &Path) -> Result<BundleContents, SourceError> {
     if path.is_file() {
         let mut file = File::open(path).map_err(unreadable(path))?;

@@ -1,10 +1,10 @@
-//! Describes a model in a folder by its card.
+//! Reads a model's metadata from its model card (`README.md`).
 use straightway_mirrors::record::{ServiceEntry, card_description};
 
 use super::scan::{FolderScan, FoundFile, document};
 
-/// The description in a model's card, `README.md`. Warns if the card's metadata is invalid. An unreadable file is reported later, when it
-/// is hashed.
+/// Parses the metadata in the model card (`README.md`), and warns if it is invalid. Returns `None` if there is no usable metadata. A read
+/// error is ignored here, because hashing the file reports it later.
 pub(super) fn description(files: &[FoundFile], scan: &mut FolderScan) -> Option<ServiceEntry> {
     let card = files.iter().find(|file| file.name == "README.md")?;
     card_description(&document(&card.path).ok()??).unwrap_or_else(|error| {

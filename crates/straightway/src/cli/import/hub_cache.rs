@@ -94,8 +94,8 @@ pub(super) fn repositories(folder: &Path) -> Result<Vec<(PathBuf, String)>, Sour
     Ok(folders.filter_map(|path| repository_of(&path).map(|name| (path, name))).collect())
 }
 
-/// The files in a repository's `blobs` folder that are named by their SHA-256, in groups that each fit a manifest. Unfinished downloads
-/// have other names.
+/// Lists the files in a repository's `blobs` folder whose name is a SHA-256 digest, which excludes unfinished downloads. Splits the list
+/// into groups that each fit in one bundle manifest.
 fn large_files(
     folder: &Path,
     repository: &str,
@@ -145,7 +145,7 @@ fn snapshots(
     Ok(all)
 }
 
-/// The branches and tags of each commit.
+/// Reads a repository's `refs` folder, and maps each commit hash to the branches and tags that point to it.
 fn refs(
     folder: &Path,
     scan: &mut FolderScan,

@@ -1,4 +1,4 @@
-//! Decides whether the files of a folder are a whole model. The functions here do blocking I/O.
+//! Checks that a model folder is complete and undamaged. The functions here do blocking I/O.
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
@@ -10,11 +10,12 @@ use straightway_mirrors::bundle::MAX_DOCUMENT_BYTES;
 use super::source::{SourceError, read_up_to};
 use super::weights::{BYTE_ORDER_MARK, StatedLength, shards_in, stated_length};
 
-/// The beginning of a Git LFS pointer, which a clone without Git LFS has in place of a large file.
+/// The first bytes of a Git LFS pointer file. Cloning without Git LFS leaves such pointers in place of the large files.
 const POINTER: &[u8] = b"version https://git-lfs.github.com/spec/";
 const MAX_POINTER_BYTES: u64 = 1024;
 /// The magic bytes at the start of a zip archive, which is the format of a PyTorch checkpoint.
 const ZIP_START: &[u8] = b"PK\x03\x04";
+/// The signature of the record that ends a zip archive.
 const ZIP_END: &[u8] = b"PK\x05\x06";
 /// Maximum size of the end record of a zip archive, including the comment of up to 64 KiB that may follow it.
 const MAX_ZIP_END_BYTES: u64 = 22 + 0xffff;
@@ -22,7 +23,7 @@ const MAX_ZIP_END_BYTES: u64 = 22 + 0xffff;
 const PICKLE_START: &[u8] = b"\x80";
 const WEIGHT_EXTENSIONS: &str =
     "safetensors bin pt pth ckpt gguf onnx h5 msgpack npz ot pb tflite keras nemo pdparams engine";
-/// Name prefixes of the files that a trainer saves beside the weights, in the same formats.
+/// Name prefixes of training state files. These files have the same extensions as model weights, but must not count as weights.
 const TRAINING_STATE: [&str; 5] =
     ["training_args", "optimizer", "scheduler", "scaler", "rng_state"];
 /// Maximum number of files listed in the error message for a broken model.
@@ -33,12 +34,13 @@ pub(super) type FileLengths = BTreeMap<String, u64>;
 
 /// A problem with a model file. The message is printed after the file's name, as in "NAME cannot be read".
 enum Finding {
-    /// No client can load the model.
+    /// A fatal problem, such as a missing weight shard. It always fails the import.
     Fault(String),
-    /// The content does not match the file's extension, or is unreadable. This is an error if a weight index lists the file as a shard, and
-    /// otherwise a warning.
+    /// A suspected problem, such as content that does not match the file's extension. It fails the import if an index file lists the file
+    /// as a weight shard, and is otherwise a warning.
     Doubt(String),
-    /// The file seems truncated. Treated like `Doubt`, but is also an error if the same folder has no valid weights.
+    /// The file seems truncated. This fails the import if an index file lists it as a shard, or if it is a weight file in a folder without
+    /// valid weights. Otherwise it is a warning.
     Cut(String),
 }
 
@@ -108,8 +110,8 @@ impl Inspection<'_> {
         self.shards.extend(shards);
     }
 
-    /// Whether valid safetensors weights exist that clients load instead of the shards listed in `index`. Downloading only `*.json` and
-    /// `*.safetensors` leaves such unused index files behind.
+    /// Whether the folder has valid safetensors weights that clients prefer to the shards listed in `index`. If so, those shards may be
+    /// absent, as they are after downloading only `*.json` and `*.safetensors`.
     fn has_preferred_weights(&self, index: &str, stem: &str) -> bool {
         if index.ends_with(".safetensors.index.json") {
             return self.is_sound_safetensors(stem);
@@ -121,7 +123,8 @@ impl Inspection<'_> {
         })
     }
 
-    /// Checks that each PyTorch shard of an index is a zip archive or a pickle. Other files with these extensions may have any format.
+    /// Checks that each PyTorch shard listed in an index file is a zip archive or a pickle. Unlisted `.bin`, `.pt` and `.pth` files are
+    /// skipped, because they may have any format.
     fn check_torch_shards(&mut self) {
         for name in self.shards.iter().filter(|name| self.files.contains_key(*name)) {
             if matches!(extension(name), "bin" | "pt" | "pth")

@@ -1,6 +1,6 @@
 //! `import`: sends a bundle, or the files of a folder, to a node.
 //!
-//! The node reads a bundle as a stream, so it needs the index first. This command puts other orders, and folders, into that form.
+//! The node reads a bundle as a stream, so the index must come first. This command reorders archives and packs folders accordingly.
 mod archive;
 mod card;
 mod folder;

@@ -1,4 +1,4 @@
-//! Makes a model of the files in a folder.
+//! Builds a bundle from a folder that holds a user-supplied model, for `import --as`.
 use std::path::Path;
 
 use data_encoding::HEXLOWER;
@@ -15,7 +15,7 @@ use super::source::{BundleSource, SourceError};
 /// Names of the files and folders in which git, `hf download --local-dir` and file managers keep their state.
 const IGNORED: [&str; 5] = [".git", ".cache", ".DS_Store", "Thumbs.db", "desktop.ini"];
 
-/// Reads the value of `--as`, and returns the repository.
+/// Parses the value of `--as`, such as `huggingface:ORG/MODEL`, and returns the repository name.
 pub(super) fn repository_named(typed: &str) -> Result<String, &'static str> {
     match typed.parse::<ArtifactName>().ok().filter(|name| name.kind.is_hub()) {
         Some(ArtifactName { repository, version: None, .. }) => Ok(repository),
@@ -60,7 +60,7 @@ fn list_without_secrets(
     Ok(found)
 }
 
-/// Checks that the files make a whole model, and hashes them.
+/// Checks that the files form a complete model, and hashes them.
 fn check_model(
     folder: &Path,
     found: &[FoundFile],

@@ -79,7 +79,8 @@ impl FolderScan {
         }
     }
 
-    /// The files below a folder in the order of their names, without the ignored files and folders. Only links to files are followed.
+    /// Recursively lists the files in `top`, sorted by name, skipping the paths for which `is_ignored` is true. Follows symbolic links to
+    /// files, but not to folders.
     pub(super) fn list(
         &mut self,
         top: &Path,
@@ -118,7 +119,7 @@ impl FolderScan {
         Ok(files)
     }
 
-    /// Like [`children`], but reports an unreadable folder as omitted instead of failing.
+    /// Lists the entries of `folder`. If the folder is unreadable, reports it as omitted from the import and returns an empty list.
     pub(super) fn readable_children(&mut self, folder: &Path) -> Vec<PathBuf> {
         children(folder).inspect_err(|error| self.leave_out(folder, error)).unwrap_or_default()
     }

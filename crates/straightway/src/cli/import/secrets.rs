@@ -1,11 +1,12 @@
-//! Which files and folders hold secrets by convention, so that an own model must not publish them.
+//! Detects files and folders that usually hold secrets, such as `.env`, so that `import --as` does not publish them.
 use std::fs::File;
 use std::path::Path;
 
 use super::scan::name_of;
 use super::source::read_up_to;
 
-/// Names of secret files and folders, in lower case. Each also stands for its copies and variants, such as `.env.local` and `.netrc~`.
+/// Space-separated, lowercase names of files and folders that usually hold secrets. They also match with a suffix, as in `.env.local` and
+/// `.netrc~`.
 const STEMS: &str = ".env .envrc .secret .secrets .token .hf_token .huggingface .kaggle .netrc _netrc .git-credentials \
     .npmrc .pypirc .pgpass .htpasswd .vault-token .ssh .gnupg .aws .azure .boto .s3cfg .kube .docker .dockercfg \
     .bash_history .zsh_history .python_history id_rsa id_dsa id_ecdsa id_ed25519 stored_tokens kaggle.json rclone.conf \
@@ -16,7 +17,7 @@ const JSON_PREFIXES: [&str; 2] = ["client_secret", "service-account"];
 const SECRET_EXTENSIONS: [&str; 4] = ["env", "p12", "pfx", "ppk"];
 /// Extensions that mark a credentials file as safe to share, as in `.env.example`.
 const PUBLIC_EXTENSIONS: [&str; 4] = ["example", "sample", "template", "pub"];
-/// Extensions of private keys. Certificates and the data of some models have them too, so the content decides.
+/// File extensions that may indicate a private key. Certificates and model data use them too, so the file's content is also checked.
 const KEY_EXTENSIONS: [&str; 2] = ["pem", "key"];
 /// Maximum number of bytes that are searched for a private key, which may follow a chain of certificates.
 const MAX_KEY_BYTES: u64 = 64 << 10;

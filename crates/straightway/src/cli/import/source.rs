@@ -1,4 +1,4 @@
-//! [`BundleSource`]: where the bytes of a bundle are, and how they are sent in the order of an export. It does blocking I/O.
+//! [`BundleSource`]: streams a bundle from a pipe, an archive or a folder, in the order in which `export` writes it. It does blocking I/O.
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
@@ -105,7 +105,8 @@ fn send_all<'a>(
     Ok(())
 }
 
-/// Sends up to `max_bytes` bytes, and counts them.
+/// Copies up to `max_bytes` bytes from the reader to the channel, and returns the number of bytes read. Stops early if the channel is
+/// closed.
 fn copy(from: &mut impl Read, max_bytes: u64, to: &Sender<Bytes>) -> io::Result<u64> {
     let mut sent = 0;
     loop {

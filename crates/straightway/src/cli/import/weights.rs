@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader, Read};
 use serde::de::{Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// The safetensors format's limit on the length of a header. It is applied to an index too.
+/// Maximum size of a safetensors header, as the format defines it. Also used as the size limit for shard index files.
 const MAX_JSON_BYTES: u64 = 100_000_000;
 /// Maximum number of shards in a model. Shard file names have five-digit numbers.
 const MAX_SHARDS: usize = 100_000;

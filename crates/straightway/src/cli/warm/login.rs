@@ -1,4 +1,5 @@
-//! The credentials for a hub and a registry. They have the form that the real clients send, because stored names depend on it.
+//! Credentials for model hubs and image registries. They are formatted as the official clients send them, because the node's cache entries
+//! depend on that format.
 use std::path::Path;
 
 use http::HeaderValue;

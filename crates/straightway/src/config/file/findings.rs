@@ -1,4 +1,4 @@
-//! The faults of a configuration file and their places.
+//! The errors and warnings in a configuration file, with their line and column.
 use std::fmt;
 use std::ops::Range;
 
@@ -86,7 +86,7 @@ impl<'a> ConfigFindings<'a> {
         self.all.push(ConfigFinding { line, column, message, is_warning, setting });
     }
 
-    /// Number of faults that make the file unusable.
+    /// Returns the number of errors recorded so far, excluding warnings.
     pub(super) fn errors(&self) -> usize {
         self.all.iter().filter(|finding| !finding.is_warning).count()
     }

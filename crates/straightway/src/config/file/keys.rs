@@ -42,7 +42,7 @@ const OTHER_NAMES: &[(&str, &[&str])] = &[
     ("stall_timeout", &["between_bytes_timeout"]),
 ];
 
-/// The message for an unknown key.
+/// Builds the error message for an unknown configuration key, suggesting a similar `known` key if possible.
 pub(super) fn unknown(key: &str, known: &[&str]) -> String {
     let typed = key.to_ascii_lowercase().replace('-', "_");
     let same = OTHER_NAMES

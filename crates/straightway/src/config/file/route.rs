@@ -242,7 +242,8 @@ pub(super) fn read(
     route
 }
 
-/// Reports a route that has none of `origin`, `web` and `protocol`, and configuration keys that do not apply to its kind of route.
+/// Records an error if a route sets none of `origin`, `mirror`, `web` and `protocol`. Otherwise reports `web` and `protocol` in a route
+/// with an origin, and origin-specific keys in a route without an origin.
 fn note_kind(table: &DeTable<'_>, at: &Range<usize>, found: &mut ConfigFindings<'_>) {
     let has_origin = table.contains_key("origin") || table.contains_key("mirror");
     if !has_origin && !table.contains_key("web") && !table.contains_key("protocol") {
@@ -464,7 +465,7 @@ fn pattern(text: &str) -> Result<(String, Option<PathPattern>), String> {
     PathPattern::split(text)
 }
 
-/// Checks that a path is written as clients send it.
+/// Checks that a configured path has the normalized, percent-encoded form that clients send.
 fn check_path(text: &str) -> Result<(), String> {
     /// Characters that are percent-encoded in a path (the path percent-encode set of the URL standard).
     const ENCODED: &AsciiSet = &CONTROLS

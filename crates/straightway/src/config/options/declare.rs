@@ -1,4 +1,4 @@
-//! One declaration a setting. `options!` makes from it the flag with its help, the variable, the key of the file and the reader.
+//! The `options!` macro. From a single declaration, it generates a setting's flag, help, environment variable, TOML key and parser.
 use serde::{Deserialize, Deserializer};
 
 use super::ConfigError;
@@ -6,13 +6,13 @@ use super::ConfigError;
 /// When a changed value of a setting takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TakesEffect {
-    /// With the next reload.
+    /// The change takes effect when the configuration is reloaded.
     Live,
-    /// With the next start.
+    /// The change takes effect only after a restart.
     Restart,
 }
 
-/// A declared setting. `Options` holds its text, `Settings` its checked value.
+/// The declaration of one setting: how to get its string value from `Options`, and how to parse that value into `Settings`.
 pub(in crate::config) struct Setting<Options, Settings> {
     /// The setting's name in the configuration file.
     pub(in crate::config) key: &'static str,
@@ -21,7 +21,7 @@ pub(in crate::config) struct Setting<Options, Settings> {
     pub(super) read: fn(&mut Settings, &str) -> Result<(), String>,
 }
 
-/// Reads the text of all settings in the order of their declaration.
+/// Parses the string values in `options` into `settings`, in the order of `all`. Stops at the first invalid value.
 pub(super) fn read<Options, Settings>(
     all: &[Setting<Options, Settings>],
     options: &Options,
@@ -73,7 +73,7 @@ impl SettingText for Vec<String> {
     }
 }
 
-/// Declares settings, and the struct that holds them as typed. An entry is
+/// Declares settings, and generates the struct that holds their unparsed values. Each entry has this form:
 ///
 /// ```text
 /// /// Help, with the default in words [default: 10s]
@@ -122,7 +122,7 @@ macro_rules! options {
                 },
             }),*];
 
-            /// Takes from `lower` what is not set here.
+            /// Merges two sets of options. Values in `self` take precedence, and `lower` fills in the unset options.
             #[must_use]
             pub fn over(self, lower: Self) -> Self {
                 Self {

@@ -24,12 +24,12 @@ pub enum ConfigError {
         /// The line, the key and the expected form.
         message: String,
     },
-    /// The file has several errors, each with its line and column.
+    /// The configuration file has one or more errors, each reported with its line and column.
     #[error("{} is not usable", path.display())]
     Faults {
         /// The file's path.
         path: PathBuf,
-        /// The first fault, whose source is the next one.
+        /// The first error in the file. The remaining errors follow in its `source` chain.
         #[source]
         first: Box<dyn std::error::Error + Send + Sync>,
     },

@@ -1,4 +1,5 @@
-//! Options beside [`ServeOptions`](super::ServeOptions), whose fields are fixed. New settings are declared here.
+//! Additional options of `serve`. New settings are declared here, because the public [`ServeOptions`](super::ServeOptions) cannot gain
+//! fields.
 use std::sync::Arc;
 
 use http::Uri;
@@ -127,7 +128,8 @@ options! {
         log_format: Option<String>, Restart => more.json_log = choice(text, "format", &[("text", false), ("json", true)])?,
     }
     tables {
-        /// The `[[route]]` tables of the file, which go before `mirror` and `origin`. No flag sets them.
+        /// The `[[route]]` tables of the configuration file. They are matched before the routes from `mirror` and `origin`. No flag sets
+        /// them.
         route: RouteOptions,
         /// The `[[token]]` tables of the file. No flag sets them.
         token: TokenOptions,

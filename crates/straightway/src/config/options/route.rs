@@ -1,9 +1,9 @@
-//! A route of the configuration file, as typed and as checked.
+//! A `[[route]]` table of the configuration file, in raw and in validated form.
 use serde::{Serialize, Serializer};
 
 use crate::config::settings::RouteSettings;
 
-/// One `[[route]]` of `straightway.toml`. Only [`MoreOptions::from_file`](super::MoreOptions::from_file) makes it.
+/// One `[[route]]` table of `straightway.toml`, as read by [`MoreOptions::from_file`](super::MoreOptions::from_file).
 #[derive(Debug, Clone)]
 pub struct RouteOptions {
     typed: toml::Table,

@@ -1,4 +1,4 @@
-//! Tokens: in files of their own, and the `[[token]]` tables of the configuration file as typed and checked.
+//! Reads token files, and holds the `[[token]]` tables of the configuration file in raw and in validated form.
 use std::path::Path;
 
 use serde::{Serialize, Serializer};
@@ -8,14 +8,14 @@ use crate::config::secret_text::node_token;
 use crate::config::settings::{Secret, TokenSettings};
 use crate::config::token_file;
 
-/// Reads a token: the file's first line without the white space, quotes, `NAME=` or `Bearer` around it.
+/// Reads the first token in a token file, stripping white space, quotes and a leading `VARIABLE=` or `Bearer`.
 pub fn read_token(path: &Path) -> Result<Secret, ConfigError> {
     let text = token_file::read(path)
         .map_err(|message| ConfigError::Value { key: "token_file", message })?;
     Ok(Secret::new(node_token(token_file::tokens(&text).next().unwrap_or_default())))
 }
 
-/// One `[[token]]` of `straightway.toml`. Only [`MoreOptions::from_file`](super::MoreOptions::from_file) makes it.
+/// One `[[token]]` table of `straightway.toml`, as read by [`MoreOptions::from_file`](super::MoreOptions::from_file).
 #[derive(Debug, Clone)]
 pub struct TokenOptions {
     typed: toml::Table,

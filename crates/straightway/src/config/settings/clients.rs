@@ -30,7 +30,7 @@ pub struct ClientLimits {
     /// The burst size: how many requests a client may send at once beyond the rate. `None` uses the rate's request count, such as 600 for
     /// `600/m`.
     pub burst: Option<u32>,
-    /// Bytes of responses per second, over all connections of a client.
+    /// Maximum response bytes per second, summed over a client's connections. `None` means no limit.
     pub bandwidth: Option<u64>,
 }
 

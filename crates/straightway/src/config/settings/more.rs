@@ -25,8 +25,8 @@ pub struct MoreSettings {
     pub(crate) s3: Option<SocketAddr>,
     /// Whether the data listeners speak HTTP/1.1 only, and no HTTP/2.
     pub http1_only: bool,
-    /// Extra host names that refer to this node in absolute request targets (`GET http://host/path`). Its addresses, `localhost` and the
-    /// machine's name always do.
+    /// Extra host names that refer to this node in absolute request targets (`GET http://host/path`). The node's addresses, `localhost` and
+    /// the machine's name are always accepted.
     pub hosts: Vec<ServedHost>,
     /// The address by which clients reach the node.
     pub(crate) public_url: Option<PublicUrl>,
@@ -36,7 +36,7 @@ pub struct MoreSettings {
     pub keep_size: bool,
     /// The size of a cache file that has no explicit size, as a percentage of the free disk space. Used only with [`Self::keep_size`].
     pub(crate) size_share: Option<u8>,
-    /// All disks. Empty: only [`NodeSettings::cache`](super::NodeSettings::cache).
+    /// All cache files and block devices. If empty, the node uses only [`NodeSettings::cache`](super::NodeSettings::cache).
     pub(crate) disks: Vec<DiskSettings>,
     /// Memory limit for the bodies of large objects, in bytes. `None` derives the limit from the cache size and the system's memory.
     pub memory: Option<u64>,
@@ -44,26 +44,25 @@ pub struct MoreSettings {
     pub index_memory: Option<u64>,
     /// Memory limit for the cluster's catalogue (its replicated object index), in bytes. `None` derives the limit from the cache size.
     pub catalogue_memory: Option<u64>,
-    /// How the nodes of a cluster find each other without tickets.
+    /// The peers' host names and shared secret, with which a cluster forms without join tickets.
     pub(crate) peers: PeerSettings,
-    /// Whether a member that cannot reach a majority serves its kept files.
+    /// Whether a cluster member still serves its kept (eviction-protected) files while it cannot reach a majority.
     pub(crate) serve_without_majority: bool,
     /// The routing rules. A route forwards matching requests to an origin, or changes how uploaded objects are served. The first matching
     /// route wins.
     pub routes: Vec<RouteSettings>,
     /// Whether the node never contacts an origin. Stale responses are then served indefinitely, unless their origin forbade that.
     pub offline: bool,
-    /// Whether the node's own objects are served as a web server does: with index pages, lists of folders, and types by file
-    /// extension.
+    /// Whether uploaded objects are served like a static website, with index pages, directory listings and MIME types by file extension.
     pub web: bool,
-    /// A client protocol, such as Git LFS, to which the responses for uploaded objects are adapted.
+    /// The build tool (Nx or Bazel) whose remote cache protocol the node follows for uploaded objects.
     pub protocol: Option<Protocol>,
     /// The web origins that may read the data listener's responses (CORS) and use the admin listener, as with
     /// [`NodeSettings::origins`](super::NodeSettings::origins). `*` gives every origin read access.
     pub allow_origins: Vec<String>,
     /// Whether `straightway serve` writes its log as JSON. A program that embeds a node sets up its own log.
     pub json_log: bool,
-    /// Tokens with limited rights.
+    /// Additional access tokens, each with an access level and optional path restrictions.
     pub tokens: Vec<TokenSettings>,
     /// Prefixes of the paths that need a token for reading.
     pub private: Vec<PathPrefix>,
@@ -93,7 +92,7 @@ pub struct MoreSettings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DiskSettings {
     pub(crate) path: PathBuf,
-    /// The size of this disk in bytes. `None`: `--size` applies.
+    /// The size of this disk in bytes. If `None`, `--size` applies.
     pub(crate) size: Option<u64>,
 }
 

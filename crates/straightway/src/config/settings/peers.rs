@@ -12,8 +12,7 @@ pub(crate) struct PeerSettings {
 }
 
 impl PeerSettings {
-    /// Builds the peer list from the names and the shared secret. Returns `None` if neither is set. Error messages are worded to follow the
-    /// setting name `cluster_peers`.
+    /// Builds the peer list from the host names and the shared secret. Returns `None` if neither is set, and an error if only one is set.
     pub(crate) fn list(&self) -> Result<Option<PeerList>, ClusterError> {
         let what = match (&self.secret, self.names.is_empty()) {
             (None, true) => return Ok(None),

@@ -12,11 +12,11 @@ use super::Secret;
 pub struct TokenSettings {
     /// The token itself.
     pub secret: Secret,
-    /// Prefixes of the paths that the token is for. Empty: all paths.
+    /// The path prefixes that the token is valid for. An empty list means all paths.
     pub paths: Vec<PathPrefix>,
     /// The requests that the token allows for its paths.
     pub access: TokenAccess,
-    /// The token's name in logs. `None`: logs show its access level.
+    /// The token's name in logs. If `None`, logs show the access level instead.
     pub(crate) name: Option<String>,
 }
 
@@ -24,11 +24,11 @@ pub struct TokenSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum TokenAccess {
-    /// Reading private paths.
+    /// Allows reading private paths.
     Read,
-    /// Storing, deleting and purging.
+    /// Allows reading, storing, deleting and purging.
     Write,
-    /// Everything, also through the admin listener.
+    /// Allows all requests, including those to the admin listener.
     Admin,
 }
 
@@ -37,7 +37,7 @@ pub enum TokenAccess {
 pub struct PathPrefix(String);
 
 impl TokenSettings {
-    /// A token for all paths.
+    /// Creates a token that is valid for all paths.
     pub fn new(secret: Secret, access: TokenAccess) -> Self {
         Self { secret, paths: Vec::new(), access, name: None }
     }

@@ -1,4 +1,4 @@
-//! Reads the keys of a route whose origins are buckets.
+//! Parses the settings of a route whose origins are S3 buckets.
 use http::header::AUTHORIZATION;
 use straightway_proxy::Route;
 use straightway_proxy::route::BucketSettings;

@@ -1,4 +1,4 @@
-//! The rules for the keys of a route that is a mirror.
+//! Validates the settings of a mirror route.
 use straightway_mirrors::XET_FROM;
 use toml::de::DeTable;
 
@@ -50,7 +50,7 @@ pub(super) fn check(
     }
 }
 
-/// Reads the key `xet_from`.
+/// Parses `xet_from`, the file size threshold for using Hugging Face's Xet transfer protocol. Rejects values above [`XET_FROM`].
 pub(super) fn xet_from(text: &str) -> Result<Option<u64>, String> {
     match size(text)? {
         len @ ..=XET_FROM => Ok(Some(len)),

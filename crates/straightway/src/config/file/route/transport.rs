@@ -1,4 +1,4 @@
-//! Reads the keys of a route that say how it connects and logs in.
+//! Parses a route's TLS settings and origin credentials.
 use std::sync::Arc;
 
 use http::HeaderValue;
