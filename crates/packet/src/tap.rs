@@ -17,7 +17,7 @@ pub struct Tap {
     name: String,
 }
 
-/// Buffer for frames that wait for the kernel. The default of 212 KB drops bursts.
+/// Size in bytes of the TAP device's send buffer. The default of 212 KB drops frames in bursts.
 const SEND_BUFFER_BYTES: i32 = 4 << 20;
 
 impl Tap {
@@ -70,10 +70,10 @@ impl Tap {
         }
     }
 
-    /// Writes one frame, in one or several pieces. Returns `false` if the kernel has no room for it now.
+    /// Writes the concatenated slices as one frame. Returns `false` if the write would block.
     ///
     /// # Errors
-    /// [`PacketError::Io`]: the device is down, or gone, or this is no frame.
+    /// [`PacketError::Io`] if the device is down or was removed, or the bytes are not a valid frame.
     pub fn try_write(&self, frame: &[IoSlice<'_>]) -> Result<bool, PacketError> {
         match (&self.file).write_vectored(frame) {
             Ok(_) => Ok(true),

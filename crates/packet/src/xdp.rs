@@ -18,15 +18,15 @@ pub struct XdpSocket {
     interface: String,
 }
 
-/// The longest frame that can be sent, and that can always be received.
+/// Maximum length in bytes of a sent frame. Frames up to this length also always fit a receive buffer.
 pub const MAX_FRAME: usize = xsk::MAX_FRAME;
 
 impl XdpSocket {
     /// Opens an AF_XDP socket on `queue` of `interface`. `entries` is each ring's capacity in packets, a power of two up to 32768.
     ///
     /// # Errors
-    /// [`PacketError::BadField`] for `entries`; [`PacketError::Io`] without permission, without such an interface or
-    /// queue, or when another program has it.
+    /// [`PacketError::BadField`] if `entries` is invalid. [`PacketError::Io`] if permission is denied, the interface or queue does not
+    /// exist, or another program uses the queue.
     pub fn open(interface: &str, queue: u32, entries: u32) -> Result<Self, PacketError> {
         if !entries.is_power_of_two() || entries > 1 << 15 {
             return Err(PacketError::BadField {

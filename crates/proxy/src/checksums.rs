@@ -1,6 +1,6 @@
-//! The checksums that stand in for a digest once a body has been verified: a CRC-32C for each slice.
+//! Per-slice CRC-32C checksums, which replace the digest check once a body has been verified.
 //!
-//! They detect damage, and no forgery. So a slice that is fetched from the origin again has the body hashed again.
+//! They detect corruption but not forgery, so the body is hashed again whenever a slice is refetched from the origin.
 use std::fmt::Write as _;
 use std::ops::Range;
 use std::sync::Arc;
@@ -55,7 +55,8 @@ impl RightSums {
         Self { bytes, slice_len: slice_len.max(1), group_len: slice_len.max(1), sums }
     }
 
-    /// The field value for the arguments of [`Self::new`]: `crc32c START END SLICE GROUP SUM...`, all in hexadecimal.
+    /// Encodes the slice checksums of the range `bytes` as a header value: `crc32c START END SLICE GROUP SUM...`, with hexadecimal numbers.
+    /// `SLICE` is the slice length, and `GROUP` is the number of slices combined in each `SUM`.
     pub(crate) fn format(bytes: &Range<u64>, slice_len: u64, sums: &[u32]) -> Option<HeaderValue> {
         let group = sums.len().div_ceil(MAX_SUMS_IN_FIELD).max(1);
         let mut text = format!("crc32c {:x} {:x} {slice_len:x} {group:x}", bytes.start, bytes.end);
@@ -110,7 +111,7 @@ impl SumCheck {
         true
     }
 
-    /// Whether all bytes so far have been compared.
+    /// Whether the position is at a checksum boundary, so that all bytes fed so far have been checked.
     pub(crate) fn is_settled(&self) -> bool {
         self.at.is_multiple_of(self.right.group_len) || self.left() == 0
     }
@@ -127,7 +128,8 @@ impl SumCheck {
     }
 }
 
-/// Adds the checksum of a slice to that of its group. The factor is odd, so a change of any one checksum changes the result.
+/// Mixes the checksum `slice` into `group`, the combined checksum of several slices. The multiplier is odd, so changing any one checksum
+/// changes the result.
 fn fold(group: u32, slice: u32) -> u32 {
     group.wrapping_mul(0x9e37_79b1) ^ slice
 }

@@ -17,7 +17,7 @@ impl fmt::Display for NotText {
     }
 }
 
-/// Decodes UTF-8, with or without a byte order mark, and the UTF-16 that Windows calls Unicode.
+/// Decodes UTF-8 or UTF-16 text, with or without a byte order mark.
 pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes).map(Cow::Owned),

@@ -9,10 +9,10 @@ use crate::upstream::OriginError;
 /// Why a proxied request got no response, or an incomplete one.
 #[derive(Debug, Clone, Error)]
 pub enum ProxyError {
-    /// No origin answered, or its response broke off.
+    /// No origin responded, or the response was interrupted.
     #[error(transparent)]
     Origin(#[from] Arc<OriginError>),
-    /// The stored response may not be used unless an origin confirms it, and none answered.
+    /// The stored response needs revalidation, but no origin responded.
     #[error("the stored response cannot be confirmed: {0}")]
     Unconfirmed(Arc<OriginError>),
     /// The request has `only-if-cached`, and no stored response is usable.

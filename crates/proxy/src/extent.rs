@@ -10,7 +10,7 @@ use straightway_caching::ContentRange;
 
 use crate::ranges::content_range;
 
-/// A response has a part of a file, although the request has no range.
+/// The error when a server sends only part of a file in response to a request without `Range`.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "it has only a part of a file that was requested whole; check how the origin handles ranges"
@@ -81,8 +81,8 @@ pub(crate) fn settle(
     Ok((len.is_none() && !is_recoded).then_some(stated_len))
 }
 
-/// The range of a 206 that has passed `settle`. `None` for another status, or if the range or the total length is
-/// unreliable.
+/// Returns the `Content-Range` of a 206 that [`settle`] has normalized. Returns `None` for any other status, or if the header cannot be
+/// parsed or contradicts `Content-Length`.
 pub(crate) fn part_of(status: StatusCode, fields: &HeaderMap) -> Option<ContentRange> {
     if status != StatusCode::PARTIAL_CONTENT {
         return None;
@@ -109,8 +109,8 @@ pub(crate) fn may_be_range(asked: &HeaderValue, status: StatusCode, fields: &Hea
 }
 
 impl StatedRange {
-    /// Parses the `Content-Range` of a response. `implies_bytes`: the unit may be missing. Otherwise such a range
-    /// counts something else, such as the rows of a table.
+    /// Parses a response's `Content-Range`. A value without the `bytes` unit is accepted only if `implies_bytes` is true, because it might
+    /// count something else, such as table rows.
     fn of(fields: &HeaderMap, implies_bytes: bool) -> Option<Self> {
         let value = fields.get(CONTENT_RANGE)?;
         let text = after(value.as_bytes(), "bytes")

@@ -1,4 +1,4 @@
-//! What the program needs of the proxy to keep a path: the keys that it stands for, and a request that fetches it again.
+//! Support for keeping a path (protecting it from eviction): finds the path's cache keys, and fetches the path again.
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
@@ -37,7 +37,7 @@ pub enum RefetchError {
     /// The response is an error.
     #[error("the origin answers {0}")]
     Status(StatusCode),
-    /// No response came, or it broke off.
+    /// The request got no response, or the body was interrupted.
     #[error(transparent)]
     Failed(#[from] ProxyError),
 }
@@ -56,7 +56,7 @@ impl KeepablePath {
         Some(Self { route, host: host.to_owned(), uri, located })
     }
 
-    /// Resolves a path relative to a mirror's route. `None`: the mirror does not store its responses.
+    /// Resolves `path` relative to a mirror's route. Returns `None` if the path is invalid or the mirror does not cache it.
     pub fn below(route: &Arc<Route>, path: &str) -> Option<Self> {
         let uri: Uri = format!("{}{path}", route.settings.path).parse().ok()?;
         let MirrorRouting::Cached(located) = route.locate(&uri, "") else { return None };

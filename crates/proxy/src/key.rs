@@ -14,9 +14,11 @@
 pub(crate) const SCHEMES: [&str; 3] = ["file://", "http://", "https://"];
 /// The separator in a content-addressed key, `ROOT#sha256:HEX`.
 pub(crate) const BLOB_START: &str = "#sha256:";
-/// The number of hexadecimal digits of a number in a key. The next two constants are for a keyed hash and a digest.
+/// The number of hexadecimal digits in the ID of a variant list or sliced body within a key.
 const NUMBER_DIGITS: usize = 16;
+/// The number of hexadecimal digits in a keyed hash within a key.
 const HASH_DIGITS: usize = 32;
+/// The number of hexadecimal digits in the digest that replaces the tail of an overlong URL.
 const DIGEST_DIGITS: usize = 64;
 
 /// The parts of a key.
@@ -29,26 +31,26 @@ pub struct ResponseKey<'a> {
     pub stem: &'a str,
     /// The form in which a mirror stores the response.
     pub form: KeyForm,
-    /// The digest as `sha256:HEX`, if the key is a blob's.
+    /// The digest as `sha256:HEX`, if the key is content-addressed ([`KeyForm::Blob`]).
     pub digest: Option<&'a str>,
-    /// The variant's parts of the key, if the response is one of several that `Vary` tells apart.
+    /// The parts of the key that identify a `Vary` variant. `None` if the key has no variant suffix.
     pub variant: Option<VariantKey<'a>>,
-    /// The key of the response's head, which is this key without the slice's suffix.
+    /// The key without its slice suffix. The response's headers are stored under this key.
     pub head: &'a str,
-    /// The number that all slices of one body share. `None` unless the key is a slice's.
+    /// The ID of the body to which the slice belongs. `None` if the key does not name a slice.
     pub sliced_body: Option<u64>,
 }
 
 /// The kind of object that a key names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyForm {
-    /// A head without a body, which maps a URL to a separately stored body.
+    /// An entry with headers only, which maps a URL to a separately stored body.
     Name,
     /// A body stored under its URL, and reached through a [`Self::Name`] entry.
     Body,
     /// A body stored under its digest, and reached through [`Self::Name`] entries.
     Blob,
-    /// A head with its body.
+    /// An ordinary response, with both headers and body.
     Whole,
 }
 
@@ -97,7 +99,7 @@ impl<'a> ResponseKey<'a> {
         }
     }
 
-    /// Like [`Self::parse`], but returns `None` for keys of uploaded objects and of the node's internal data.
+    /// Splits the key of a cached response into its parts. Returns `None` for keys of uploaded objects and of the node's internal data.
     pub fn of_response(key: &'a str) -> Option<Self> {
         SCHEMES.iter().any(|scheme| key.starts_with(scheme)).then(|| Self::parse(key))
     }

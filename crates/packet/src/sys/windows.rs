@@ -15,7 +15,7 @@ use windows_sys::Win32::Networking::WinSock::{
 use super::message::SendRefusal;
 use super::{check, timeout_ms};
 
-/// Waits until a socket can be written to (or read from), with a timeout. `None` waits for ever.
+/// Waits until `socket` is writable (if `write` is true) or readable, or until the timeout `at_most` passes. `None` means no timeout.
 pub(crate) fn wait_for(
     socket: &UdpSocket,
     write: bool,
@@ -51,8 +51,8 @@ pub(crate) fn receive_from(
     Ok((len, from.as_socket()))
 }
 
-/// Whether a receive error only reports an ICMP message about a datagram that the socket sent earlier. Windows reports them on sockets that
-/// are not connected too, and an expired time to live as `WSAENETRESET`.
+/// Whether a receive error only reports an ICMP message about a datagram that the socket sent earlier. Windows reports ICMP messages even
+/// on unconnected sockets. `WSAENETRESET` means that the datagram's TTL expired.
 pub(crate) fn is_icmp_report(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(WSAECONNREFUSED | WSAECONNRESET | WSAENETRESET))
 }

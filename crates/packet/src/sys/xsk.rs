@@ -30,7 +30,7 @@ impl Mapping {
         Ok(Self { memory, len })
     }
 
-    /// Returns the address of `size` bytes at an offset; `None`: they are not all within the mapping.
+    /// Returns a pointer to the `size` bytes at `offset`, or `None` if they extend past the mapping.
     fn at(&self, offset: usize, size: usize) -> Option<*mut u8> {
         offset.checked_add(size).filter(|end| *end <= self.len)?;
         // SAFETY: within the mapping, as was just checked.
@@ -84,7 +84,7 @@ impl Ring {
         Ok(unsafe { AtomicU32::from_ptr(word.cast()) })
     }
 
-    /// Entries that can be produced now.
+    /// Returns the number of free entries in the ring.
     fn room(&self) -> io::Result<u32> {
         let producer = self.counter(self.producer)?;
         let consumer = self.counter(self.consumer)?;
@@ -92,7 +92,7 @@ impl Ring {
         Ok(self.entries.saturating_sub(used))
     }
 
-    /// Entries that can be consumed now.
+    /// Returns the number of entries that are ready to be consumed.
     fn ready(&self) -> io::Result<u32> {
         let producer = self.counter(self.producer)?;
         let consumer = self.counter(self.consumer)?;
@@ -100,7 +100,7 @@ impl Ring {
         Ok(ready.min(self.entries))
     }
 
-    /// A pointer to the next entry, according to the counter at `offset`.
+    /// Returns a pointer to the next entry to write or read. `offset` locates the producer or consumer counter in the mapping.
     fn slot<T>(&self, offset: usize) -> io::Result<*mut T> {
         let index = self.counter(offset)?.load(Ordering::Relaxed) % self.entries;
         let at = self.descriptors + index as usize * size_of::<T>();
@@ -147,7 +147,7 @@ struct Frames {
 }
 
 impl Frames {
-    /// Returns the address of `size` bytes at an offset; `None`: they are not all within the frames' memory.
+    /// Returns a pointer to the `size` bytes at `offset`, or `None` if they extend past the frame memory.
     fn at(&self, offset: usize, size: usize) -> Option<*mut u8> {
         offset.checked_add(size).filter(|end| *end <= self.len)?;
         // SAFETY: within the memory, as was just checked.
@@ -155,10 +155,10 @@ impl Frames {
     }
 }
 
-/// Bytes reserved for each frame. The kernel keeps the first 256 of them free when it receives (`XDP_PACKET_HEADROOM`), so the next smaller
-/// valid size, 2048, would not hold a frame of [`MAX_FRAME`].
+/// Size in bytes of each frame buffer. The kernel reserves 256 bytes of a receive buffer (`XDP_PACKET_HEADROOM`), so the next smaller valid
+/// size, 2048, could not hold [`MAX_FRAME`] bytes.
 const FRAME_BYTES: usize = 4096;
-/// The longest frame, in bytes.
+/// Maximum length of a sent frame, in bytes.
 pub(crate) const MAX_FRAME: usize = 2048;
 
 /// A socket bound to one queue of an interface. Half of its frames are for sending, half for receiving.
@@ -173,7 +173,7 @@ pub(crate) struct Xsk {
     transmit: Ring,
     socket: OwnedFd,
     frames: Frames,
-    /// Addresses of frames that are free to be sent from.
+    /// The offsets of the unused transmit buffers in `frames`.
     free: Vec<u64>,
 }
 
@@ -271,8 +271,7 @@ impl Xsk {
         check(answer).map(drop)
     }
 
-    /// Copies a packet into a frame and queues it; `false`: no frame is free, or the packet is
-    /// longer than a frame.
+    /// Copies `packet` into a transmit buffer and queues it. Returns `false` if there is no room, or the packet exceeds [`MAX_FRAME`].
     pub(crate) fn queue(&mut self, packet: &[u8]) -> io::Result<bool> {
         if packet.len() > MAX_FRAME || self.transmit.room()? == 0 {
             return Ok(false);
@@ -311,12 +310,12 @@ impl Xsk {
         }
     }
 
-    /// Packets that are queued or on their way.
+    /// Returns the number of queued packets whose transmit buffers have not been reclaimed yet.
     pub(crate) fn in_flight(&self) -> usize {
         self.completion.entries as usize - self.free.len()
     }
 
-    /// Hands the next received packet to `take`, if there is one, and its frame back to the kernel.
+    /// Calls `take` with the next received packet, then returns the buffer to the kernel. Returns `None` if no packet is waiting.
     pub(crate) fn receive<R>(&mut self, take: impl FnOnce(&[u8]) -> R) -> io::Result<Option<R>> {
         let Some(descriptor) = self.receive.pop::<libc::xdp_desc>()? else { return Ok(None) };
         let len = descriptor.len as usize;
@@ -330,7 +329,7 @@ impl Xsk {
         Ok(Some(taken))
     }
 
-    /// Received frames that the kernel has dropped: there was no room for them, or they were too long.
+    /// Returns the number of received frames that the kernel dropped because they were too long or the buffers were full.
     pub(crate) fn dropped(&self) -> io::Result<u64> {
         let mut stats = libc::xdp_statistics {
             rx_dropped: 0,

@@ -19,7 +19,7 @@ impl EtherType {
     pub const IPV6: Self = Self(0x86dd);
     /// A provider's VLAN tag.
     pub const PROVIDER_VLAN: Self = Self(0x88a8);
-    /// The node's own messages.
+    /// The custom type of Straightway's overlay messages.
     pub const OVERLAY: Self = Self(0x3030);
 
     #[inline]
@@ -116,13 +116,13 @@ impl<'a> Ethernet<'a> {
         Ok(Self { header, tags, ether_type, payload })
     }
 
-    /// The receiver.
+    /// The destination MAC address.
     #[inline]
     pub fn destination(&self) -> MacAddr {
         MacAddr(field(self.header, 0))
     }
 
-    /// The source.
+    /// The source MAC address.
     #[inline]
     pub fn source(&self) -> MacAddr {
         MacAddr(field(self.header, 6))
@@ -146,7 +146,7 @@ impl<'a> Ethernet<'a> {
         self.ether_type
     }
 
-    /// The bytes after header and tags. Short frames are padded to 46 bytes on the link.
+    /// The bytes after the header and VLAN tags. May include padding, because Ethernet pads short payloads to 46 bytes.
     #[inline]
     pub fn payload(&self) -> &'a [u8] {
         self.payload

@@ -58,7 +58,7 @@ pub enum Transport<'a> {
     Udp(Udp<'a>),
     /// ICMP of either version.
     Icmp(Icmp<'a>),
-    /// A fragment. Do not read it like a whole packet.
+    /// The payload of an IP fragment. It is not parsed, because it holds only part of a transport packet.
     Fragment(&'a [u8]),
     /// Another protocol: its number and its bytes.
     Other(u8, &'a [u8]),
@@ -67,16 +67,16 @@ pub enum Transport<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Reads all layers of an Ethernet frame.
+    /// Parses all layers of an Ethernet frame.
     ///
     /// # Errors
-    /// Those of the layers.
+    /// Returns the error of the first layer that is truncated or invalid.
     #[inline(always)]
     pub fn parse(bytes: &'a [u8]) -> Result<Self, PacketError> {
         Self::check(bytes).map_err(|SilentFault| Self::fault(bytes))
     }
 
-    /// Finds the error of a frame that cannot be read.
+    /// Parses an invalid frame again to get a detailed error, which the fast path does not build.
     #[cold]
     #[inline(never)]
     fn fault(bytes: &[u8]) -> PacketError {

@@ -121,13 +121,13 @@ impl<'a> Ipv4<'a> {
         be16(self.fixed, 10)
     }
 
-    /// The source.
+    /// The source address.
     #[inline]
     pub fn source(&self) -> Ipv4Addr {
         Ipv4Addr::from(field::<4>(self.fixed, 12))
     }
 
-    /// The receiver.
+    /// The destination address.
     #[inline]
     pub fn destination(&self) -> Ipv4Addr {
         Ipv4Addr::from(field::<4>(self.fixed, 16))
@@ -163,7 +163,7 @@ impl<'a> Ipv4<'a> {
     }
 }
 
-/// An option: its kind, and what follows kind and length.
+/// An option in an IPv4 header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ipv4Option<'a> {
     /// Number of the option, copy flag and class included.
@@ -172,7 +172,7 @@ pub struct Ipv4Option<'a> {
     pub data: &'a [u8],
 }
 
-/// Iterates over the options of a header, without padding. After an invalid one, it returns the error and ends.
+/// An iterator over the options of an IPv4 header. Skips padding, and ends after yielding the first error.
 #[derive(Debug, Clone)]
 pub struct Ipv4Options<'a>(&'a [u8]);
 

@@ -73,13 +73,13 @@ impl<'a> Ipv6<'a> {
         self.fixed[7]
     }
 
-    /// The source.
+    /// The source address.
     #[inline]
     pub fn source(&self) -> Ipv6Addr {
         Ipv6Addr::from(field::<16>(self.fixed, 8))
     }
 
-    /// The receiver.
+    /// The destination address.
     #[inline]
     pub fn destination(&self) -> Ipv6Addr {
         Ipv6Addr::from(field::<16>(self.fixed, 24))
@@ -101,11 +101,11 @@ impl<'a> Ipv6<'a> {
         ExtensionHeaders { next: self.next_header(), rest: self.payload, seen: 0, failed: false }
     }
 
-    /// Skips the extension headers. Returns the fragment header if there is one, the protocol after the headers, and its bytes. Of several
-    /// fragment headers, it returns the first that makes the packet a fragment.
+    /// Skips the extension headers and returns `(fragment header, upper-layer protocol, payload)`. If there are several fragment headers,
+    /// prefers the first with a non-zero offset or the "more fragments" flag.
     ///
     /// # Errors
-    /// Those of [`ExtensionHeaders`].
+    /// Fails if an extension header is truncated, or there are more than eight.
     #[inline]
     pub fn upper(&self) -> Result<(Option<Ipv6Fragment>, u8, &'a [u8]), PacketError> {
         self.check_upper()
@@ -120,8 +120,7 @@ impl<'a> Ipv6<'a> {
         }
     }
 
-    /// Skips the extension headers. This is a separate function, because few packets have extension
-    /// headers. This keeps the inlined path of the others short.
+    /// Skips the extension headers. Few packets have any, so this function is kept out of line to keep the fast path short.
     #[inline(never)]
     fn pass_over<E: Fault>(&self) -> Result<(Option<Ipv6Fragment>, u8, &'a [u8]), E> {
         let mut headers = self.extensions();
@@ -162,14 +161,14 @@ pub enum ExtensionHeader<'a> {
     HopByHop(&'a [u8]),
     /// The route: its type, the number of remaining segments, and data.
     Routing(u8, u8, &'a [u8]),
-    /// A part of a packet.
+    /// A fragment header.
     Fragment(Ipv6Fragment),
     /// Options for the destination, not decoded.
     DestinationOptions(&'a [u8]),
 }
 
-/// Iterates over the extension headers of a packet. It ends at the first header that is not an [`ExtensionHeader`] variant, and returns the
-/// error of an invalid one. Bytes after an authentication header, and encrypted ones, are not read.
+/// An iterator over the extension headers of a packet. Ends after the first error, or at the first header type that [`ExtensionHeader`]
+/// does not cover, such as an authentication or encryption header.
 #[derive(Debug, Clone)]
 pub struct ExtensionHeaders<'a> {
     next: u8,
@@ -190,12 +189,12 @@ impl ExtensionHeader<'_> {
 }
 
 impl<'a> ExtensionHeaders<'a> {
-    /// The "next header" field of the last header.
+    /// The type of the next unread header.
     pub fn next_header(&self) -> u8 {
         self.next
     }
 
-    /// The bytes after the last header.
+    /// The bytes after the extension headers read so far.
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }

@@ -25,7 +25,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use crate::checksum::Checksum;
 use crate::error::PacketError;
 
-/// Protocol numbers of IANA, as IPv4's protocol and IPv6's next header hold them.
+/// IANA protocol numbers, as used in IPv4's "protocol" field and IPv6's "next header" field.
 pub mod protocol {
     /// ICMP over IPv4.
     pub const ICMP: u8 = 1;
@@ -77,7 +77,7 @@ impl Addresses {
     }
 }
 
-/// How a parser reports an invalid packet: with an error, or with an empty value.
+/// A parser's error type: either a detailed [`PacketError`], or the zero-sized [`SilentFault`] for the fast path.
 trait Fault {
     fn of(error: impl FnOnce() -> PacketError) -> Self;
 }

@@ -22,7 +22,7 @@ impl TcpFlags {
     pub const SYN: Self = Self(0x02);
     /// Reset the connection.
     pub const RST: Self = Self(0x04);
-    /// Deliver the data to the application at once.
+    /// Push: deliver the data to the application without further buffering.
     pub const PSH: Self = Self(0x08);
     /// The acknowledgement number is valid.
     pub const ACK: Self = Self(0x10);
@@ -155,15 +155,15 @@ pub enum TcpOption<'a> {
     WindowScale(u8),
     /// Selective acknowledgements are allowed (RFC 2018).
     SackPermitted,
-    /// Blocks received out of order: pairs of 32-bit edges.
+    /// Selective acknowledgement (SACK) blocks, each a pair of 32-bit start and end sequence numbers.
     Sack(&'a [u8]),
-    /// The sender's clock and the echo of the receiver's (RFC 7323).
+    /// The sender's timestamp (`TSval`) and the echoed timestamp (`TSecr`) of RFC 7323.
     Timestamps(u32, u32),
     /// Any other: kind and data.
     Other(u8, &'a [u8]),
 }
 
-/// Iterates over the options of a header, without padding. After an invalid one, it returns the error and ends.
+/// An iterator over the options of a TCP header. Skips padding, and ends after yielding the first error.
 #[derive(Debug, Clone)]
 pub struct TcpOptions<'a>(&'a [u8]);
 

@@ -1,4 +1,4 @@
-//! The one fallback: asks the origin for the rest of a body whose source is lost.
+//! Requests the rest of a body from the origin when the cached copy or the original response can no longer be read.
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +25,8 @@ use crate::upstream::{OriginBody, OriginError, no_body};
 
 /// Maximum number of times that a body is resumed at the same offset.
 const MAX_ATTEMPTS: u32 = 3;
-/// Maximum number of times to try every [`Way`] of resuming. Another round runs only after a response that differed just in its `ETag`,
-/// because a retry may reach the original server.
+/// Maximum number of rounds of resume requests, where a round tries each applicable [`Way`]. Rounds are repeated only after a response with
+/// the same `Last-Modified` but a different `ETag`, because a load balancer may send a retry to the original server.
 const MAX_ROUNDS: usize = 3;
 /// The retry delays while the origin is unavailable. The total covers an origin restart but stays below clients' read timeouts.
 const PAUSES_MS: [u64; 6] = [100, 400, 700, 1300, 2500, 3000];
@@ -52,7 +52,7 @@ pub(crate) struct OriginFallback {
     pub(crate) head: Arc<Stored>,
     /// The length of the whole body, if it is known.
     len: Option<u64>,
-    /// The offset at which the body was last resumed, and how often.
+    /// The offset at which the body was last resumed, and the number of resumes at that offset.
     attempts: (u64, u32),
 }
 
@@ -60,12 +60,12 @@ pub(crate) struct OriginFallback {
 #[derive(Debug)]
 pub(crate) struct ResumedBody {
     pub(crate) body: OriginBody,
-    /// The offset of the body's first byte. The bytes before the wanted one are to be skipped.
+    /// The offset of `body` within the whole file. It may be before the requested offset, in which case the caller skips bytes.
     pub(crate) start: u64,
     /// Whether the bytes may be stored and given to other clients.
     pub(crate) is_shareable: bool,
-    /// Whether the new head matches the original one: by a validator, even a weak one, or else by all fields that both
-    /// have.
+    /// Whether the new response's headers match the original response's. Compares `ETag` or `Last-Modified` if present, and otherwise the
+    /// non-volatile headers that both responses have.
     pub(crate) has_same_head: bool,
 }
 
@@ -82,7 +82,8 @@ pub(crate) enum OnOutage {
 enum Way {
     /// Request only the missing bytes.
     Rest,
-    /// Request the client's own range. A load balancer may choose the server, and so the `ETag`, by the range.
+    /// Repeat the client's original `Range`. A load balancer may route by range, so a different range could reach a server with a different
+    /// `ETag`.
     AsSent,
     Whole,
 }
@@ -97,7 +98,7 @@ impl OriginFallback {
         Self { bodies: bodies.clone(), request: request.clone(), head, len, attempts: (0, 0) }
     }
 
-    /// The length of the whole body, if the first response or a later range has named it.
+    /// The length of the whole body, if known from the first response or from a later `Content-Range`.
     pub(crate) fn complete_len(&self) -> Option<u64> {
         self.len
     }
@@ -182,7 +183,8 @@ impl OriginFallback {
         self.ask(self.fields(Way::Rest, wanted), via).await
     }
 
-    /// Requests a range from the members that owned the response earlier. `None` if none has it in this version.
+    /// Requests the range `wanted` from the cluster members that previously owned the key. Returns `None` unless the reply is exactly that
+    /// range of the same file version.
     pub(crate) async fn take_over(&self, wanted: &Range<u64>) -> Option<OriginResponse> {
         let asked = self.bodies.origins.ask_former_owners(&self.request, false, || {
             self.request.to_origin(Method::GET, self.fields(Way::Rest, wanted), no_body())
@@ -247,13 +249,15 @@ impl OriginFallback {
         fields
     }
 
-    /// Returns the byte range that `response` contains. `None` if the response is an error or has a different version of the body.
+    /// Returns the byte range that `response` contains (`0..u64::MAX` for a whole body). Returns `None` if the response has an unexpected
+    /// status or a different version of the body.
     pub(crate) fn bytes_in(&self, response: &OriginResponse) -> Option<Range<u64>> {
         let OriginResponse { head, body, .. } = response;
         self.bytes_in_message(head.status, &head.headers, body.size_hint().exact())
     }
 
-    /// As [`Self::bytes_in`], for a message with a body of `own_len` bytes.
+    /// Returns the byte range in a response with this `status`, the headers `new` and a body of `own_len` bytes. A whole body gives
+    /// `0..u64::MAX`. Returns `None` for an unexpected status or a different version of the body.
     pub(crate) fn bytes_in_message(
         &self,
         status: StatusCode,
@@ -305,8 +309,8 @@ impl OriginFallback {
             && self.has_witness_in(body.head.headers())
     }
 
-    /// Whether the fields of a new response match the original head. The response must have passed [`Self::bytes_in`],
-    /// which compares the validators.
+    /// Whether the headers `new` match the original response's, ignoring [`VOLATILE`] ones. Always true if the original has an `ETag` or
+    /// `Last-Modified`, which the caller must already have compared with [`Self::bytes_in`].
     fn has_same_head(&self, new: &HeaderMap) -> bool {
         let known = self.head.headers();
         let mut shared = known
@@ -317,7 +321,7 @@ impl OriginFallback {
             || shared.all(|name| known.get_all(name) == new.get_all(name))
     }
 
-    /// Whether a response seems to be the same file from another server. The next request may reach the first server again.
+    /// Whether `response` has the original `Last-Modified` but a different `ETag`. This suggests the same file on a different server.
     fn differs_only_in_tag(&self, response: &OriginResponse) -> bool {
         let known = self.head.headers();
         let new = &response.head.headers;
@@ -325,7 +329,7 @@ impl OriginFallback {
             && known.get(LAST_MODIFIED).is_some_and(|date| Some(date) == new.get(LAST_MODIFIED))
     }
 
-    /// The digest against which the body is checked.
+    /// Returns the header value with the digest that the body must match. `None` if there is no digest, or a mismatch is tolerated.
     pub(crate) fn digest(&self) -> Option<&http::HeaderValue> {
         self.head
             .headers()
@@ -339,7 +343,7 @@ impl OriginFallback {
     }
 }
 
-/// Whether a status says that the same request may succeed in a moment.
+/// Whether `status` indicates a temporary failure that is worth a retry.
 fn is_unavailable(status: StatusCode) -> bool {
     matches!(status.as_u16(), 408 | 429 | 500 | 502 | 503 | 504)
 }

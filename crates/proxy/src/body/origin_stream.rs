@@ -31,8 +31,8 @@ use crate::upstream::{BodyReader, OriginBody, OriginError};
 
 /// Timeout for the request that is meant to replace a slow response. The slow response is not read in the meantime.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The number of bytes that must match before two responses without a validator, and with different fields, count as
-/// the same.
+/// Minimum number of bytes that must match to resume from a response whose headers differ from the original's. Applies only if there is no
+/// `ETag` or `Last-Modified` to compare.
 const MIN_COMPARED_BYTES: u64 = 1024;
 
 /// Streams a body, or a range of a body, from the origin.
@@ -43,7 +43,7 @@ const MIN_COMPARED_BYTES: u64 = 1024;
 pub(crate) struct OriginStream {
     pub(crate) bodies: Arc<BodyService>,
     request: Arc<ProxyRequest>,
-    /// Requests the rest after a break. `None` if the request cannot be repeated.
+    /// Requests the remaining bytes if the response is interrupted. `None` if the response cannot be resumed.
     fallback: Option<OriginFallback>,
     /// Whether the bytes will be cached, and so must be shareable with all clients.
     is_shared: bool,
@@ -58,12 +58,12 @@ pub(crate) struct OriginStream {
     /// Checks the bytes against the sender's checksums. Set if the first response came from a member that has verified
     /// them.
     sums: Option<Box<SumCheck>>,
-    /// Whether another response has continued the first one.
+    /// Whether the stream has switched to a new response whose bytes may be unverified.
     has_resumed: bool,
-    /// An unused hasher for a whole body that is checked by `sums`. It is needed if the origin has to complete the
-    /// body.
+    /// A hasher held in reserve while the sending member's checksums replace the digest check. If that transfer fails, this hasher verifies
+    /// the origin's response.
     spare_hasher: Option<Box<Hasher>>,
-    /// Notified if the response is so slow that another one should take its place.
+    /// Signals that the current response is too slow and should be replaced by a new request.
     repeat: Option<Arc<Notify>>,
 }
 
@@ -199,7 +199,7 @@ impl OriginStream {
         }
     }
 
-    /// Whether all bytes so far come from a member that has verified them, and have passed its checksums.
+    /// Whether all bytes so far came from a cluster member that verified the body's digest, and matched that member's checksums.
     pub(crate) fn is_vouched(&self) -> bool {
         !self.has_resumed && self.sums.as_ref().is_some_and(|sums| sums.is_settled())
     }

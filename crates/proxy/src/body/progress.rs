@@ -8,8 +8,8 @@ pub(crate) fn new_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc64Nvme)
 }
 
-/// A faster checksum for a body with a digest. Such a body has only one right version, so the checksum only has to
-/// detect damage. Every client of a download computes it, in less than half the time of [`new_checksum`].
+/// Creates a CRC-32C, which takes less than half the time of [`new_checksum`]. It suffices for a body with a digest, because such a body
+/// has only one valid version, so the checksum only has to detect corruption.
 pub(crate) fn new_damage_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc32Iscsi)
 }

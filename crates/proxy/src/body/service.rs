@@ -50,8 +50,8 @@ pub(crate) struct BodyService {
 }
 
 impl BodyService {
-    /// Whether a request should ask the other members before it fails, because one may have the only copy. A member's
-    /// `only-if-cached` request is never sent on.
+    /// Whether to look for the response on all other members, because one of them may have the only copy. This applies to offline routes
+    /// and to kept or imported files, but never to a member's own `only-if-cached` request.
     pub(crate) fn may_ask_holders(&self, request: &ProxyRequest) -> bool {
         let Some(members) = &self.origins.members else { return false };
         (request.route.settings.offline
@@ -85,7 +85,8 @@ impl BodyService {
         self.max_object_of(&request.route, len)
     }
 
-    /// As [`Self::max_object`], for any request behind a route.
+    /// Returns the maximum cacheable body size on `route`. `len` is the body's length, if known. The default limit is lower for a body of
+    /// unknown length.
     pub(crate) fn max_object_of(&self, route: &Route, len: Option<u64>) -> u64 {
         match route.settings.max_object {
             Some(limit) => limit.min(self.store.largest_possible()),
@@ -113,7 +114,8 @@ impl BodyService {
         }
     }
 
-    /// Checks the digest of a body after `hasher` has seen all its bytes. A mismatch is logged and counted.
+    /// Checks the digest of a body after `hasher` has seen all its bytes. A mismatch is logged, counted and returned as an error. The
+    /// exception is an advisory checksum (a `.sha1` file), whose mismatch is [tolerated](Self::tolerate).
     pub(crate) fn verify(
         &self,
         request: &ProxyRequest,
@@ -185,9 +187,9 @@ impl BodyService {
         }
     }
 
-    /// Locks the key of a kept (eviction-protected) response before a fetch overwrites it with an error or with headers only. `seen` is the
-    /// receive time of the response that the fetch's lookup found. Returns `None` if another successful response has been stored since, or
-    /// the disk fails.
+    /// Locks the request's key, unless a successful response was stored under it since the caller's lookup. This stops a slow fetch from
+    /// overwriting a newer kept (eviction-protected) response. `seen` is the receive time of the response that the lookup found. Also
+    /// returns `None` if the disk fails or times out.
     pub(crate) async fn turn_unless_overtaken(
         &self,
         request: &ProxyRequest,

@@ -31,7 +31,8 @@ use crate::store::timed::TimedWriter;
 use crate::store::verified::SummedObject;
 use crate::upstream::OriginError;
 
-/// How often a body of unknown length checks that it still has a reader. It may be a stream that never ends.
+/// The interval at which the writer checks whether a body still has readers. Without readers, it releases the body's cache pins, or aborts
+/// a download of unknown length, which might never end.
 const READER_CHECK: Duration = Duration::from_secs(1);
 /// Maximum cached size of a body that is delimited only by the connection closing. Such a body counts as complete (RFC 9112 §8), but cannot
 /// be distinguished from one truncated by a server crash.
@@ -41,8 +42,8 @@ const MAX_UNCERTAIN_BYTES: u64 = 1 << 20;
 /// they would have to read from the disk.
 const BURST_BYTES: u64 = 256 * 1024;
 
-/// A whole body up to this length gets no checksum, because another member can hash it in less time than its request
-/// takes.
+/// Maximum length of a whole body that is stored without a CRC. The CRC saves other members from hashing the body, but hashing such a short
+/// body takes less time than requesting it.
 const MAX_UNSUMMED_BYTES: u64 = 16 * 1024;
 
 /// The minimum time between warnings about responses that could not be stored, because a failing disk affects all of
@@ -219,8 +220,8 @@ impl BodyWriter {
     }
 }
 
-/// Pins a fully received body immediately, and returns a future that holds the pins for lagging readers. Otherwise a purge would free the
-/// space for reuse, when the origin usually no longer has the same bytes.
+/// Pins a received body in the cache, and returns a future that holds the pins until slow readers finish or the cache revokes the pins.
+/// This lets readers finish after a purge, when the origin usually no longer has the same bytes.
 fn keep_readable(following: &Following, arrival: Arc<Arrival>) -> impl Future<Output = ()> + use<> {
     let pinned = following.pin_parts();
     async move {
@@ -257,7 +258,7 @@ struct Received {
     from: usize,
     /// Whether the next read goes into another buffer.
     is_full: bool,
-    /// See [`OriginStream::is_vouched`].
+    /// Whether all bytes so far came from a cluster member that verified the body's digest, and matched that member's checksums.
     is_vouched: bool,
 }
 
@@ -274,13 +275,13 @@ struct Transfer {
     stream: Option<OriginStream>,
     /// The number of bytes still to read, if it is known.
     left: Option<u64>,
-    /// Bytes that were read.
+    /// The number of bytes read so far.
     read: u64,
     /// The buffer that is partly filled.
     buffer: Option<BodyBuffer>,
-    /// The source of buffers that suit the disk which stores the body.
+    /// Allocates read buffers suitable for writing to the cache's disk.
     buffers: BodyBuffers,
-    /// Receives the stream after the last byte of a slice. `None` for a whole body.
+    /// The channel that hands the stream back once the slice is complete, so that the next slice can be read. `None` for a whole body.
     rest: Option<oneshot::Sender<OriginStream>>,
 }
 
@@ -350,7 +351,7 @@ struct Storing<'a> {
     /// The running checksum. Set only for a body with a digest.
     sum: Option<SliceSum>,
     kind: SummedObject,
-    /// The small initial memory permit of a body of unknown length. `None` once the full permit is held.
+    /// The small memory reservation with which a body of unknown length starts. `None` once the body has a full-size reservation.
     first_memory: Option<&'a mut OwnedSemaphorePermit>,
     /// The bytes of the buffer that is not full yet.
     last: Bytes,

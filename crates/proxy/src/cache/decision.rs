@@ -1,4 +1,4 @@
-//! [`LookupDecision`]: whether a request is answered by what a lookup has found.
+//! [`LookupDecision`]: whether to serve a cached response or contact the origin.
 use straightway_caching::{CacheStatus, Forward, Lookup, Occasion};
 
 use crate::cache::lookup::LookupCandidate;
@@ -9,7 +9,7 @@ use crate::request::ProxyRequest;
 use crate::request::listed::IndexStanding;
 use crate::shared::sharing::{CachedResponse, Grant};
 
-/// What a lookup means for a request.
+/// How to proceed after a cache lookup: serve the response, contact the origin, or fail.
 pub(crate) enum LookupDecision {
     Serve(Grant, CacheResult),
     /// Send a request to the origin, revalidating the stale response if there is one.
@@ -19,8 +19,8 @@ pub(crate) enum LookupDecision {
 }
 
 impl LookupDecision {
-    /// Decides by the caching rules whether the found response answers the request. `revalidate` is called with a stale
-    /// response that is served meanwhile.
+    /// Applies the HTTP caching rules to the lookup result `found`. Calls `revalidate` if a stale response is to be served while it is
+    /// revalidated in the background.
     pub(crate) fn of(
         request: &ProxyRequest,
         found: &LookupCandidate,

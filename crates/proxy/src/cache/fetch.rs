@@ -55,7 +55,7 @@ pub(crate) struct OriginFetch {
     why: Forward,
     /// This fetch's entry in the in-flight table. A fetch that other clients cannot join registers only when it has a response to store.
     guard: Option<LeaderGuard>,
-    /// The number of purges before the lookup.
+    /// The node's purge counter before the cache lookup, used to detect purges that race with this fetch.
     purges: u64,
     is_for_client: bool,
     /// The request modification that is suspected of causing an origin error. If the unmodified retry succeeds, this hint is saved for the
@@ -76,11 +76,11 @@ pub(crate) struct OriginFetch {
 /// How a fetch uses the member that owns the response, if that is another member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OwnerRole {
-    /// The owner is asked first if the response may be shared, and this member keeps a copy.
+    /// Send a shareable request to the owning member first, and store a local copy of the response.
     Supplies,
-    /// The owner has sent the response, which is only copied if it is small.
+    /// The response is relayed from another member. Store a successful response locally only if it is small.
     Relays,
-    /// The owner has just failed this request, so the origin is asked.
+    /// The request to the owning member has failed, so contact the origin directly.
     Failed,
 }
 
@@ -118,7 +118,7 @@ impl OriginFetch {
         Self { guard: Some(guard), ..self }
     }
 
-    /// Updates the cache, and answers no client.
+    /// Runs the fetch only to update the cache, without building a client response.
     pub(crate) async fn run_in_background(mut self) {
         self.is_for_client = false;
         drop(self.obtain().await);
@@ -173,14 +173,14 @@ impl OriginFetch {
         }
     }
 
-    /// Whether to remove the stored response after the origin denies access. False for a stored 403, which grants no access. Also false for
-    /// a public file if the node changed the range, which may have caused the denial.
+    /// Whether an "access denied" from the origin should remove the stored response. False if the stored response is itself a 403. Also
+    /// false for a public file if the node changed the request's `Range`, because that change may have caused the denial.
     fn ends_access(&self) -> bool {
         self.stale.as_ref().is_none_or(|stale| stale.head.status() != StatusCode::FORBIDDEN)
             && (self.request.is_personal() || !self.plan.changes_range(&self.request))
     }
 
-    /// Answers with the response to a request that was sent unchanged, and stores it if that is allowed.
+    /// Stores `response` if allowed, and builds the client's response from it. `response` must answer the client's unmodified request.
     pub(crate) async fn answer_with(
         mut self,
         response: OriginResponse,
@@ -296,7 +296,8 @@ impl OriginFetch {
         FetchStep::cached(Grant::caused(confirmed, response.head.headers), result, None)
     }
 
-    /// Gives a stored response the head that the origin has confirmed.
+    /// Replaces the stored headers of `entry` with `head` after a revalidation. Removes the entry if its purge tags have changed and a
+    /// concurrent purge cannot be ruled out.
     async fn renew(&mut self, entry: &StoredResponse, head: &Stored) {
         if entry.has_tags_of(head) {
             return self.cache.store.renew(entry, head).await;
@@ -506,7 +507,7 @@ impl OriginFetch {
         Err(failure(error, self.stale.is_some()))
     }
 
-    /// Lets the stale response stand in for an origin that has failed, if that is allowed.
+    /// Serves the stale response if the origin has failed and serving stale content is allowed. Returns `None` otherwise.
     fn serve_stale(&self, error: Option<&Arc<OriginError>>) -> Option<FetchStep> {
         let AnswerVerdict::Outage(how) = self.verdict else { return None };
         let stale = self.stale.as_ref()?;

@@ -51,8 +51,8 @@ struct Miss {
 }
 
 impl HttpCache {
-    /// Answers `GET` or `HEAD` without a body, from the cache or the origin. `extensions` creates the HTTP extensions for the origin
-    /// request.
+    /// Answers a `GET` or `HEAD` request that has no request body, from the cache or the origin. `extensions` creates the HTTP extensions
+    /// for the origin request.
     pub(crate) async fn get(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
@@ -135,7 +135,7 @@ impl HttpCache {
         })
     }
 
-    /// Revalidates a stale response that is being served meanwhile.
+    /// Starts a background revalidation of `stale`, unless a matching fetch is already running.
     fn revalidate_in_background(
         self: &Arc<Self>,
         request: &ProxyRequest,
@@ -163,8 +163,8 @@ impl HttpCache {
     }
 }
 
-/// Whether `flight` is still waiting for response headers and, judging by the known `Vary` headers, fetches the variant that `request`
-/// needs.
+/// Whether `flight` is still waiting for response headers, and its request matches `request` in the scheme (HTTP or HTTPS) and in all known
+/// `Vary` headers.
 fn is_same_variant(found: &LookupCandidate, flight: &InFlight, request: &ProxyRequest) -> bool {
     let variants = found.variants.as_ref();
     flight.is_waiting()

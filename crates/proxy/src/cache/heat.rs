@@ -7,11 +7,11 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use parking_lot::Mutex;
 
-/// The maximum length of a relayed body that is copied on the first request. Up to this length, the request to the
-/// owner costs more than the bytes do.
+/// Maximum length of a body from another member that is cached locally on the first request. For such a small body, the round trip to that
+/// member costs more than a copy.
 pub(crate) const SMALL_BYTES: u64 = 16 * 1024;
-/// The number of recent relays (the heat) at which the next request stores a local copy. Many responses are requested twice and never
-/// again.
+/// The number of recent relays of a response after which the next request stores a local copy. A lower value would waste space, because
+/// many responses are requested only twice.
 const HOT: f64 = 2.0;
 /// A counting period ends after `cache capacity / PERIODS_PER_CAPACITY` bytes have been relayed.
 const PERIODS_PER_CAPACITY: u64 = 8;
@@ -49,7 +49,8 @@ impl RelayHeat {
         self.warm(key, if is_whole { 1.0 } else { 0.0 }, 0) >= HOT
     }
 
-    /// Notes a relayed body of `len` bytes. `complete_len` is the length of the whole if the body is a range.
+    /// Records that `len` bytes were relayed for `key`. For a range response, `complete_len` is the file's length, and the range counts as
+    /// a fraction of one request.
     pub(crate) fn note_response(&self, key: &str, len: u64, complete_len: Option<u64>) {
         let share = |whole: u64| (len.max(SMALL_BYTES) as f64 / whole as f64).min(1.0);
         self.warm(key, complete_len.map_or(0.0, share), len);

@@ -22,11 +22,11 @@ pub(crate) struct LookupCandidate {
     pub(crate) response: Option<CachedResponse>,
     /// The list of `Vary` variants for this key, with a handle to the cache object that stores the list. `None` if responses do not vary.
     pub(crate) variants: Option<(Arc<VariantList>, Known)>,
-    /// How many purges there were before the lookup.
+    /// The node's purge counter before the lookup, used to detect later purges.
     pub(crate) purges: u64,
     /// The time after the lookup.
     pub(crate) now: Timestamp,
-    /// Set if this member may have missed a purge that was acknowledged before this moment.
+    /// The time when the lookup began, if this member may have missed an earlier purge. `None` if the member is up to date.
     unsure_until: Option<Instant>,
 }
 
@@ -48,7 +48,8 @@ impl HttpCache {
         self.look_up_in(&self.store, request, may_wait)
     }
 
-    /// As [`Self::look_up`], through this handle of the store.
+    /// Looks up the response for `request` in `store` and among the running downloads. If `may_wait` is true, a member that may have missed
+    /// purges first waits to confirm that it is up to date.
     pub(crate) async fn look_up_in(
         &self,
         store: &ResponseStore,

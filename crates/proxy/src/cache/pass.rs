@@ -21,7 +21,7 @@ impl HttpCache {
         has(after_success) || has(after_error) && !self.origins.has_other_owner(request)
     }
 
-    /// Answers `GET` or `HEAD` from the origin alone, also in a cluster.
+    /// Forwards a `GET` or `HEAD` directly to the origin, bypassing the cache and the other cluster members.
     pub(crate) async fn pass(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,

@@ -1,4 +1,4 @@
-//! How a request is changed to fill the cache, and how a change is taken back.
+//! Plans how a request is modified to fill the cache, and how to retry without a modification.
 use http::header::{CACHE_CONTROL, HeaderMap, IF_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE};
 use http::{HeaderValue, StatusCode, response};
 use straightway_caching::Stored;
@@ -23,21 +23,21 @@ pub(crate) struct FetchPlan {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum RangePlan {
-    /// The client's range, or none.
+    /// Leave the client's `Range` header, if any, unchanged.
     AsSent,
-    /// A range that lets the response be stored in slices. It is the client's own range if the body's length is needed
-    /// to locate it.
+    /// Send this `Range`, so that the body can be stored in slices. It usually covers one slice, but some client ranges, such as
+    /// `bytes=-100`, are sent unchanged.
     Slice(HeaderValue),
-    /// No range, although the client has one.
+    /// Remove the `Range` header, to get the whole body.
     Whole,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Conditions {
     AsSent,
-    /// The validators of the stale response take the place of the client's.
+    /// Replace the client's conditional headers with the stale response's validators.
     Revalidate,
-    /// No conditions are sent, so that the response has a body for all clients.
+    /// Remove the conditional headers, so that the origin sends a body that other clients can share instead of a 304.
     Removed,
 }
 
@@ -203,8 +203,8 @@ fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
         && head.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-cache")
 }
 
-/// Maps the client's `Range` header to a `Range` for the slice in which its first range starts. `len` is the slice size. Returns `None` if
-/// the header is not a valid byte range.
+/// Maps the client's `Range` header to the slice of `len` bytes in which its first range starts. Suffix ranges, `bytes=0-` and short ranges
+/// far into a slice are not widened. Returns `None` if the header cannot be parsed.
 fn first_slice(field: &HeaderValue, len: u64) -> Option<HeaderValue> {
     let ranges = field.to_str().ok()?.strip_prefix("bytes=")?;
     let first = ranges.split(',').next()?.trim();

@@ -41,8 +41,8 @@ impl HttpCache {
             && (request.is_warming() || !self.heat.note_request(request.key(), range.is_none()))
     }
 
-    /// Reads a hot response in the background, so that this member stores a copy. Used when the client's own request
-    /// may not store it.
+    /// Runs `request` in the background and discards the body, so that this member caches a popular response. Used when the client's own
+    /// request is not allowed to fill the cache.
     pub(super) fn copy_in_background(self: &Arc<Self>, request: Arc<ProxyRequest>) {
         let cache = self.clone();
         self.bodies.background.spawn(async move {

@@ -26,7 +26,7 @@ use crate::store::responses::now;
 #[derive(Debug)]
 pub(crate) struct UnusableResponse;
 
-/// The response to one request, while it is put together.
+/// Builds the client's response from a cached response.
 struct Responder<'a> {
     cache: &'a Arc<HttpCache>,
     request: &'a Arc<ProxyRequest>,
@@ -175,7 +175,7 @@ impl Responder<'_> {
         Ok(ProxyBody::Stream(Delivery::new(reader, end.map(|end| end - start))))
     }
 
-    /// The body of several ranges (RFC 9110 §14.6).
+    /// Builds a `multipart/byteranges` body for `ranges` of a file of `len` bytes (RFC 9110 §14.6).
     async fn multipart(
         &mut self,
         ranges: Vec<Range<u64>>,
@@ -229,8 +229,8 @@ impl Responder<'_> {
         )
     }
 
-    /// Like [`Self::open`], for a body striped across members. The result is reported as a miss, because only each slice's owner knows
-    /// whether it was a hit.
+    /// Opens `range` of a body whose slices are spread across members. A hit is reported as a miss, because only each slice's owner knows
+    /// whether that slice was cached.
     async fn open_stripes(
         &mut self,
         stripes: StripeLayout,

@@ -24,7 +24,7 @@ pub(crate) const CACHE_NAME: &str = "straightway";
 /// The response for a client, with its conditions and range applied.
 #[derive(Debug)]
 pub struct ProxyResponse {
-    /// Status and fields.
+    /// The status and headers.
     pub head: Response<()>,
     /// The bytes to send.
     pub body: ProxyBody,
@@ -82,7 +82,7 @@ impl CacheResult {
         Self { status: CacheStatus::hit(head.freshness().ttl_seconds(now)), served, reason }
     }
 
-    /// The result for a stale response that stands in for an origin that failed.
+    /// Creates the result for a stale response that is served because the origin failed.
     pub(crate) fn origin_error(head: &Stored, now: Timestamp) -> Self {
         Self::new(Self::hit(head, Served::Stale, now).status, Served::Stale, Reason::OriginError)
     }
@@ -123,7 +123,7 @@ impl ProxyResponse {
         Self { head, body, result }
     }
 
-    /// Creates a 204 response, which tells another member that this node has nothing to send.
+    /// Creates an empty, uncacheable 204 response.
     pub(crate) fn without_content(request: &ProxyRequest) -> Self {
         let mut head = Response::new(());
         *head.status_mut() = StatusCode::NO_CONTENT;

@@ -13,8 +13,8 @@ use crate::records::Revocation;
 const MAX_KEYS: usize = 16 * 1024;
 /// Maximum number of keys purged concurrently.
 const AT_ONCE: usize = 32;
-/// Minimum interval between recording the same revocation again when it matched no local key. Such records exist only for offline members
-/// or disks.
+/// Minimum interval before an access revocation that matched no local response is recorded again. Such a revocation is recorded only
+/// because an offline member or disk may hold matching responses.
 const BLIND_INTERVAL: Duration = Duration::from_mins(1);
 
 impl HttpCache {
@@ -44,7 +44,8 @@ impl HttpCache {
         }
     }
 
-    /// Removes the revoked keys from this node, and records the revocation. Returns whether this node had any of them.
+    /// Removes the responses that `revocation` covers from this node, and returns whether there were any. If so, also records the
+    /// revocation.
     pub(crate) async fn revoke_here(&self, revocation: &Revocation) -> bool {
         let store = &self.store;
         let mut keys = Vec::new();

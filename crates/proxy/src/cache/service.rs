@@ -16,7 +16,7 @@ use crate::shared::transfer::stripe_checks::StripeChecks;
 use crate::store::responses::ResponseStore;
 use crate::store::soft_purges::pointer_rule;
 
-/// The cache of the responses of origins. The steps of a request are in the files beside this one.
+/// The HTTP cache for origin responses. Its methods are spread over the sibling modules, one for each step of a request.
 #[derive(Debug)]
 pub(crate) struct HttpCache {
     pub(crate) bodies: Arc<BodyService>,
@@ -28,11 +28,11 @@ pub(crate) struct HttpCache {
     /// Permits for extra buffered blocks of integrity-checked range responses, 32 MiB in total. Each response may buffer one block without
     /// a permit.
     pub(super) spare_blocks: Arc<Semaphore>,
-    /// The last 1,024 kept models, images and URLs logged as removed by their origin. Prevents repeated warnings.
+    /// Up to 1,024 kept models, images and URLs recently logged as removed by their origin. Prevents repeated warnings.
     pub(super) withdrawn: Mutex<BoundedTable<(), 1024>>,
     /// Recently recorded revocations that matched no local response. Prevents recording them repeatedly.
     pub(super) blind_revocations: BoundedTable<(), 4096>,
-    /// The source of the records of artifacts. The reference is weak, because that source holds the proxy too.
+    /// Gives access to artifact records. The reference is weak to avoid a cycle, because the [`RecordSource`] holds the proxy.
     pub(crate) records: OnceLock<Weak<dyn RecordSource>>,
 }
 
@@ -57,8 +57,8 @@ impl HttpCache {
         self.records.get()?.upgrade()
     }
 
-    /// Removes the stored responses with a key, and keeps those in flight from being stored. Returns by how much this
-    /// raised the purge counter of the in-flight table.
+    /// Removes the responses stored under `key`, and prevents running fetches from storing new ones. Returns the amount added to the node's
+    /// purge counter, so that the caller can tell its own purges from concurrent ones.
     pub(crate) async fn invalidate(&self, key: &str) -> u64 {
         let what = Purge::Key(key.to_owned());
         self.bodies.in_flight.outdate(&what);

@@ -45,13 +45,13 @@ pub struct CheckReport {
     pub is_kept: bool,
     /// The length of the largest body that the route stores.
     pub max_object: u64,
-    /// The caches that were asked.
+    /// The capacity of this node's cache, and of each owning member's cache that the check consulted.
     pub caches: Vec<CacheRoom>,
     /// The capacity ([`CacheRoom::bytes`]) of each running cluster member. Empty if the request lacks [`WITH_SIZES`], the node is not in a
     /// cluster, or any member's capacity is unknown.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sizes: Vec<u64>,
-    /// The number of caches in the cluster. 0: the node is alone.
+    /// The number of caches in the cluster, or 0 for a standalone node.
     pub members: u64,
 }
 
@@ -82,7 +82,7 @@ pub struct CacheRoom {
 struct StoredVisit {
     mirrors: Arc<MirrorService>,
     stores_end: Instant,
-    /// The caches of the other members that were asked.
+    /// The cache capacities reported by the other members that this check consulted.
     others: Mutex<Vec<CacheRoom>>,
     is_kept: AtomicBool,
 }

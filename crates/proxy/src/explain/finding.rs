@@ -13,16 +13,16 @@ pub struct RequestFinding {
     pub served: Served,
     /// Why the request would not be a fresh hit.
     pub reason: Option<Reason>,
-    /// The response that fits the request.
+    /// The cached response that matches the request, whether fresh or stale.
     pub stored: Option<StoredFacts>,
     /// The header fields of the stored response, if it is on this node.
     #[serde(skip)]
     pub(super) fields: HeaderMap,
-    /// The fields by which the stored responses for the URL vary.
+    /// The header names listed in `Vary` by the URL's stored responses.
     pub varies_by: Vec<String>,
     /// The origin's last response for this URL, if the cache did not store it.
     pub last: Option<UnstoredResponse>,
-    /// Why the node would not ask the origin.
+    /// The error message if the request would fail or be denied without reaching the origin.
     pub error: Option<String>,
     /// The cluster member that owns the response. `None` if this node is the owner or is not in a cluster.
     pub owner: Option<OwnerFacts>,
@@ -58,17 +58,16 @@ pub struct OwnerFacts {
     pub has_answered: bool,
 }
 
-/// A response in the cache, or on its way there.
+/// Describes a response that is cached or still being downloaded into the cache.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StoredFacts {
     /// The response's status code.
     pub status: u16,
-    /// The length of the body. `None`: it is not known yet.
+    /// The length of the body in bytes, or `None` if it is not known yet.
     pub len: Option<u64>,
     /// The response's age in seconds.
     pub age_s: u64,
-    /// The age in seconds at which the response becomes stale. `None`: it is one of the node's own objects, and does
-    /// not expire.
+    /// The age in seconds at which the response becomes stale. `None` for an uploaded object that never expires.
     pub lifetime_s: Option<u64>,
     /// The directive, field or setting that the lifetime comes from.
     pub lifetime_source: String,

@@ -146,8 +146,8 @@ impl<'a> RequestExplainer<'a> {
         request.is_step() && are_all_failing(&request.route.settings, &servers)
     }
 
-    /// The outcome and the reason if the found response cannot answer the request's conditions and ranges. `None` if it
-    /// can.
+    /// Predicts a miss if a requested slice of the cached response is missing, or a bypass if only the origin can evaluate the request.
+    /// Returns `None` if neither applies.
     fn obstacle_in(
         &self,
         request: &ProxyRequest,

@@ -12,7 +12,7 @@ use crate::store::responses::ResponseStore;
 use crate::store::stored_response::StoredResponse;
 use crate::upstream::FOREVER;
 
-/// Maximum number of slices that are looked for: 512 GiB at their usual length.
+/// Maximum number of slices to look up when counting a body's stored slices. This covers 512 GiB at the usual slice size.
 const MAX_SLICES: usize = 64 * 1024;
 
 pub(super) fn facts(
@@ -82,8 +82,8 @@ pub(super) fn is_of_earlier_settings(request: &ProxyRequest, head: &Stored) -> b
     anew.freshness().lifetime() != head.freshness().lifetime()
 }
 
-/// Names the directive, field or setting that a response's lifetime comes from. Settings are checked first, because the
-/// node writes some of them into the fields.
+/// Names the directive, header or setting that determines a response's lifetime. A matching setting takes precedence, because the node
+/// writes some settings into the stored headers.
 fn lifetime_source(request: &ProxyRequest, head: &Stored) -> &'static str {
     let settings = &request.route.settings;
     let policy = request.policy();

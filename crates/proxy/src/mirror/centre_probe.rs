@@ -23,8 +23,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
 /// If a probe takes this long and does not identify the origin as a Straightway mirror, later probes run in the background.
 const SLOW_PROBE: Duration = Duration::from_secs(1);
 
-/// Like [`OriginClient::send`], but also detects whether the origin is another Straightway mirror. If so, records that mirror's public
-/// address before returning, so that links in the response can be mapped.
+/// Sends `request` to the origin, and detects whether the origin is another Straightway mirror. If so, records that mirror's public address
+/// before returning, so that links in the response can be mapped.
 pub(super) async fn send_and_learn(
     mirrors: &MirrorService,
     client: &OriginClient,
@@ -119,7 +119,7 @@ async fn probe(
     route.has_centre()
 }
 
-/// Sends the probe, and returns the head of the response. `None` if the origin does not answer.
+/// Sends the `HEAD` request that tests whether the origin is a Straightway mirror. Returns `None` on failure or timeout.
 async fn ask(
     client: &OriginClient,
     route: &Route,

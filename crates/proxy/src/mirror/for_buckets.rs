@@ -21,7 +21,8 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, parsed};
 
 impl MirrorService {
-    /// See [`Proxy::read_document`](crate::Proxy::read_document).
+    /// Reads a model hub's metadata document, such as a file list, into memory through the cache. Implements
+    /// [`Proxy::read_document`](crate::Proxy::read_document).
     pub(crate) async fn read_document(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -75,7 +76,8 @@ impl MirrorService {
         records.has_version(asked.commit()?).then(|| self.recorded_lists.key(state))
     }
 
-    /// See [`Proxy::is_stored_for_all`](crate::Proxy::is_stored_for_all).
+    /// Whether the route allows the requested file, and the file's headers are cached for clients without credentials. Implements
+    /// [`Proxy::is_stored_for_all`](crate::Proxy::is_stored_for_all).
     pub(crate) async fn is_stored_for_all(self: &Arc<Self>, client: &ProxyRequest) -> bool {
         let target = &client.original.path_and_query;
         let source = StepSource::Cache;

@@ -26,7 +26,8 @@ use crate::store::stored_response::StoredResponse;
 use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
 
-/// The total time that a reader waits for slower readers of a body that is not stored.
+/// How long slower clients may delay a client that shares an uncached download with them. After this time, the fast client leaves them
+/// behind or tries its own origin request.
 const HOLD_BACK_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a reader that is held up by slower readers waits before it retries switching to its own origin request.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
@@ -42,8 +43,8 @@ pub(crate) struct DeliveryReader {
     /// The offset in the current object up to which the cache was asked to read ahead.
     read_ahead: u64,
     progress: BodyProgress,
-    /// True if the first bytes were sent without a checksum and the response has no safe validator. Resuming from the origin must then
-    /// compute that checksum first, to compare the two responses.
+    /// Whether the checksum of the bytes already sent must still be computed before resuming from the origin. Without a reliable `ETag` or
+    /// date, only that checksum shows whether the new response has the same content.
     lacks_checksum: bool,
     /// Whether the reader delivers a whole body that has a digest. The cache and shared transfers check the digest
     /// themselves, so a reader that switches to the origin must hash the body from its start.
@@ -56,15 +57,15 @@ pub(crate) struct DeliveryReader {
 /// Where the next bytes come from. `base` is the offset of the source's first byte in the whole body.
 enum Source {
     None,
-    /// An object in the cache. `stays` is set once switching to the origin has failed. The reader then keeps using the object, even if the
-    /// cache needs the space.
+    /// An object in the cache. `stays` is set after a failed attempt to switch to the origin. It makes the reader keep using the object,
+    /// even if the disk stalls or the cache needs the space.
     Object {
         object: Object,
         base: u64,
         stays: bool,
     },
-    /// A body that is still arriving. `wait_left` is how long slower readers may still delay this one. `stays`: the
-    /// reader continues with the written part of a body that was not stored.
+    /// A download in progress that several readers share. `wait_left` is how long slower readers may still delay this reader. `stays` is
+    /// set if the body was not committed to the cache, and the reader continues from the bytes already written.
     Shared {
         body: Arc<SharedBody>,
         reader: SharedReader,
@@ -250,7 +251,7 @@ impl DeliveryReader {
         Some(checksum)
     }
 
-    /// Resumes from the origin. The current source is kept until the origin has reached the same byte of the same version.
+    /// Switches the reader to a new origin response at the current offset. Keeps the current source if that fails.
     async fn resume(&mut self, on_outage: OnOutage) -> Result<(), OriginError> {
         if self.fallback.request.needs_verified || self.is_vouched && !self.has_digest {
             return Err(OriginError::Replaced);
@@ -265,7 +266,7 @@ impl DeliveryReader {
         Ok(())
     }
 
-    /// Finds the source of the next byte in the cache or in flight.
+    /// Sets `source` to the cached object or running download that has the next byte. Returns `None` if there is no such source.
     async fn open(&mut self) -> Option<()> {
         let (slice, base) = match (&mut self.slices, &self.cached) {
             (Some(slices), _) => slices.open(self.progress.rest.start).await?,

@@ -33,7 +33,7 @@ impl Delivery {
         Self { len: Some(bytes.len() as u64), bytes: Box::pin(stream::iter([Ok(bytes)])) }
     }
 
-    /// Wraps a stream of bytes that the node generates itself.
+    /// Wraps any stream of bytes. `len` is the total length, if known.
     pub(crate) fn of_stream(
         bytes: impl Stream<Item = Result<Bytes, ProxyError>> + Send + 'static,
         len: Option<u64>,

@@ -24,7 +24,7 @@ use crate::store::verified::covers;
 /// Bytes that are read from the disk and hashed at a time.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// The running digest and checksum of the body. The digest is `None` as long as every slice was already verified.
+/// The running digest and CRC of a body. The digest is skipped (`None`) while copying slices that another member has already verified.
 type Sums = Box<(Option<Box<Hasher>>, Digest)>;
 
 pub(super) fn is_promised(request: &ProxyRequest, body: &SlicedBody) -> bool {
@@ -74,8 +74,8 @@ pub(super) async fn check(
     fill.change(|state| state.check = verdict);
 }
 
-/// Hashes all slices in order. Also returns when the newest slice was stored (Unix milliseconds), if all are stored.
-/// `None` if a slice cannot be read.
+/// Hashes all slices in order, or returns `None` if one cannot be read. The second value is the time (Unix milliseconds) when the newest
+/// slice was stored, or `None` if any slice is not stored.
 async fn hash(
     bodies: &BodyService,
     request: &ProxyRequest,
@@ -165,7 +165,7 @@ fn arrived(
     }
 }
 
-/// Hashes a slice that is in memory, or was written and not stored.
+/// Adds a downloaded slice to `sums`, reading it from memory or from its uncommitted bytes on disk. Returns `None` on failure.
 async fn add_arrived(sums: &mut BackgroundHasher<Sums>, slice: &SharedBody) -> Option<()> {
     let mut reader = slice.reader(0, slice.len);
     let mut stays = false;

@@ -99,7 +99,7 @@ impl Driver {
         self.release(state)
     }
 
-    /// Adapts the number of connections to the speed, and repeats unusually slow requests.
+    /// Adapts the number of connections to the download speed, and retries unusually slow requests.
     fn watch_speed(&self, state: &mut FillState, now: Instant) {
         let FillState { schedule, fetched, received, .. } = state;
         let mut received = *received;
@@ -119,7 +119,7 @@ impl Driver {
         schedule.observe(now, received, responses, self.fill.body.slices.len);
     }
 
-    /// Gives up the memory and the pins of the slices that no reader is about to read.
+    /// Frees the buffers and cache pins of the slices that no reader needs soon. Returns the indices of those slices.
     fn release(&self, state: &mut FillState) -> BTreeSet<u64> {
         let FillState { schedule, fetched, check, .. } = state;
         let body = &self.fill.body;

@@ -19,7 +19,7 @@ use crate::store::transient::TransientBody;
 
 /// Maximum number of slices that are fetched ahead of a reader.
 const WINDOW: u64 = 32;
-/// Maximum number of slices that a fill keeps pinned ahead of a reader.
+/// Maximum number of downloaded slices that stay pinned in the cache ahead of a reader.
 const MAX_PINNED: u64 = 128;
 /// Limits the read-ahead for a body that is too large to cache to `(capacity - reserved bytes) / TRANSIENT_PART`.
 const TRANSIENT_PART: u64 = 8;
@@ -168,7 +168,7 @@ impl Drop for FillEnrolment {
     }
 }
 
-/// Whether the cache admits the missing slices of a body. A stored head may have outlived most of its slices.
+/// Whether the cache has room for the missing slices of `body`. The headers can still be cached after most slices were evicted.
 fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &SlicedBody) -> bool {
     let missing = (0..body.count()).filter(|index| !store.may_hold(&body.key(*index)));
     let bytes = missing.map(|index| body.bytes(index)).map(|bytes| bytes.end - bytes.start);

@@ -42,7 +42,7 @@ pub(crate) enum OpenSlice {
     Arriving(Arc<SharedBody>),
 }
 
-/// Where a client gets a range.
+/// The source of the bytes for a range of a sliced body.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SliceSource {
     Cache,
@@ -62,7 +62,7 @@ pub(crate) struct SliceReader {
     /// The indices of the slices that are still to be opened.
     rest: Range<u64>,
     is_whole: bool,
-    /// Whether the whole body is delivered without hashing, because the stored head marks all slices as verified.
+    /// Whether the body can be sent without hashing, because its stored metadata says that all slices already passed the digest check.
     trusts_head: bool,
     /// The pinned slices ahead of the reader, starting with the first of `rest`.
     pinned: VecDeque<Object>,
@@ -211,7 +211,7 @@ impl SliceReader {
         (!are_ranges_useless && !self.bodies.store.is_stalled()).then_some(())
     }
 
-    /// The store to read from. Lookups are not counted as hits if the slice was prefetched for another member's reader.
+    /// Returns the store to read slices from. Hit counting is off for internal reads of a striped body, such as prefetches.
     fn store(&self) -> Cow<'_, ResponseStore> {
         match self.request.stripe {
             StripeRole::Slice { is_use: false, .. } => Cow::Owned(self.bodies.store.uncounted()),
@@ -231,7 +231,8 @@ impl SliceReader {
         self.pinned.front()
     }
 
-    /// Whether the reader has to keep a checksum for [`Self::verdict`].
+    /// Whether the reader must wait for the body's digest check before it finishes. True when reading a whole body that has a digest and is
+    /// not verified yet.
     pub(crate) fn awaits_digest(&self) -> bool {
         self.is_whole && !self.trusts_head && digest::is_promised(&self.request, &self.body)
     }

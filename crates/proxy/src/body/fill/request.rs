@@ -48,7 +48,7 @@ impl SliceJob {
         Self { bodies: bodies.clone(), request: request.clone(), fill: fill.clone() }
     }
 
-    /// Receives one slice after the other from a response that has the whole body, for as long as the schedule says.
+    /// Splits a whole-body `response` into slices and stores them in order, until a slice fails or the download schedule ends the stream.
     pub(super) async fn stream(self, response: OriginResponse) {
         let mut stream = OriginStream::slices(self.fallback(), response, 0..self.fill.body.len);
         loop {

@@ -91,8 +91,8 @@ impl CheckedFile {
         self.admit(bytes.end == self.len).await.then_some(response)
     }
 
-    /// Sends the whole file while range requests are being refused after corruption. Reads the file twice: first to verify the digest, then
-    /// to send each block after comparing it with the first read.
+    /// Serves the whole file after corruption was detected. Reads the file twice: first to verify the digest, then to send each block after
+    /// comparing its checksum with the first read.
     async fn verified_first(&self) -> Result<ProxyResponse, ProxyError> {
         let right = self.right_sums().await?.into_iter();
         let response = self.read(None).await?;

@@ -17,9 +17,11 @@ pub(super) struct BlockReader {
     /// The bytes of the file that the body has yet to yield.
     pub(super) rest: Range<u64>,
     unread: Bytes,
-    /// The index of the block being read. `sum` and `pieces` hold its checksum and its wanted bytes so far.
+    /// The index of the block being read.
     pub(super) block: u64,
+    /// The running checksum of the current block.
     sum: Digest,
+    /// The bytes of the current block that were read so far and lie in the requested range.
     pieces: Vec<Bytes>,
 }
 

@@ -28,7 +28,7 @@ use crate::upstream::OriginError;
 
 /// The interval at which a member polls whether another member is still verifying the file.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
-/// The pause before each attempt to reach a quorum, which a member lacks just after its start.
+/// The delay in milliseconds before each attempt to reach a quorum. Retries are needed because a member has no quorum right after startup.
 const QUORUM_PAUSES_MS: [u64; 5] = [0, 50, 200, 750, 2000];
 
 /// A call to another member. Resolves to that member's ID and [`RangeLedger`] state, or `None` without a reply.
@@ -92,8 +92,7 @@ impl CheckedFile {
         Box::pin(self.cache.get(&Arc::new(request), Extensions::new)).await
     }
 
-    /// Whether clients may have received corrupt bytes. Also true after a digest mismatch, which leaves no trusted checksums to compare
-    /// with.
+    /// Whether clients may have received corrupt bytes of this file, because a block checksum or the file's digest did not match.
     pub(super) fn is_wrong(&self) -> bool {
         let was_wrong = self.cache.bodies.had_wrong_bytes(&self.request);
         if was_wrong && self.stage() == LedgerStage::Open {
@@ -112,8 +111,8 @@ impl CheckedFile {
         Err(OriginError::WrongDigest.into())
     }
 
-    /// Restarts the period in which ranges are refused, if one is running. Call it before aborting a response, because
-    /// a slow client must still be refused when it resumes.
+    /// Restarts the timer during which range requests are refused after corruption, if that timer is running. Call it before aborting a
+    /// response, so that a slow client cannot resume a corrupt download.
     pub(super) async fn renew_refusal(mut self) {
         if self.ledger.borrow().is_refusing() {
             let now = Instant::now();
@@ -127,8 +126,8 @@ impl CheckedFile {
         self.ledger.borrow().is_shared(block)
     }
 
-    /// Records the checksums of unverified blocks. Call it before sending them, because a client may keep the start of
-    /// a broken response. If no quorum gets the checksums, it waits until the whole file is verified.
+    /// Records the checksums of unverified blocks on a quorum of members, or else waits until the whole file is verified. Call it before
+    /// sending the blocks, because a client may keep them even if the response is aborted.
     pub(super) async fn record(&self, list: &BlockSums) -> Result<(), ProxyError> {
         let is_shared = (list.first..).take(list.sums.len()).all(|block| self.is_shared(block));
         let has_quorum = is_shared || self.share(list).await;
@@ -165,8 +164,8 @@ impl CheckedFile {
         false
     }
 
-    /// Saves checksums and the ledger's state in the journal, and sends them to the other members. Returns the IDs of
-    /// those that answered. It waits for all, because a member that misses the call may still rely on earlier answers.
+    /// Sends `sums` and the file's verification state to the other members, then saves both in the journal. Returns the IDs of the members
+    /// that replied. Waits for all calls, because a member that misses the update may act on outdated state.
     async fn exchange(&self, sums: &BlockSums) -> Vec<u64> {
         let answers = join_all(self.calls(sums)).await;
         self.save(sums);
@@ -210,8 +209,8 @@ impl CheckedFile {
         true
     }
 
-    /// Consults a quorum if other members may know of unverified blocks that affect this range. Returns `false` if a quorum is needed and
-    /// unreachable.
+    /// Fetches the file's verification state from a quorum if the local state may be out of date. Returns `false` if a quorum is needed but
+    /// unreachable. `has_end` is true if the requested range includes the file's last byte.
     pub(super) async fn is_informed(&self, has_end: bool) -> bool {
         let needs_quorum = self.ledger.borrow().needs_quorum(has_end, Instant::now());
         !needs_quorum || Box::pin(self.consult_quorum()).await
@@ -267,8 +266,8 @@ impl CheckedFile {
         self.is_quorum_with(current.map(|(id, _)| *id))
     }
 
-    /// Whether the sender of `news` still has unconfirmed blocks, although this member has verified the file. Such a reply does not count
-    /// towards a quorum until the sender has compared the verified checksums, because this member no longer delays any range.
+    /// Whether this member has verified the file, but the sender of `news` has yet to check the blocks it served against the result. Those
+    /// blocks could still be corrupt, so the reply does not count towards a quorum.
     fn is_behind(&self, news: &LedgerNews) -> bool {
         news.is_open && self.stage() == LedgerStage::Settled
     }
@@ -303,8 +302,8 @@ impl CheckedFile {
         self.exchange(&list).await;
     }
 
-    /// Creates a call to each reachable member. A call sends checksums and the state of the ledger, and merges that
-    /// member's state.
+    /// Creates one request per reachable member. Each sends `sums` and the file's verification state, and merges the reply into the local
+    /// state.
     fn calls(&self, sums: &BlockSums) -> Vec<LedgerCall> {
         let Some(members) = self.members() else { return Vec::new() };
         let news = self.ledger.borrow().news(Instant::now());

@@ -19,8 +19,9 @@ use crate::ranges::content_range;
 use crate::shared::transfer::range_ledger::{BLOCK_BYTES, BlockSums, LedgerStage};
 use crate::upstream::OriginError;
 
-/// Maximum number of blocks in one call to the members. The first block waits at most `BATCH_DELAY` for the others.
+/// Maximum number of blocks whose checksums are sent to the other members in one batch.
 const BATCH_BLOCKS: usize = 16;
+/// Maximum time to wait for more blocks after the first block of a batch has been read.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) struct NotedRange {
@@ -28,7 +29,7 @@ pub(super) struct NotedRange {
     wanted: Range<u64>,
     /// The source of the blocks. `None` once all wanted bytes are read.
     blocks: Option<BlockReader>,
-    /// The checksums so far, if the whole file is wanted.
+    /// The checksums of the blocks read so far. `None` unless the client requested the whole file.
     whole: Option<Vec<u64>>,
     /// The memory permits for the last batch of blocks.
     permits: Vec<OwnedSemaphorePermit>,

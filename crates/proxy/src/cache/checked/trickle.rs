@@ -12,7 +12,8 @@ use crate::error::ProxyError;
 
 /// While the source stalls, one byte is sent at this interval. Some clients time out below one byte per second.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The number of bytes held back, to be sent one at a time during a wait. They last more than four hours.
+/// The number of bytes held back, so that they can be sent one at a time to prevent a client timeout while the source stalls. This is
+/// enough for more than four hours.
 const RESERVE_BYTES: usize = 64 << 10;
 
 /// Pieces of a body, none of which is empty.

@@ -1,4 +1,4 @@
-//! Decides whether a body is too large to keep, and whether its readers share it all the same.
+//! Decides whether a body is too large to cache, and whether concurrent clients can still share its download.
 use super::OriginFetch;
 use crate::reason::Reason;
 use crate::shared::sharing::CachedResponse;

@@ -24,8 +24,8 @@ impl OriginFetch {
             && !(self.verdict == AnswerVerdict::Refusal && self.request.is_personal())
     }
 
-    /// Repeats the lookup. A fresh response answers the client, and a stale one becomes this fetch's stale response.
-    /// `seen` does not change, so only a whole body can replace that response.
+    /// Repeats the cache lookup, in case another task stored a response during this fetch. Returns that response if it can be served, and
+    /// otherwise saves it in `self.stale`. `self.seen` stays unchanged, so that only a complete body can overwrite the newer response.
     pub(super) async fn catch_up(&mut self) -> Option<ObtainedResponse> {
         let store = self.cache.store.uncounted();
         let found = self.cache.look_up_in(&store, &self.request, false).await;

@@ -13,11 +13,11 @@ use crate::upstream::OriginError;
 pub(super) enum StoreObstacle {
     /// A caching rule forbids storing the response.
     Rule(NotStored),
-    /// The response is no replacement for the stored one, for example a 304 to the client's own condition.
+    /// The response does not replace the stored response. An example is a 304 for the client's own conditional request.
     Unrelated,
-    /// The body is too large to keep, always or now.
+    /// The body exceeds the size limit, or the cache currently has no room for it.
     Length(Reason),
-    /// The response is not a slice, and the client's range cannot be cut from it.
+    /// The response to a range request can be stored neither as a slice nor as a whole body.
     Range,
     /// The member that owns the response stores it.
     Owner,
@@ -78,7 +78,8 @@ impl OriginFetch {
         }
     }
 
-    /// Why a 304 does not renew the stored response. `head` is the stored head with the 304 applied.
+    /// Determines why a revalidated response may not be stored, and records the reason for `explain`. `head` holds the stored headers,
+    /// updated from the 304.
     pub(super) fn refuse_update(&self, head: &Stored) -> Reason {
         let whole = ResponseHead { status: head.status(), headers: head.headers() };
         // Without a rule against it, the origin has signed in the connection.

@@ -8,7 +8,7 @@ use crate::origin::service::FirstHop;
 use crate::upstream::{OriginError, RequestBody, no_body};
 
 impl OriginFetch {
-    /// Sends the request as the plan says.
+    /// Sends the request, modified according to `self.plan`, to the key's previous owners, its current owner or the origin.
     pub(super) async fn send(&mut self) -> Result<OriginResponse, OriginError> {
         let origins = &self.cache.origins;
         let request = &self.request;
@@ -32,8 +32,8 @@ impl OriginFetch {
         origins.send(request, self.outgoing(), via).await
     }
 
-    /// Whether to relay the response instead of copying it here. True for an import that is not protected from eviction. Such an import
-    /// goes to another member when the owner lacks space, so a local copy would evict the rest of the import.
+    /// Whether to relay a response from another member without storing a copy. True for imported files that are not protected from
+    /// eviction. They are placed on another member when the owner lacks space, so a local copy would evict other imported files.
     fn stays_with_holder(&self) -> bool {
         let bodies = &self.cache.bodies;
         let key = self.request.key();

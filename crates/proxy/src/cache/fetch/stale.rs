@@ -6,7 +6,8 @@ use crate::origin::verdict::AnswerVerdict;
 use crate::shared::sharing::CachedResponse;
 
 impl OriginFetch {
-    /// Removes the stale response if its successor has another key, because lookups might find the stale one first.
+    /// Removes the stale response if the new response, stored under `own_key`, will not overwrite it. Otherwise lookups might find the
+    /// stale response first.
     pub(super) async fn replace_stale(&mut self, own_key: &str) {
         let stale = self.stale.take();
         // A response that was only offered for further codings is still right for its own clients.
@@ -19,7 +20,8 @@ impl OriginFetch {
         }
     }
 
-    /// Removes the stale response if the origin no longer sends it.
+    /// Removes the stale response if the origin has superseded it with a response that is not being stored. Kept (eviction-protected)
+    /// content is usually spared. `is_forbidden` is true if a caching rule forbids storing the new response.
     pub(super) async fn remove_stale(&mut self, status: StatusCode, is_forbidden: bool) {
         let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
         let stays = |stale: &CachedResponse| {

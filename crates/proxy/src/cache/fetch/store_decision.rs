@@ -7,10 +7,10 @@ use crate::cache::heat::SMALL_BYTES;
 use crate::origin::response::OriginResponse;
 use crate::reason::Reason;
 
-/// The next step for a new response. `Head` is the head to store, which the decision never reads.
+/// How to handle a new origin response. `Head` holds the status and headers to store, and is generic because the decision never reads it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum StoreDecision<Head> {
-    /// Store the head, and begin a fill of the slices.
+    /// Store the headers, and start downloading the body in slices.
     Sliced(Head),
     /// Store the head and the body as one object.
     Whole(Head),
@@ -18,7 +18,7 @@ pub(super) enum StoreDecision<Head> {
     RepeatWithoutRange,
     /// Pass the response on without storing it.
     Pass(StoreObstacle),
-    /// Pass the response on, and keep later requests for its key from waiting for each other.
+    /// Forward the response without storing it, and disable request collapsing for its key.
     PassAndStopCollapsing(StoreObstacle),
 }
 
@@ -33,7 +33,7 @@ pub(super) struct StoreFacts {
     is_success: bool,
     /// Whether the response states which range of the body it carries.
     has_range: bool,
-    /// Whether the caching rules allow the response to be stored only as a part of a body.
+    /// Whether the response is cacheable partial content rather than a whole body.
     is_storable_part: bool,
     /// Whether only the member that owns the response should store it.
     is_left_to_owner: bool,

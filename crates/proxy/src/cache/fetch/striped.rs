@@ -44,10 +44,11 @@ impl OriginFetch {
             && !bodies.hints.has(request.key(), UrlHint::KeepRange)
     }
 
-    /// Requests only the first byte, to get the headers of a body that will probably be striped across members. Each slice's owner
-    /// downloads that slice, so more bytes would be fetched twice.
+    /// Requests only the first byte, to get the headers of a body that will probably be striped (spread across members). Each member
+    /// downloads its own slices, so any further bytes would be fetched twice.
     ///
-    /// Returns `Continue` if the body is not striped, with the origin's result unless the range may have affected it.
+    /// Returns `Break` if the body was striped, `Continue(Some(_))` with a result that the caller can use as it is, or `Continue(None)` if
+    /// the caller must send the original request.
     pub(super) async fn stripe_by_first_byte(
         &mut self,
     ) -> ControlFlow<ObtainedResponse, Option<Box<Result<OriginResponse, OriginError>>>> {
@@ -154,7 +155,7 @@ impl OriginFetch {
         Some(FetchStep::cached(Grant::caused(entry.into(), fields), result, None))
     }
 
-    /// Handles another member's head-only response for a body that is striped across the cluster.
+    /// Handles a response in which another member sent only the headers, because the body's slices are spread across the cluster.
     pub(super) async fn adopt(
         &mut self,
         response: OriginResponse,

@@ -1,8 +1,7 @@
-//! The responses that a network thread served last, found by what clients send.
+//! A per-thread table of recently served responses, indexed by host and request target.
 //!
-//! Most hits are for few responses. For these, a thread remembers which stored response a host and a target led to, and the fields to
-//! send with it. So such a hit makes no key and reads no attributes. Each hit still checks two things: whether the key still leads to the
-//! response, and whether that is fresh.
+//! Most hits are for few responses. The table holds a handle to each stored response and its prebuilt headers, so a hit builds no cache key
+//! and parses no metadata. Each hit still checks that the response is fresh and has not been replaced or removed.
 pub(crate) mod table;
 
 use std::cell::RefCell;
@@ -36,9 +35,10 @@ use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
 use crate::store::variants::VariantList;
 
-/// Total memory in bytes for the per-thread tables of hot responses. The mirrors' tables get the same amount again. Threads get equal
-/// shares of at least [`MIN_THREAD_BYTES`].
+/// Total memory in bytes for the per-thread tables of recently served responses, divided equally among the threads. Mirrors have separate
+/// tables with an equal budget.
 const ALL_THREADS_BYTES: usize = 24 << 20;
+/// Minimum memory in bytes for one thread's table of recently served responses.
 const MIN_THREAD_BYTES: usize = 256 << 10;
 /// Maximum combined size in bytes of the response head and request target for an entry in the hot table.
 pub(crate) const MAX_TEXT_BYTES: usize = 4096;
@@ -56,7 +56,7 @@ thread_local! {
 pub struct HotHit {
     /// 200, 206 or 304.
     pub status: StatusCode,
-    /// The fields to send.
+    /// The response headers.
     pub fields: HeaderMap,
     /// The bytes to send. There are none for `HEAD` and 304.
     pub body: HotBody,
@@ -84,7 +84,7 @@ pub(crate) struct FreshSource {
     pub(crate) weight: usize,
 }
 
-/// A request that the table can answer.
+/// The kinds of request that the per-thread table of recent responses can answer.
 #[derive(Clone, Copy, PartialEq)]
 enum RequestKind {
     Plain,
@@ -94,7 +94,7 @@ enum RequestKind {
     WithDirectives,
 }
 
-/// A remembered response, with the host, target and fields of the requests that it answers.
+/// An entry in the per-thread table of recent responses, with the host, target and `Vary` header values that a request must match.
 struct Hot {
     /// The version of the routing table (`Routes::number`) when the response was remembered.
     routes: u64,
@@ -106,21 +106,21 @@ struct Hot {
     host: HeaderValue,
     target: Box<str>,
     known: Known,
-    /// The list of variants that leads to the response, if it varies.
+    /// A handle to the cached list of `Vary` variants that includes this response. `None` if the response does not vary.
     list: Option<Known>,
     /// Whether the clients use HTTPS.
     is_https: bool,
     /// The request fields that `Vary` names, with the values of the client that first got the response.
     varied: Box<[(HeaderName, Option<HeaderValue>)]>,
     head: Arc<Stored>,
-    /// The headers to send at any time in `valid_ms`.
+    /// The prebuilt response headers. They include `Age`, so they are valid only during `valid_ms`.
     fields: HeaderMap,
     valid_ms: Range<u64>,
 }
 
 impl HttpCache {
-    /// Answers a `GET` or `HEAD` without a body, if this thread remembers a fresh response to it. `None`: the request needs
-    /// [`Self::get`], which finds the same response and remembers it.
+    /// Answers a `GET` or `HEAD` request from this thread's table of recent responses. On `None`, the caller must use the slower
+    /// [`Self::get`], which also fills the table.
     pub(crate) fn find_hot(
         &self,
         routes: &ArcSwap<Routes>,
@@ -219,7 +219,7 @@ pub(crate) fn note(
     });
 }
 
-/// A table with one thread's share of the memory.
+/// Creates one thread's table of recent responses, sized to that thread's share of the memory budget.
 pub(crate) fn thread_table<T>(cache: &HttpCache) -> HotTable<T> {
     HotTable::new((ALL_THREADS_BYTES / cache.origins.threads()).max(MIN_THREAD_BYTES))
 }
@@ -244,7 +244,8 @@ impl FreshSource {
         freshness.lifetime().saturating_sub(freshness.age(now))
     }
 
-    /// Describes the granted response. `None` if it is sliced, varies, is stale or must be validated for each use.
+    /// Creates a handle to the cached response in `grant`. Returns `None` if the response is not stored as one object, has `Vary` variants,
+    /// is stale, or must be revalidated on each use.
     pub(crate) fn of(found: &LookupCandidate, grant: &Grant) -> Option<Self> {
         let CachedBody::Stored(StoredResponse { object, slices: None, .. }) = grant.body() else {
             return None;
@@ -260,7 +261,7 @@ impl FreshSource {
     }
 }
 
-/// The fields of a request that the `Vary` of a response names.
+/// Returns each header name in the response's `Vary`, with its value in `request`.
 fn varied(head: &Stored, request: &HeaderMap) -> Box<[(HeaderName, Option<HeaderValue>)]> {
     let names = head.headers().get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
     // Copies, because the originals are slices of the connection's read buffer.
@@ -272,8 +273,8 @@ fn varied(head: &Stored, request: &HeaderMap) -> Box<[(HeaderName, Option<Header
 }
 
 impl RequestKind {
-    /// Classifies a request. `None`: the choice of a response may depend on more than the target and the fields that
-    /// `Vary` names.
+    /// Classifies a request. Returns `None` if the request needs a full cache lookup, for example because it has duplicate headers or comes
+    /// from another member.
     fn of(method: &Method, uri: &Uri, headers: &HeaderMap) -> Option<Self> {
         // A host in the target goes before the field, and only the first line of a field is compared.
         if !matches!(*method, Method::GET | Method::HEAD)
@@ -351,7 +352,7 @@ impl Hot {
         })
     }
 
-    /// Whether the client's directives let it have the response without a validation.
+    /// Whether the request's `Cache-Control` allows this response to be served without revalidation.
     fn satisfies(&self, request: &Parts, now: Timestamp) -> bool {
         self.route.upgrade().is_some_and(|route| {
             let stored = std::slice::from_ref(&self.head);
@@ -395,7 +396,7 @@ impl Hot {
     }
 }
 
-/// An estimate of the memory that the head and the description of a stored response take, in bytes.
+/// Estimates the memory in bytes used by a stored response's headers and object metadata.
 fn weight_of(head: &Stored, object: &Object) -> usize {
     let fixed = size_of::<Stored>() + DESCRIPTION_BYTES;
     let texts = object.attributes().len() + object.meta().key.len();

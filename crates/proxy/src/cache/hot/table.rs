@@ -1,6 +1,6 @@
 //! [`HotTable`]: a set-associative cache with a limit on the bytes of its values.
 
-/// The number of slots in a set, which holds all values with one hash.
+/// The table's associativity: each hash maps to a set of this many slots.
 const WAYS: usize = 8;
 /// The table allocates about `max_bytes / BYTES_FOR_SLOT` slots. Values are several times larger, so the byte limit is usually reached
 /// before a set fills up.
@@ -36,7 +36,7 @@ impl<T> HotTable<T> {
         Self { slots, max_bytes, bytes: 0, hand: 0, crowded: 0 }
     }
 
-    /// The first value with this hash that `fits`.
+    /// Returns the first value with this `hash` for which `fits` is true, and marks it as used.
     pub(crate) fn find(&mut self, hash: u64, fits: impl Fn(&T) -> bool) -> Option<&mut T> {
         let at = self.position(hash, fits)?;
         let slot = self.slots[at].as_mut()?;
@@ -44,7 +44,8 @@ impl<T> HotTable<T> {
         Some(&mut slot.value)
     }
 
-    /// Removes the value that [`Self::find`] would return, and adds the one that `make` returns if it is admitted.
+    /// Removes the value that matches `hash` and `fits`, and inserts `make()`, whose size is `bytes`. A full table skips most insertions
+    /// (see [`ADMIT_EVERY`]).
     pub(crate) fn replace(
         &mut self,
         hash: u64,
@@ -85,7 +86,7 @@ impl<T> HotTable<T> {
         ((hash >> 32) as usize).wrapping_mul(WAYS) & (self.slots.len() - 1)
     }
 
-    /// Evicts the next value, unless it was used since the last round.
+    /// Runs one step of CLOCK eviction: clears the next slot's `is_used` flag, or evicts its value if the flag was already clear.
     fn advance_hand(&mut self) {
         self.hand = (self.hand + 1) & (self.slots.len() - 1);
         match &mut self.slots[self.hand] {
@@ -101,7 +102,7 @@ impl<T> HotTable<T> {
     }
 }
 
-/// The bits of a hash that tell the values of a set apart.
+/// Returns the top 16 bits of `hash`, which each slot stores for a quick comparison.
 fn short(hash: u64) -> u16 {
     (hash >> 48) as u16
 }

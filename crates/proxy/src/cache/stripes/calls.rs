@@ -1,4 +1,4 @@
-//! What a member asks all members about a striped body, and how each answers.
+//! The requests that members send each other about a striped body, and their handlers.
 use std::pin::pin;
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ use crate::store::verified::stored_sum;
 
 /// How long a member may take to answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a member may take to answer a call for `warm` or for checksums, which also waits for its disk.
+/// Timeout for a member's reply to a `warm` or checksum request. It is long because the member has to wait for its disk.
 const WARM_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a member waits for slices that are being stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,18 +39,18 @@ const MAX_ANSWER_BYTES: usize = 1 << 20;
 /// are also included.
 pub(super) const SUMS_PER_CALL: usize = 64;
 
-/// A member's answer to a call, in JSON.
+/// A member's JSON reply about the slices that it stores of a striped body.
 #[derive(Serialize, Deserialize)]
 pub(super) struct CallAnswer {
     #[serde(flatten)]
     pub(super) held: HeldSlices,
     /// The member's unverified slices. Only for [`StripeRole::Checksums`], and only if there are any.
     pub(super) unverified: Option<UnverifiedSlices>,
-    /// Only for [`StripeRole::RightSums`]: the index and the checksum of each verified slice.
+    /// The index and checksum of each verified slice. Empty unless the request was [`StripeRole::RightSums`].
     #[serde(default)]
     pub(super) right_sums: Vec<(usize, u32)>,
-    /// The member's priority for hashing the body. Only for [`StripeRole::Checksums`], and only if the member checks
-    /// the body too.
+    /// The member's priority in choosing which member hashes the body. Set only in reply to [`StripeRole::Checksums`], and only if the
+    /// member is running a digest check of that body.
     pub(super) rank: Option<CheckRank>,
     /// The ID of the member that answered. `None` for this member.
     #[serde(skip)]
@@ -142,7 +142,7 @@ impl HttpCache {
         others.into_iter().chain([local]).flatten().collect()
     }
 
-    /// Answers the call of another member.
+    /// Handles another member's control request about a striped body, such as listing or removing the local slices.
     pub(in crate::cache) async fn answer_call(&self, request: &ProxyRequest) -> ProxyResponse {
         let held = self.carry_out(request).await;
         let mut response = ProxyResponse::without_content(request);
@@ -219,8 +219,8 @@ impl HttpCache {
         Some(CallAnswer { held, unverified, right_sums: Vec::new(), rank, member: None })
     }
 
-    /// This member's priority for hashing the body, or `None` if it is not checking it. Also ends the pause of this
-    /// member's check, because the caller has found the body complete and may wait for it.
+    /// Returns this member's priority for hashing the body. `None` unless `call` asks for checksums and a local digest check is running.
+    /// Also wakes that check if it is sleeping, because the calling member may wait for its result.
     fn rank_for(
         &self,
         call: &ProxyRequest,

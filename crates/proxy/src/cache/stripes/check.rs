@@ -33,13 +33,13 @@ use crate::upstream::OriginError;
 /// The delays in seconds between polls of the members while a body is incomplete. Its last slices may still be arriving after a reader has
 /// finished.
 const PAUSES_S: [u64; 5] = [1, 2, 4, 8, 16];
-/// The cooldown after checking an incomplete body. During it, reading stored slices starts no new check. `LONG_REST` is the cooldown for a
-/// complete body.
+/// The cooldown after a digest check found the body incomplete. During the cooldown, reading stored slices starts no new check.
 const SHORT_REST: Duration = Duration::from_secs(1);
+/// The cooldown after the digest check of a complete body. During the cooldown, reading stored slices starts no new check.
 const LONG_REST: Duration = Duration::from_mins(1);
-/// The first pause before a member asks again whether another one has verified the body. After `TURN_TIMEOUT`, it
-/// verifies the body itself.
+/// The initial interval for polling whether another member has finished verifying the body.
 const TURN_PAUSE: Duration = Duration::from_millis(250);
+/// How long a member waits for another member to verify the body before it verifies the body itself.
 const TURN_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// A reader's handle to the digest check of a striped body. Dropping it requests a check if one is due, even if the client disconnected.
@@ -48,7 +48,7 @@ pub(super) struct ReaderCheck {
     progress: watch::Sender<CheckProgress>,
     /// The digest and checksums so far. Set only for a reader that hashes the whole body.
     sums: Option<BackgroundHasher<BodySums>>,
-    /// [`CheckProgress::failures`] when the reader began.
+    /// The body's count of failed digest checks when the reader began. An increase means that the reader may have sent corrupt bytes.
     failures: u64,
     /// Whether the reader has hashed the whole body.
     has_hashed: bool,
@@ -63,16 +63,16 @@ struct BodySums {
     current_len: usize,
 }
 
-/// Runs the checks of one body, one after the other.
+/// The background task that runs the digest checks of one striped body, one at a time.
 struct CheckTask {
     source: Arc<StripeSource>,
     progress: watch::Sender<CheckProgress>,
-    /// Whether [`CheckProgress::is_running`] refers to this task.
+    /// Whether this task owns the shared [`CheckProgress::is_running`] flag, and so must clear it when dropped.
     is_running: bool,
 }
 
 impl ReaderCheck {
-    /// Registers a reader with the check of its body. `None` if no digest is promised.
+    /// Registers a reader with the body's digest check. Returns `None` if the body has no expected digest.
     pub(super) fn new(source: &Arc<StripeSource>, is_whole: bool) -> Option<Self> {
         let sums = Some(BodySums::hashing(source)?).filter(|_| is_whole);
         let OriginFallback { request, head, .. } = &source.fallback;

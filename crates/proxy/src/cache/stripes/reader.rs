@@ -35,19 +35,19 @@ pub(in crate::cache) struct StripeReader {
     rest: Range<u64>,
     /// The open stream, which starts at `rest.start` and extends at least to the end of the range's current slice.
     open: Option<Delivery>,
-    /// How often the slice has broken off since the last byte arrived.
+    /// The number of times that a slice stream has failed or ended since the last byte arrived.
     breaks: u32,
-    /// The slices that are being fetched ahead, in order. Each task ends with the first byte of its slice.
+    /// The prefetch tasks with their slice indices, in order. A task finishes when its slice's first byte arrives.
     ahead: VecDeque<(u64, JoinHandle<Result<bool, SliceRefusal>>)>,
     /// The index of the first slice that may still need prefetching.
     asked_until: u64,
     /// Maximum number of slices in `ahead`.
     window: usize,
-    /// The reader's part in the digest check. `None` if no digest is promised, or the caller checks it.
+    /// The reader's handle to the body's digest check. `None` if the body has no digest, or the caller verifies the bytes itself.
     check: Option<ReaderCheck>,
     /// The comparison with the members' checksums. Set when reading a whole body that needs no hashing.
     verified: Option<VerifiedRead>,
-    /// Whether the origin may send what the members lack.
+    /// Whether the reader may fall back to the origin when no member can supply a slice.
     may_ask_origin: bool,
 }
 

@@ -18,34 +18,35 @@ use crate::reason::served::Served;
 use crate::request::stripe::{StripeLayout, StripeRole};
 use crate::request::{CONDITIONS, ProxyRequest};
 
-/// The `Cache-Control` that accepts a slice of any age. The age does not matter, because the slice's version is
-/// compared with a head that the client may use.
+/// The `Cache-Control` request value that accepts a cached slice of any age. This is safe because the response's freshness has already been
+/// checked, and each slice must have the same version as that response.
 const ANY_AGE: HeaderValue = HeaderValue::from_static("max-stale=2147483647");
 pub(super) const ANY_STORED: HeaderValue =
     HeaderValue::from_static("only-if-cached, max-stale=2147483647");
 const VALIDATED: HeaderValue = HeaderValue::from_static("no-cache");
 
-/// Gets the slices of one version of a striped body, with one client's request.
+/// Fetches the slices of a striped body (one that is spread across members) on behalf of one client request.
 pub(super) struct StripeSource {
     pub(super) cache: Arc<HttpCache>,
     /// Holds the client's request and the response head, and resumes from the origin.
     pub(super) fallback: OriginFallback,
     pub(super) stripes: StripeLayout,
-    /// Whether the request must not cause a slice to be fetched.
+    /// Whether only already cached slices may be read, so that no member downloads a slice for this request.
     pub(super) is_read_only: bool,
     /// Whether memory-mapped bytes are acceptable, because they only go to a socket and are not read in user space.
     pub(super) takes_mapped: bool,
-    /// Whether the node reads the body to verify it. Such reads do not make a slice hot.
+    /// Whether the body is being read only to verify its digest. Such reads do not count towards a slice's popularity.
     pub(super) is_check: bool,
-    /// Whether a slice was read that its owner had not stored yet. `has_copied` says whether a hot slice was copied.
+    /// Whether any slice request was a cache miss, apart from requests that made a local copy of a popular slice.
     pub(super) has_fetched: AtomicBool,
+    /// Whether a popular slice was fetched to store a copy on this member.
     pub(super) has_copied: AtomicBool,
 }
 
 /// Why no member has sent a slice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SliceRefusal {
-    /// The origin has another version, or none.
+    /// The file has changed or no longer exists at the origin.
     Outdated,
     /// The origin or a member has failed, or has refused this request.
     Unavailable,
@@ -65,8 +66,8 @@ impl StripeSource {
         Ok(was_stored)
     }
 
-    /// Opens a range within one slice. `is_use`: the read counts as a use of the slice, because it was not prefetched
-    /// for this reader.
+    /// Opens the range `bytes`, which must lie within one slice. `is_use` says whether the read counts as a cache hit. Pass `false` if the
+    /// slice was only just prefetched for this reader.
     pub(super) async fn open(
         &self,
         bytes: &Range<u64>,

@@ -12,21 +12,20 @@ use crate::checksums::{RightSums, SumCheck};
 use crate::request::stripe::StripeRole;
 use crate::store::held::HeldSlices;
 
-/// One reader's comparison of a body with the checksums of its slices.
+/// Checks a body against the checksums of its already verified slices, which is cheaper than computing the digest.
 pub(super) struct VerifiedRead {
     check: SumCheck,
     /// For each slice, whether it is verified on this member and has not been tried yet.
     is_here: Vec<bool>,
-    /// Whether the open slice is verified on this member. The cache's own checksums protect it, so no code needs to
-    /// read its bytes.
+    /// Whether the current slice is a verified local copy. Its checksum is not compared, because the cache's own checksums protect it.
     reads_own: bool,
     /// The number of bytes that the client already has, but that are read again to complete their slice's checksum.
     repeated: u64,
 }
 
 impl VerifiedRead {
-    /// Collects the checksums of the verified slices from all members. `None`: a slice is missing or unverified, or
-    /// only on a member of an earlier version.
+    /// Collects the checksums of the verified slices from all members. Returns `None` if no member reports a checksum for some slice (older
+    /// releases report none), or if two members disagree.
     pub(super) async fn begin(source: &StripeSource) -> Option<Self> {
         let OriginFallback { request, head, .. } = &source.fallback;
         let stripes = source.stripes;

@@ -16,10 +16,9 @@ pub struct Commit {
 }
 
 impl Commit {
-    /// Parses a commit ID. `None`: the revision is a branch or a tag.
+    /// Parses a commit ID of 40 hexadecimal digits. Returns `None` for anything else, such as a branch or tag name.
     ///
-    /// The date is made from the ID. So it is the same at all members, and clients that compare dates notice another
-    /// commit.
+    /// The date is derived from the ID, so that all members agree on it and clients that compare dates notice when the commit changes.
     pub fn named(revision: &str) -> Option<Self> {
         if revision.len() != 40 || !revision.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;

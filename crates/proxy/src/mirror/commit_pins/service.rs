@@ -26,7 +26,7 @@ use crate::store::journal_file::JournalFile;
 /// Why a branch could not be pinned to a commit for a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum PinError {
-    /// The table has no room.
+    /// The limit on pinned branches is reached, in total or for this client's address.
     #[error("too many branches are being read; try again later, or use ORG/MODEL@COMMIT")]
     Full,
     /// This member cannot reach a majority, so other members may have pinned the branch without its knowledge.
@@ -34,7 +34,7 @@ pub enum PinError {
         "this member cannot reach most of its cluster to look up the branch; ask another one, or use ORG/MODEL@COMMIT"
     )]
     NoMajority,
-    /// Members that could not reach each other have made different pins.
+    /// Members have pinned the branch to different commits during a network partition.
     #[error(
         "the members have different commits for this client; use ORG/MODEL@COMMIT, or wait 11 minutes"
     )]
@@ -46,10 +46,11 @@ pub enum PinError {
 #[derive(Debug)]
 pub struct CommitPins {
     table: Mutex<PinTable>,
-    /// The file that records each pin that the table has made or renewed.
+    /// The file to which new and renewed pins are appended, so that they survive a restart.
     journal: OnceLock<Arc<JournalFile>>,
     members: Option<Peers>,
-    /// A random number. The reachable member with the lowest one decides between simultaneous proposals.
+    /// This member's random rank. If different commits are proposed concurrently, the reachable member with the lowest rank picks the
+    /// winner.
     pub(super) rank: u64,
     started: Instant,
     started_ms: u64,
@@ -66,7 +67,7 @@ struct Holding {
 }
 
 impl CommitPins {
-    /// How often a pin in use has to be confirmed.
+    /// The interval at which a branch pin in use must be renewed with [`Self::confirm`].
     pub const RENEWAL: Duration = Duration::from_millis(RENEWAL_MS);
 
     pub(crate) fn new(cluster: Option<Arc<dyn Membership>>) -> Self {
@@ -153,7 +154,7 @@ impl CommitPins {
             .get_or_init(|| JournalFile::open(path, Duration::from_millis(LIFETIME_MS), replay));
     }
 
-    /// Answers [`ProxyCall::CommitPin`]. `None`: its argument cannot be read.
+    /// Handles another member's [`ProxyCall::CommitPin`] and returns the locally pinned commit. Returns `None` if `call` is malformed.
     pub(crate) fn answer_member(&self, call: Value) -> Option<Value> {
         let (name, offered): (PinName, Option<Commit>) = serde_json::from_value(call).ok()?;
         serde_json::to_value(self.answer(&name, offered.as_ref())).ok()

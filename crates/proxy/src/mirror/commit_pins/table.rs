@@ -37,7 +37,7 @@ pub(super) struct CommitPin {
     expires_ms: u64,
     /// Until this time, in Unix milliseconds, this member may use the pin without asking the other members.
     pub(super) confirmed_until_ms: u64,
-    /// Until when a majority is known to hold the pin.
+    /// The time, in Unix milliseconds, until which a majority of members is known to hold the pin.
     pub(super) agreed_until_ms: u64,
 }
 

@@ -91,7 +91,7 @@ impl AnswerBasis {
         self.watches.extend(watches);
     }
 
-    /// Records that the answer is this index, and has to be made again after `lifetime`.
+    /// Records that the response is the package index `index`, and limits its reuse to `lifetime`, if given.
     pub(in crate::mirror) fn serve(
         &mut self,
         index: Weak<ServedIndex>,
