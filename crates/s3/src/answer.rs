@@ -9,7 +9,7 @@ use crate::pager::{ListEntry, Page};
 use crate::query::IN_PATH;
 use crate::xml::{NAMESPACE, XmlDocument};
 
-/// The region for clients that ask. Signatures may name any region.
+/// The region reported for every bucket. Signatures for any region are accepted.
 const REGION: HeaderValue = HeaderValue::from_static("us-east-1");
 const EPOCH: &str = "1970-01-01T00:00:00.000Z";
 

@@ -16,7 +16,7 @@ pub struct S3Error {
     retry_after: Option<HeaderValue>,
 }
 
-/// The error codes of S3. The name of a variant is sent as it is.
+/// The S3 error codes. Each variant's name is the code that is sent to clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorCode {
     /// The client may not do this, or its signed URL has expired.
@@ -33,13 +33,13 @@ pub enum ErrorCode {
     AuthorizationQueryParametersError,
     /// A parameter has a wrong value.
     InvalidArgument,
-    /// The request is wrong in another way.
+    /// The request is invalid, and no more specific code applies.
     InvalidRequest,
-    /// The target is not UTF-8.
+    /// The percent-decoded path or query is not valid UTF-8.
     InvalidURI,
     /// The key is longer than S3 allows.
     KeyTooLongError,
-    /// No mirror has this name.
+    /// No mirror has the requested bucket name.
     NoSuchBucket,
     /// There is no such file.
     NoSuchKey,
@@ -47,7 +47,7 @@ pub enum ErrorCode {
     ObjectLockConfigurationNotFoundError,
     /// S3 has no such method.
     MethodNotAllowed,
-    /// A condition does not hold.
+    /// A precondition, such as `If-Match`, is not met.
     PreconditionFailed,
     /// The range lies outside the file. See [`S3Error::invalid_range`].
     InvalidRange,
@@ -55,7 +55,7 @@ pub enum ErrorCode {
     InvalidPartNumber,
     /// The node lacks this operation of S3.
     NotImplemented,
-    /// The origin or the cluster fails, or the node stops. Clients try again.
+    /// The origin or the cluster is failing, or the node is shutting down. Clients retry.
     ServiceUnavailable,
     /// The client has reached a rate limit. It tries again more slowly.
     SlowDown,
@@ -67,19 +67,20 @@ impl S3Error {
         Self { code, message: message.into(), object_bytes: None, retry_after: None }
     }
 
-    /// The error for a range outside a file of this length. The AWS Common Runtime recognises an empty file by it.
+    /// Creates the error for an unsatisfiable range in a file of `object_bytes` bytes. The response includes that size, which the AWS
+    /// Common Runtime uses to detect empty files.
     pub fn invalid_range(object_bytes: u64) -> Self {
         let message = format!("the range lies outside the file, which has {object_bytes} bytes");
         Self { object_bytes: Some(object_bytes), ..Self::new(ErrorCode::InvalidRange, message) }
     }
 
-    /// The same error with this value of `Retry-After`.
+    /// Sets the `Retry-After` header of the error response.
     #[must_use]
     pub fn with_retry_after(self, retry_after: Option<HeaderValue>) -> Self {
         Self { retry_after, ..self }
     }
 
-    /// The response, whose body the server leaves out for `HEAD`.
+    /// Converts the error to an XML response. The HTTP server omits the body for `HEAD` requests.
     pub fn into_response(self) -> Response<String> {
         let mut xml = XmlDocument::new("Error", "");
         xml.field("Code", &format!("{:?}", self.code));

@@ -29,8 +29,8 @@ pub struct ObjectKey {
 pub enum PrefixScope {
     /// The prefix lies inside this model's folder, whether the model is stored or not.
     Inside(ModelFolder),
-    /// The prefix ends before a complete model folder, so it is matched against the stored models. If it is a folder name without the
-    /// trailing slash, that folder is included too, if it exists.
+    /// The prefix does not contain a whole model folder, such as `org/mo`, so it is matched against the stored models. Holds the folder
+    /// that results from appending `/`, if that is a valid folder name.
     Above(Option<ModelFolder>),
 }
 
@@ -45,7 +45,7 @@ impl ModelFolder {
         (folder.repository == repository).then_some(folder)
     }
 
-    /// The folder as the client has spelled it, with its last slash.
+    /// Returns the folder as the client spelled it, including the trailing slash.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -60,7 +60,7 @@ impl ModelFolder {
         &self.revision
     }
 
-    /// The revision as one segment of a URL.
+    /// Returns the revision, percent-encoded as a single URL path segment.
     pub fn encoded_revision(&self) -> String {
         utf8_percent_encode(&self.revision, IN_SEGMENT).collect()
     }
@@ -117,7 +117,7 @@ impl ObjectKey {
 }
 
 impl PrefixScope {
-    /// The scope of a decoded prefix.
+    /// Determines which models the percent-decoded listing `prefix` can match.
     pub fn of(prefix: &str) -> Self {
         match ModelFolder::split(prefix) {
             Some((folder, _)) => Self::Inside(folder),
@@ -128,7 +128,8 @@ impl PrefixScope {
     }
 }
 
-/// Whether a path stays inside its folder, also for a server or a client that takes a backslash for a slash.
+/// Whether `path` is a safe relative path, without NUL bytes or empty, `.` or `..` segments. Backslashes also count as separators, because
+/// some servers and clients treat them that way.
 pub(crate) fn is_path(path: &str) -> bool {
     !path.contains('\0') && path.split(['/', '\\']).all(|part| !matches!(part, "" | "." | ".."))
 }

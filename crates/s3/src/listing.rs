@@ -19,7 +19,7 @@ pub struct ListRequest {
     pub(crate) encodes_keys: bool,
     /// The value of `marker` or `start-after`, after which the listing begins.
     pub(crate) start_after: String,
-    /// The entry that the continuation token names. It overrides `start_after`.
+    /// The last entry of the previous page, decoded from the continuation token. It overrides `start_after`.
     pub(crate) continued_after: Option<String>,
 }
 

@@ -24,7 +24,7 @@ const ARGUMENTS: [&str; 11] = [
     "start-after",
     "versionId",
 ];
-/// The headers that a parameter `response-NAME` replaces.
+/// The response headers that a client can override with a `response-NAME` query parameter.
 const OVERRIDES: [&str; 6] = [
     "cache-control",
     "content-disposition",
@@ -34,7 +34,7 @@ const OVERRIDES: [&str; 6] = [
     "expires",
 ];
 
-/// A request that only reads. The string in a variant is the name of its bucket.
+/// A read-only S3 operation. The `String` in a variant is the bucket name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     /// ListBuckets.
@@ -43,7 +43,7 @@ pub enum Operation {
     Probe(String, BucketProbe),
     /// ListObjects or ListObjectsV2.
     List(String, ListRequest),
-    /// GetObject or HeadObject. Its range and conditions are those of HTTP.
+    /// GetObject or HeadObject. Ranges and preconditions use the standard HTTP headers.
     Read(String, ObjectRequest),
 }
 
@@ -55,12 +55,12 @@ pub struct ObjectRequest {
     pub key: Option<ObjectKey>,
     /// Whether the request asks for part 1, which is the whole file. It is answered like `Range: bytes=0-`, but with 200 for an empty file.
     pub is_for_part: bool,
-    /// Headers that replace those of a successful response.
+    /// The headers to override in a successful response, from the `response-*` query parameters.
     pub overrides: HeaderMap,
 }
 
 impl Operation {
-    /// Reads a request, whose target may be in absolute form. Refuses all writes and unknown sub-resources.
+    /// Parses an HTTP request as an S3 operation. Rejects all writes and unsupported sub-resources, such as `?acl`.
     pub fn of(request: &Parts) -> Result<Self, S3Error> {
         check_method(&request.method)?;
         let query = Query::of(&request.uri)?;
@@ -114,8 +114,8 @@ fn check_method(method: &Method) -> Result<(), S3Error> {
     Err(S3Error::new(code, "the buckets are read-only; add models with `straightway import`"))
 }
 
-/// The sub-resource that a query names. Any parameter without a value counts as one, which also covers those that S3 adds later. Like S3,
-/// the node ignores other unknown parameters, such as `x-id`.
+/// Returns the S3 sub-resource in `query`, such as `acl`. This is `uploadId`, or any valueless parameter that is not an ordinary argument,
+/// so future sub-resources are detected too. Other unknown parameters, such as `x-id`, are ignored, as in S3.
 fn sub_resource(query: &Query) -> Option<&str> {
     let is_argument = |name: &str| {
         ARGUMENTS.contains(&name)

@@ -49,7 +49,7 @@ impl<'a> Pager<'a> {
         Self { request, folders: folders.into_iter().collect(), entries: BTreeMap::new() }
     }
 
-    /// The next folder whose files are needed. `None`: the page is complete.
+    /// Returns the next folder whose files must be added, or `None` if the page is complete.
     pub fn next_folder(&mut self) -> Option<ModelFolder> {
         let ListRequest { prefix, max_keys, .. } = self.request;
         while *max_keys > 0 && self.entries.len() <= *max_keys {
@@ -80,7 +80,8 @@ impl<'a> Pager<'a> {
         meets_prefix && fits && !is_known && last > self.position()
     }
 
-    /// Adds a file by its decoded path in a folder, in any order. A path that no key can name, such as `../x`, is left out.
+    /// Adds the file at the percent-decoded `path` in `folder`. Files may be added in any order. Ignores files outside the request's
+    /// prefix, and invalid paths such as `../x`.
     pub fn add_file(&mut self, folder: &ModelFolder, path: &str, info: FileInfo) {
         let key = [folder.as_str(), path].concat();
         if !is_path(path) || !key.starts_with(&self.request.prefix) {

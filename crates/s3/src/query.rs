@@ -43,7 +43,8 @@ impl Query {
         self.pairs().find(|(name, _)| *name == wanted).map(|(_, value)| value)
     }
 
-    /// Like [`Self::value`], but treats an empty value as absent, because some clients send unused parameters that way.
+    /// Returns the value of the parameter `name`, or `None` if it is missing or empty. Some clients send unused parameters with empty
+    /// values.
     pub(crate) fn non_empty(&self, name: &str) -> Option<&str> {
         self.value(name).filter(|value| !value.is_empty())
     }

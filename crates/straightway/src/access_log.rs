@@ -151,7 +151,7 @@ impl AccessLogger {
         self.is_on.load(Ordering::Relaxed)
     }
 
-    /// Queues a record. Never blocks.
+    /// Queues a record for the log without blocking. If the queue is full, the record is dropped and counted.
     pub(crate) fn tell(&self, record: RequestRecord) {
         let format =
             if self.is_json.load(Ordering::Relaxed) { AccessLog::Json } else { AccessLog::Text };

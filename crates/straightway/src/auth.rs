@@ -61,7 +61,7 @@ pub(crate) enum GuardedAction<'a> {
     List(&'a str),
     /// Purge anything.
     Purge,
-    /// Change the node itself.
+    /// Perform an operation that needs an admin token, such as an import or export.
     Manage,
 }
 
@@ -149,7 +149,7 @@ impl Tokens {
         self.rules.read().matching(&digest).next().map(|token| token.name.clone())
     }
 
-    /// The secrets of the tokens with this name, which need not be unique.
+    /// Returns the secrets of all tokens called `name`. Several tokens may share a name.
     pub(crate) fn secrets_named(&self, name: &str) -> Vec<Secret> {
         let rules = self.rules.read();
         let named = rules.tokens.iter().filter(|token| &*token.name == name);

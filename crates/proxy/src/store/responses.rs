@@ -1,9 +1,8 @@
-//! Responses of origins in the cache: heads beside their bodies.
+//! Stores origin responses in the cache, each head (status and headers) together with its body.
 //!
-//! The key of a response leads to the response itself, or, if responses with this key have a `Vary` field, to a [`VariantList`].
-//! Each variant then has a key of its own: the key, `#`, the list's number and a digest of the fields that select the variant.
-//! No request target contains `#`. The number is drawn when the list is made, so once a purge has removed the list, no
-//! request finds its variants any more.
+//! A request's key holds the response itself or, if the responses have a `Vary` header, a [`VariantList`]. Each variant then has the key
+//! `KEY#NUMBER-DIGEST`, where `DIGEST` hashes the request headers that select the variant. No request target contains `#`. `NUMBER` is
+//! chosen at random when the list is created, so purging the list makes all its variants unreachable.
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -42,16 +41,18 @@ const MAX_CONTENT_TYPE_BYTES: usize = 256;
 /// The last three times, oldest first, that each of up to 1,024 large bodies was denied admission to the cache.
 type RefusalTimes = BoundedTable<[Option<Instant>; 3], 1024>;
 
-/// The responses of origins in a cache.
+/// Stores origin responses in the disk cache and looks them up.
 #[derive(Debug, Clone)]
 pub struct ResponseStore {
     pub(super) cache: TimedCache,
-    /// The file that marks purges as not yet durable. `None`: a restart may undo a purge that the cache has refused.
+    /// The file that records that some purges are not yet durable. If this is `None`, a restart may undo a purge that the cache failed to
+    /// write.
     pub(super) marker: Option<Arc<PurgeMarker>>,
     pub(super) doubt: Arc<PurgeDoubt>,
     pub(crate) soft_purges: Arc<SoftPurges>,
     pub(super) secrets: Arc<SharedSecrets>,
-    /// The saved ledgers of Xet downloads. `None`: a restart ends the downloads by Xet.
+    /// The files that persist the state of Xet downloads (Hugging Face's chunked transfers). If this is `None`, such downloads do not
+    /// survive a restart.
     pub(crate) xet_ledgers: Option<Arc<LedgerFiles>>,
     pub(crate) centres: Arc<CentreFile>,
     oversized: Arc<OversizeWarnings>,
@@ -62,7 +63,7 @@ pub struct ResponseStore {
     limit: Option<u64>,
     /// True if no maximum object size is configured, so the cache's default applies.
     has_default_limit: bool,
-    /// Held while a list of variants is read and changed.
+    /// The per-key locks that serialize updates to a [`VariantList`].
     list_locks: Arc<KeyLocks>,
     /// The per-key locks for replacing a response. See [`Self::turn_at`].
     pub(super) head_locks: Arc<KeyLocks>,
@@ -92,7 +93,7 @@ impl ResponseStore {
         }
     }
 
-    /// Sets whether the default maximum object size applies. By default, a body of known length may take 7/8 of the cache.
+    /// Sets whether the default size limit applies, under which a body of known length may fill 7/8 of the cache.
     #[must_use]
     pub fn with_default_limit(self, has_default_limit: bool) -> Self {
         Self { has_default_limit, ..self }
@@ -111,7 +112,7 @@ impl ResponseStore {
         Self { xet_ledgers: files.ok().map(Arc::new), ..self }
     }
 
-    /// Reads from the file at `path` which origins are other nodes, and records further ones there.
+    /// Loads from `path` the list of origins that are themselves Straightway nodes, and saves later additions there.
     #[must_use]
     pub async fn with_centres(self, path: PathBuf) -> Self {
         let centres = Arc::new(CentreFile::open(path).await);
@@ -129,8 +130,8 @@ impl ResponseStore {
         store
     }
 
-    /// Reopens a previously found response without disk I/O. Returns `None` if the response or its variant `list` has changed, or a read is
-    /// needed.
+    /// Reopens a previously found response without disk I/O. Returns `None` if that would need a disk read, or if the response or its
+    /// variant `list` has changed.
     pub(crate) fn find_again(&self, known: &Known, list: Option<&Known>) -> Option<Object> {
         let is_current = list.is_none_or(|list| self.cache.is_current(list));
         if is_current { self.cache.open_known(known) } else { None }
@@ -168,7 +169,8 @@ impl ResponseStore {
         writer.finish(None).await.map(drop)
     }
 
-    /// Begins to store the response to a request. Returns the writer for its body, and the key that it will have in the cache.
+    /// Starts storing the response to `request`. Returns the body writer and the response's cache key, which differs from the request's key
+    /// if the response is a `Vary` variant.
     pub(crate) async fn begin(
         &self,
         request: &ProxyRequest,
@@ -244,7 +246,7 @@ impl ResponseStore {
         Ok(own_key)
     }
 
-    /// Removes one variant that a response under another key has replaced.
+    /// Removes `entry`, a variant that a newer response under a different key has superseded. A failure is only logged.
     pub(crate) async fn discard(&self, entry: &StoredResponse) {
         if let Err(error) = self.cache.discard(std::slice::from_ref(&entry.object.meta().key)).await
         {
@@ -265,13 +267,15 @@ impl ResponseStore {
         }
     }
 
-    /// The bytes that the cache has for objects.
+    /// Returns the cache's total capacity for objects, in bytes.
     pub(crate) fn capacity(&self) -> u64 {
         self.cache.capacity()
     }
 
-    /// Stores the head of a response whose body will come in slices, unless `is_outdated` says that it was purged. That is checked late,
-    /// because the cache only applies purges that happen after the writer is created.
+    /// Stores the status and headers of a response whose body will be stored in slices. Returns `None` if `is_outdated` reports a purge, or
+    /// if the response was replaced in the meantime.
+    ///
+    /// `is_outdated` is called after the writer is created. From then on the cache applies purges itself, so no purge is missed.
     pub(crate) async fn store_head(
         &self,
         request: &ProxyRequest,
@@ -290,8 +294,8 @@ impl ResponseStore {
         Ok(self.reopen(&own_key).await?.filter(|entry| entry.slices == Some(slices)))
     }
 
-    /// Copies the head of a sliced body, and the list of variants that leads to it, to a second disk. Otherwise the loss of their disk
-    /// would cost the slices on all others.
+    /// Copies a sliced response's header object, and its variant list if any, to a second disk. Slices are found only through these
+    /// objects, so losing their disk would otherwise make the slices on all disks unreachable.
     pub(super) async fn add_spares(&self, key: &str, own_key: &str) {
         self.cache.add_spare(own_key).await;
         if own_key != key {
@@ -299,8 +303,8 @@ impl ResponseStore {
         }
     }
 
-    /// Restores the redundancy of a sliced response's head after a disk loss. If `entry` is the spare copy, rewrites it as the primary so
-    /// that listings show it. If the spare is missing, creates one.
+    /// Restores the second copy of a sliced response's header object after a disk loss, in the background. If `entry` is the spare copy,
+    /// rewrites it as the primary so that listings show it. If the spare is missing, creates one.
     pub(super) fn mend_head(&self, entry: &StoredResponse) {
         if entry.slices.is_none() {
             return;
@@ -321,8 +325,8 @@ impl ResponseStore {
         }
     }
 
-    /// Chooses the layout of a new response's slices. No other response has their random number, so the slices of a
-    /// purged response never come back.
+    /// Creates the slice layout for a new response. The slice keys include a new random ID, so leftover slices of a purged response are
+    /// never reused.
     pub(crate) fn new_slices(&self, is_striped: bool) -> Result<SliceLayout, CacheError> {
         Ok(SliceLayout { number: random()?, len: self.slice_len(), is_striped })
     }
@@ -347,7 +351,7 @@ impl ResponseStore {
         self.try_open_slice(body, index).await.ok()?
     }
 
-    /// Opens a slice for a caller that reports failures of the cache. `None` if the slice is missing.
+    /// Opens slice `index` of `body`. Returns `Ok(None)` if the slice is missing or has the wrong length.
     pub(super) async fn try_open_slice(
         &self,
         body: &SlicedBody,
@@ -358,7 +362,8 @@ impl ResponseStore {
         Ok(object.filter(|object| object.len() == bytes.end - bytes.start))
     }
 
-    /// As [`Self::open_slice`], long before the slice is read. Call [`Self::is_sound`] just before reading it.
+    /// Opens a slice that will be read much later. Returns `None` if the slice is missing or the cache fails. Call [`Self::is_sound`] just
+    /// before reading, to check for corruption.
     pub(crate) async fn pin_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
         let key = body.key(index);
         let bytes = body.bytes(index);
@@ -373,7 +378,7 @@ impl ResponseStore {
         matches!(verified, Ok(()) | Err(CacheError::Stalled))
     }
 
-    /// The head of a sliced body as it is stored now. `None`: it was removed or replaced.
+    /// Looks up the stored response that `body` belongs to. Returns `None` if that response was removed or replaced.
     pub(crate) async fn head_of(
         &self,
         body: &SlicedBody,
@@ -385,8 +390,8 @@ impl ResponseStore {
         matches!(self.head_of(body).await, Ok(Some(_)))
     }
 
-    /// Whether the head of `body` is permanently gone, leaving its slices unreachable. A missing head of a kept (eviction-protected) body
-    /// does not count, because it may be on an offline disk.
+    /// Whether the response that `body` belongs to was replaced or cannot be found, leaving the slices unreachable. A missing response that
+    /// is kept (protected from eviction) does not count, because it may be on an offline disk.
     pub(crate) async fn is_orphan(&self, body: &SlicedBody) -> bool {
         match self.reopen(&body.head_key).await {
             Ok(Some(entry)) => !entry.is_head_of(body),
@@ -394,7 +399,8 @@ impl ResponseStore {
         }
     }
 
-    /// Sets `meta.len` to the full body length if `meta` describes the head of a sliced response, which listings would show as empty.
+    /// Sets `meta.len` to the full body length if the response's body is stored in separate slices. Listings would otherwise show the
+    /// response as empty.
     pub async fn add_sliced_len(&self, meta: &mut ObjectMeta) {
         if meta.len == 0
             && meta.key.contains("://")
@@ -404,12 +410,12 @@ impl ResponseStore {
         }
     }
 
-    /// Makes the cache commit the completely received responses at once.
+    /// Tells the cache to commit all fully received responses without delay.
     pub(crate) fn hurry(&self) {
         self.cache.hurry();
     }
 
-    /// The length of the slices of new responses.
+    /// Returns the slice size in bytes for newly stored responses.
     pub fn slice_len(&self) -> u64 {
         slice_len(self.cache.untimed().max_object())
     }
@@ -448,8 +454,8 @@ impl ResponseStore {
         Ok(Arc::new(variants))
     }
 
-    /// Gives a stored response a newer head and its tags. Its body stays as it is. If that fails, the response is revalidated again next
-    /// time.
+    /// Replaces a stored response's headers and tags with those of `head`, leaving the body unchanged. If that fails and the stored tags
+    /// differ, removes the response, because a purge by the new tags would miss it.
     pub(crate) async fn renew(&self, entry: &StoredResponse, head: &Stored) {
         let object = &entry.object;
         let attributes = attributes::of_response(head, entry.slices);
@@ -479,8 +485,8 @@ impl ResponseStore {
         Ok(self.cache.open_expired(own_key).await?.and_then(StoredResponse::of))
     }
 
-    /// Starts removing the slices of the response under `key`, which key scans do not find. Call it before purging `key`. Returns whether
-    /// `key` holds a variant list.
+    /// Prepares for a purge of `key` by removing the response's slices in the background, because key scans do not find slices. Returns
+    /// whether `key` holds a [`VariantList`].
     pub(crate) async fn before_removal(&self, key: &str) -> bool {
         let object = self.cache.open_expired(key).await.unwrap_or_default();
         let varies =
@@ -491,8 +497,8 @@ impl ResponseStore {
         varies
     }
 
-    /// Removes a body's slices in a background task. Readers have pinned their slices, and the caller does not wait for
-    /// thousands of removals.
+    /// Removes a body's slices in a background task, because there may be thousands. Active readers are unaffected, since they have pinned
+    /// their slices.
     pub(super) fn discard_in_background(&self, body: SlicedBody) {
         let store = self.clone();
         tokio::spawn(async move { store.discard_slices(&body, 0..body.count()).await });
@@ -524,7 +530,7 @@ impl ResponseStore {
         self.cache.may_hold(key)
     }
 
-    /// The cache's current revision. `None`: a disk does not answer, so that a lookup may miss what is stored.
+    /// Returns the cache's current [`CacheRevision`]. Returns `None` while a disk is stalled, because lookups may then miss stored objects.
     pub(crate) fn revision(&self) -> Option<CacheRevision> {
         (!self.is_stalled()).then(|| self.cache.untimed().revision())
     }

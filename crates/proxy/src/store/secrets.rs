@@ -23,7 +23,8 @@ impl ResponseStore {
         self
     }
 
-    /// The secrets that the cluster shares, the oldest first. Empty if the cache has never been in a cluster.
+    /// Returns the secrets that the cluster uses to hash credentials into cache keys, oldest first. Empty if the cache has never been in a
+    /// cluster.
     pub fn shared_secrets(&self) -> Vec<KeySecret> {
         self.secrets.all.load().to_vec()
     }
@@ -39,7 +40,7 @@ impl ResponseStore {
         }
     }
 
-    /// Merges key-hashing secrets from another member or a keep record into the shared list, and saves the list.
+    /// Merges the secrets in `all` into the cluster's shared list of key-hashing secrets, and saves the list if it changed.
     pub async fn add_secrets(&self, mut all: Vec<KeySecret>) {
         let file = self.secrets.file.lock().await;
         let known = self.shared_secrets();
@@ -71,7 +72,8 @@ impl ResponseStore {
             .map_or(local, |secret| secret.bytes)
     }
 
-    /// All secrets with which stored keys may have been made, the oldest shared one first.
+    /// Returns every secret that may have been used to hash credentials into cache keys: the cluster's secrets, oldest first, and this
+    /// cache's own.
     pub(crate) fn all_secrets(&self) -> Vec<[u8; 16]> {
         let mut all: Vec<_> = self.secrets.all.load().iter().map(|secret| secret.bytes).collect();
         all.extend(Some(self.cache.secret()).filter(|secret| !all.contains(secret)));

@@ -1,7 +1,7 @@
-//! Soft purges, which make responses stale and leave them stored.
+//! Soft purges, which mark responses as stale without removing them.
 //!
-//! No response is changed. A lookup compares the time at which the origin was asked for it with the [`SoftRules`]. So a response that
-//! is in flight during a purge is covered whenever it is stored, and one that the origin has confirmed since is not.
+//! Stored responses are not modified. Instead, a lookup compares the time of the origin request with the purge times in [`SoftRules`]. A
+//! response that was in flight during a purge is therefore stale, and one that was revalidated afterwards is not.
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,16 +24,16 @@ const FILE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of URL bytes used in a [`pointer_rule`]. Longer URLs are truncated.
 const MAX_POINTER_BYTES: usize = 512;
 
-/// The rules in force, and the file that keeps them over a restart.
+/// The active soft purge rules, and the file that persists them across restarts.
 #[derive(Debug, Default)]
 pub(crate) struct SoftPurges {
     rules: ArcSwap<SoftRules>,
-    /// The time of the newest rule.
+    /// The time of the latest soft purge, in milliseconds since the Unix epoch.
     newest_ms: AtomicU64,
-    /// The number of purges since the start. It rises after the rules have changed.
+    /// The number of rule updates since startup. It is incremented after the new rules become visible.
     count: AtomicU64,
     changing: parking_lot::Mutex<()>,
-    /// The file that records the rules. `None`: a restart undoes the purges.
+    /// The file that persists the rules. If this is `None`, a restart undoes the soft purges.
     path: Option<PathBuf>,
     /// The value of `count` when the file was last written. Locked during a write.
     written: Arc<tokio::sync::Mutex<u64>>,
@@ -59,7 +59,7 @@ impl SoftPurges {
         purges
     }
 
-    /// Puts a rule in force, and writes it to the file. After an error it holds until the process ends.
+    /// Applies a soft purge and saves it to the rules file. If saving fails, the purge still applies until the process exits.
     pub(super) async fn add(&self, what: &Purge) -> io::Result<()> {
         self.change(|rules| rules.add(what, now_ms()));
         self.save().await
@@ -70,8 +70,7 @@ impl SoftPurges {
         written.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
     }
 
-    /// The number of soft purges since the start. While it stays the same, no further response becomes stale by a
-    /// purge.
+    /// Returns the number of rule updates since startup. If the number is unchanged, no soft purge has happened in between.
     pub(crate) fn count(&self) -> u64 {
         self.count.load(Ordering::Acquire)
     }
@@ -106,7 +105,7 @@ impl SoftPurges {
         self.count.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Waits until the first `wanted` purges are saved in the file. Concurrent callers share one write.
+    /// Saves the rules, unless the file already includes update number `wanted`. Concurrent callers share one write.
     async fn write(&self, wanted: u64) -> io::Result<()> {
         let mut written = self.written.clone().lock_owned().await;
         if *written >= wanted {

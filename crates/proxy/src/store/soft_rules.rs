@@ -1,14 +1,15 @@
-//! The rules that soft purges leave: which responses are stale if they were requested before which time.
+//! Soft purge rules. A rule marks matching responses as stale if they were requested before its timestamp.
 //!
-//! No rule ever ends, because a stored response may be of any age. Instead, the oldest ones are folded into the rule for all responses.
+//! Rules never expire, because a stored response may be of any age. To bound memory, the oldest rules are merged into a catch-all rule.
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
 
-/// Maximum number of rules. `MAX_BYTES` limits the total length of their keys, prefixes and tags.
+/// Maximum number of soft purge rules.
 const MAX_RULES: usize = 1024;
+/// Maximum total length of the keys, prefixes and tags in all soft purge rules.
 const MAX_BYTES: usize = 256 * 1024;
 /// How far in the future a rule's time may be. A rule that lies further in the future comes from a wrong clock, and
 /// would keep its responses stale until then.
@@ -78,7 +79,7 @@ impl SoftRules {
         }
     }
 
-    /// Moves rules from the far future to the present.
+    /// Resets timestamps that are more than [`MAX_AHEAD_MS`] in the future to `now_ms`, because they come from a wrong clock.
     pub(super) fn correct_clock(&mut self, now_ms: u64) {
         let rules = [&mut self.keys, &mut self.prefixes, &mut self.tags];
         for time in rules.into_iter().flat_map(BTreeMap::values_mut).chain([&mut self.all]) {

@@ -18,9 +18,9 @@ const MAX_SLICE_BYTES: u64 = 8 << 20;
 #[derive(Debug, Clone)]
 pub(crate) struct StoredResponse {
     pub(crate) head: Arc<Stored>,
-    /// The body, unless it lies in slices.
+    /// The cache object. It contains the body, unless the body is stored in separate slices.
     pub(crate) object: Object,
-    /// Where the slices of the body are, if it is large or a client asked for a part of it first.
+    /// The slice layout, or `None` if the body is stored in one piece. A body is sliced if it is large or was first requested by range.
     pub(crate) slices: Option<SliceLayout>,
 }
 
@@ -36,7 +36,8 @@ pub(super) fn is_false_whole(head: &Stored) -> bool {
 }
 
 impl StoredResponse {
-    /// Decodes `object` as a response. Returns `None` if it is another kind of object.
+    /// Decodes `object` as a response. Returns `None` for other kinds of objects, and for a partial response that was wrongly stored as
+    /// complete.
     pub(crate) fn of(object: Object) -> Option<Self> {
         let DecodedAttributes::Response(head, slices) = describe(&object)? else { return None };
         (!is_false_whole(&head)).then_some(Self { head, object, slices })
@@ -52,23 +53,24 @@ impl StoredResponse {
         self.slices.is_some_and(|slices| slices.is_striped)
     }
 
-    /// Whether the response's slices could be read from several members.
+    /// Whether the body could be spread over several cluster members. That requires a sliced body and a response that can be fresh.
     pub(crate) fn is_divisible(&self) -> bool {
         self.slices.is_some() && !self.head.is_never_fresh()
     }
 
-    /// Whether this response is the head of `body`. Compares only the body ID, because the layout may have become striped since `body` was
-    /// read.
+    /// Whether `body` belongs to this response. Compares only the body ID, because the layout's `is_striped` flag may have changed since
+    /// `body` was read.
     pub(super) fn is_head_of(&self, body: &SlicedBody) -> bool {
         self.slices.is_some_and(|slices| slices.number == body.slices.number)
     }
 
-    /// Whether this is a successful response other than the one that was received at `seen`.
+    /// Whether this response supersedes the one that the caller saw earlier: its status is below 400, and its receive time differs from
+    /// `seen`.
     pub(crate) fn has_overtaken(&self, seen: Option<Timestamp>) -> bool {
         self.head.status().as_u16() < 400 && seen != Some(self.head.times().received)
     }
 
-    /// The body, if it lies in slices.
+    /// Returns a description of the body's slices, or `None` if the body is stored in one piece.
     pub(crate) fn sliced(&self) -> Option<SlicedBody> {
         let slices = self.slices?;
         let head = self.head.clone();
@@ -87,7 +89,7 @@ impl StoredResponse {
     }
 }
 
-/// Where the slices of a body are. Unlike its [`StoredResponse`], it pins nothing.
+/// Describes a body that is stored in slices. Unlike a [`StoredResponse`], it does not pin any object in the cache.
 #[derive(Debug, Clone)]
 pub(crate) struct SlicedBody {
     pub(crate) head_key: Arc<str>,

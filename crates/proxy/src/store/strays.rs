@@ -6,7 +6,7 @@ use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
 use crate::key::ResponseKey;
 
-/// The slices of one body, whose head was lost or replaced, or has not come yet.
+/// Orphaned slices of one body. The object with their response headers was lost or replaced, or has not arrived yet.
 #[derive(Debug)]
 pub struct StraySlices {
     head_key: String,
@@ -15,7 +15,8 @@ pub struct StraySlices {
 }
 
 impl StraySlices {
-    /// Whether these slices are part of the body of `replica`, so that copying its head here would make them reachable.
+    /// Whether these slices are part of the body of `replica`. If so, copying the replica's response headers to this node makes them
+    /// reachable.
     pub fn belong_to(&self, replica: &Replica) -> bool {
         replica.slices.as_ref().is_some_and(|slices| slices.number == self.number)
     }
@@ -26,7 +27,7 @@ impl StraySlices {
 }
 
 impl ResponseStore {
-    /// Finds the slices under the key prefix `stem` that no response head refers to. Returns an empty list if the cache is unreadable.
+    /// Finds the slices under the key prefix `stem` that no stored response refers to. Returns an empty list if the cache is unreadable.
     pub async fn stray_slices(&self, stem: &str) -> Vec<StraySlices> {
         let store = self.uncounted();
         let max_keys = usize::try_from(MAX_SLICES).unwrap_or(usize::MAX);
@@ -43,8 +44,8 @@ impl ResponseStore {
         strays
     }
 
-    /// Removes orphaned slices, unless their head has been stored since they were listed. Call it only if no head is being copied. Errors
-    /// are ignored.
+    /// Removes orphaned slices, unless their response has been stored since they were listed. Do not call this while response headers are
+    /// being copied to this node. Errors are ignored.
     pub async fn drop_stray_slices(&self, slices: &StraySlices) {
         let store = self.uncounted();
         let _turn = store.turn_at(&slices.head_key).await;
@@ -58,11 +59,10 @@ impl ResponseStore {
         }
     }
 
-    /// Removes orphaned slices under the key prefix `stem` whose key now holds a different body. Their own head never arrived, or was
-    /// replaced while their disk was offline.
+    /// Removes orphaned slices under the key prefix `stem` if a different response is now stored under their response key.
     ///
-    /// The slices are removed only if the current body is complete, or is striped and `is_settled` confirms that no more slices are
-    /// arriving.
+    /// The current response must have a complete body. If its body is spread over the cluster, it is enough that `is_settled` returns true,
+    /// meaning that no more slices are arriving.
     pub async fn drop_replaced_slices(&self, stem: &str, is_settled: impl Fn() -> bool) {
         let store = self.uncounted();
         for slices in self.stray_slices(stem).await {

@@ -1,4 +1,4 @@
-//! Stores a response in place of another one, whose slices no walk over the keys finds.
+//! Replaces a stored response and frees its old slices, which key scans would not find.
 use straightway_cache::CacheError;
 
 use super::attributes::SliceLayout;
@@ -13,7 +13,8 @@ impl ResponseStore {
         self.head_locks.lock(key).await
     }
 
-    /// Like [`Self::reopen`], but returns `None` for a response that is only being shared among its readers and will be discarded.
+    /// Opens the response stored under `own_key`. Returns `None` if it is missing or temporary, meaning that it will be discarded once its
+    /// current readers finish.
     pub(super) async fn reopen_lasting(
         &self,
         own_key: &str,

@@ -9,25 +9,28 @@ use straightway_caching::Stored;
 
 use crate::redact::redacted;
 
-/// Tags of a response, comma-separated.
+/// The response header that lists purge tags, separated by commas.
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
-/// Tags as Fastly takes them, separated by white space.
+/// Fastly's response header for purge tags, separated by white space.
 const SURROGATE_KEY: HeaderName = HeaderName::from_static("surrogate-key");
-/// Tags as Varnish takes them, separated by white space or commas.
+/// Varnish's response header for purge tags, separated by white space or commas.
 const XKEY: HeaderName = HeaderName::from_static("xkey");
 static FIELDS: [HeaderName; 3] = [CACHE_TAG, SURROGATE_KEY, XKEY];
 /// Maximum number of warnings per `PERIOD`. Each URL is logged at most once per period.
 const MAX_WARNINGS: usize = 10;
+/// The rate-limiting period for warnings about oversized tags or headers.
 const PERIOD: Duration = Duration::from_mins(1);
 
-/// Maximum number of tags per object. `MAX_TAG_BYTES` limits one tag, and `MAX_BYTES` limits all tags plus the attributes.
+/// Maximum number of tags per object.
 const MAX_TAGS: usize = 64;
+/// Maximum length of one tag.
 const MAX_TAG_BYTES: usize = 1024;
+/// Maximum combined size of an object's tags and attributes.
 const MAX_BYTES: usize = 17 * 1024;
 /// Maximum number of bytes that precede the response head in an object's attributes.
 const BEFORE_HEAD_BYTES: usize = 17;
 
-/// The tags of a response, each of them once. Origins that serve several caches send the same tags in several fields.
+/// Returns a response's purge tags without duplicates. Origins may repeat a tag in several headers, to support different caches.
 pub(crate) fn tags(head: &Stored) -> impl Iterator<Item = &str> {
     fitting(head).0.into_iter()
 }
@@ -72,12 +75,12 @@ fn words<'a>(
     words.filter_map(|tag| str::from_utf8(tag.trim_ascii()).ok()).filter(|tag| !tag.is_empty())
 }
 
-/// The keys that were warned of in the current period, and when.
+/// Rate-limits warnings about oversized tags or headers. Holds each recently logged key with the time of its warning.
 #[derive(Debug, Default)]
 pub(super) struct OversizeWarnings(Mutex<Vec<(String, Instant)>>);
 
 impl OversizeWarnings {
-    /// Warns if `error` says that a response will never be stored.
+    /// Logs a rate-limited warning if `error` means that the response's tags or headers are too large to store.
     pub(super) fn note(&self, key: &str, error: &CacheError) {
         if let CacheError::MetadataTooLong { what, len, limit } = error
             && self.admits(key, Instant::now())

@@ -1,4 +1,4 @@
-//! The cache with a deadline on every wait for the disk. The proxy has no other way to it.
+//! Wraps the cache with timeouts on disk operations. The proxy accesses the cache only through this wrapper.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,13 +22,14 @@ pub(super) struct TimedCache {
     pub(super) counts: bool,
 }
 
-/// The methods are those of [`Disks`] and [`RawDiskCache`].
+/// These methods wrap the corresponding methods of [`Disks`] and [`RawDiskCache`].
 impl TimedCache {
     pub(super) fn new(cache: Disks) -> Self {
         Self { watch: cache.watch().clone(), cache, counts: true }
     }
 
-    /// The cache without a deadline, for methods that never wait for the disk, and for threads that may block.
+    /// Returns the underlying cache, which has no timeouts. Use it only for calls that never wait for the disk, or on threads that may
+    /// block.
     pub(super) fn untimed(&self) -> &Disks {
         &self.cache
     }
@@ -121,13 +122,13 @@ impl TimedCache {
         Ok(removed)
     }
 
-    /// The first keys with a prefix, in order. Empty if the disk fails, or while the keys are being collected after a
-    /// crash.
+    /// Returns the first `at_most` keys with `prefix`, in order. The list is empty if the disk fails, or while the key list is being
+    /// rebuilt after a crash.
     pub(super) async fn sorted_keys(&self, prefix: &str, at_most: usize) -> Vec<String> {
         self.try_sorted_keys(prefix, at_most).await.unwrap_or_default()
     }
 
-    /// As [`Self::sorted_keys`], but returns why the keys cannot be listed.
+    /// Returns the first `at_most` keys with `prefix`, in order. Fails if the disk is stalled or the key list is incomplete.
     pub(super) async fn try_sorted_keys(
         &self,
         prefix: &str,
@@ -157,7 +158,8 @@ impl TimedCache {
         self.cache.each().for_each(|disk| disk.favor(key));
     }
 
-    /// Makes the stored objects durable. The caller limits the wait, because a slow flush is no sign of a stalled disk.
+    /// Makes the stored objects durable. The disk timeout does not apply, because a flush can be slow on a healthy disk, so the caller must
+    /// set its own timeout.
     pub(super) async fn flush(&self) -> Result<(), CacheError> {
         self.cache.flush().await
     }
@@ -229,17 +231,17 @@ impl TimedWriter {
         Self { timeout, ..self }
     }
 
-    /// See [`ObjectWriter::set_attributes`].
+    /// Sets the attributes to store with the object. See [`ObjectWriter::set_attributes`].
     pub fn set_attributes(&mut self, attributes: Bytes) -> Result<(), CacheError> {
         self.writer.set_attributes(attributes)
     }
 
-    /// See [`ObjectWriter::written`].
+    /// Returns the number of body bytes written so far.
     pub fn written(&self) -> u64 {
         self.writer.written()
     }
 
-    /// See [`ObjectWriter::follow`].
+    /// Returns a handle for reading the object while it is being written. See [`ObjectWriter::follow`].
     pub fn follow(&mut self) -> InCache {
         InCache {
             following: self.writer.follow(),
@@ -248,13 +250,14 @@ impl TimedWriter {
         }
     }
 
-    /// See [`ObjectWriter::write`].
+    /// Appends `chunk` to the body, with a timeout. See [`ObjectWriter::write`].
     pub async fn write(&mut self, chunk: &[u8]) -> Result<(), CacheError> {
         let writer = &mut self.writer;
         self.watch.limit(self.timeout, || writer.write(chunk)).await
     }
 
-    /// See [`ObjectWriter::finish`]. After [`CacheError::Stalled`], the object may still be stored once the disk answers.
+    /// Commits the object with [`ObjectWriter::finish`]. After [`CacheError::Stalled`], the object may still be stored once the disk
+    /// recovers.
     pub async fn finish(
         self,
         digest: Option<[u8; 32]>,

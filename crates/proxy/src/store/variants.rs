@@ -8,15 +8,15 @@ use straightway_caching::{Stored, variant_key};
 
 use crate::upstream::fields::X_FORWARDED_PROTO;
 
-/// First byte of the attributes of a list of variants.
+/// The first attribute byte of a cache object that holds a [`VariantList`].
 pub(crate) const VARIANTS: u8 = 0xc2;
 
 /// The `Vary` headers seen for one key, from which the keys of its variants are derived.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct VariantList {
-    /// The random number in the keys of the variants.
+    /// A random ID that is part of each variant's key, so that a new list never finds the variants of a purged list.
     pub(crate) number: u64,
-    /// The `Vary` fields of the responses, the newest first.
+    /// The distinct `Vary` headers of the responses, newest first. An empty map stands for responses without `Vary`, and comes last.
     pub(crate) sets: Vec<HeaderMap>,
 }
 
@@ -27,13 +27,13 @@ impl VariantList {
         Some(format!("{key}#{:016x}-{}", self.number, HEXLOWER.encode(&digest[..16])))
     }
 
-    /// Whether the keys of some variants tell http and https apart.
+    /// Whether some variants are keyed by the request scheme (http or https), through `X-Forwarded-Proto`.
     pub(crate) fn name_scheme(&self) -> bool {
         let mut lines = self.sets.iter().flat_map(HeaderMap::values);
         lines.any(|line| line.as_bytes().ends_with(X_FORWARDED_PROTO.as_str().as_bytes()))
     }
 
-    /// Whether two requests select the same variant, whichever `Vary` the next response has.
+    /// Whether two requests select the same variant under every `Vary` header in this list.
     pub(crate) fn are_same(&self, one: &HeaderMap, other: &HeaderMap) -> bool {
         self.sets.iter().all(|set| variant_key(one, set) == variant_key(other, set))
     }

@@ -21,10 +21,10 @@ use crate::request::mirrored::{VERIFIED, parsed};
 
 /// The header that stores a slice's checksum in the slice's own head.
 const CHECKSUM: HeaderName = HeaderName::from_static("straightway-checksum");
-/// Used instead of [`CHECKSUM`] if the slice is verified.
+/// The header that stores a slice's checksum if it matched a verified copy. Other slices use [`CHECKSUM`].
 const RIGHT_CHECKSUM: HeaderName = HeaderName::from_static("straightway-right-checksum");
 
-/// The kind of object that a checksum is stored with, for a body with a digest.
+/// The kind of object that a checksum covers, which determines the header that stores the checksum.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SummedObject {
     /// A whole body, which is stored only if it matches its digest.
@@ -35,8 +35,8 @@ pub(crate) enum SummedObject {
 }
 
 impl SummedObject {
-    /// Adds `sum` to the head of a fully written object. If the head is too large for that, the checksum is omitted and other members must
-    /// hash the body.
+    /// Stores the checksum `sum` in the response headers of a fully written object. If the headers would become too large, the checksum is
+    /// omitted and other members must hash the body.
     pub(crate) fn store_sum(
         self,
         writer: &mut TimedWriter,
@@ -54,7 +54,8 @@ impl SummedObject {
     }
 }
 
-/// Whether a slice is verified: it was stored when the body matched its digest, or is a checked copy of such a slice.
+/// Whether `slice` is verified. That is the case if it was already stored when the whole body passed its digest check, or if its checksum
+/// matched a verified copy.
 pub(crate) fn covers(body: &SlicedBody, slice: &Object) -> bool {
     Some(slice.meta().stored_ms) <= verified_until(&body.head)
         || sum_in(slice, &[RIGHT_CHECKSUM]).is_some()
@@ -66,7 +67,7 @@ pub(crate) fn stored_sum(slice: &Object) -> Option<u32> {
 }
 
 impl ResponseStore {
-    /// Records in the body's head that all slices stored up to `newest_ms` are verified.
+    /// Records in the stored response headers that all slices of `body` stored up to `newest_ms` have passed the digest check.
     pub(crate) async fn note_verified(&self, policy: &Policy, body: &SlicedBody, newest_ms: u64) {
         let Ok(Some(current)) = self.head_of(body).await else { return };
         let marked = with(policy, &current.head, Some((VERIFIED, newest_ms.into())));
@@ -105,7 +106,7 @@ impl ResponseStore {
         RightSums::format(&range, body.slices.len, &sums)
     }
 
-    /// The time of storing (Unix milliseconds) and the index of each unverified slice, the oldest first.
+    /// Returns `(time stored in Unix milliseconds, index)` for each stored slice that is not verified yet, oldest first.
     pub(crate) async fn unverified_slices(
         &self,
         body: &SlicedBody,
@@ -132,8 +133,8 @@ impl ResponseStore {
         listing.await?
     }
 
-    /// Removes a body that failed its digest check. If the body is kept (protected from eviction), its head and previously verified slices
-    /// stay.
+    /// Removes a body that failed its digest check. If the body is kept (protected from eviction) and was partly verified before, removes
+    /// only the unverified slices.
     pub(crate) async fn remove_wrong(&self, body: &SlicedBody) {
         if !self.is_kept(&body.head_key)
             || verified_until(&body.head).is_none() && self.right_sums(body).await.is_empty()

@@ -33,7 +33,7 @@ impl ResponseStore {
         is_whole
     }
 
-    /// Delays the eviction of a striped body's head and of the slices in `held`.
+    /// Delays the eviction of this member's part of a body that is spread over the cluster: the response headers and the slices in `held`.
     pub(crate) fn favor_slices(&self, body: &SlicedBody, held: &HeldSlices) {
         self.favor(&body.head_key);
         for index in (0..body.count().min(MAX_SLICES)).filter(|index| held.has(*index)) {

@@ -18,10 +18,9 @@ use super::folder::FileBody;
 use super::pool::ConnectionLease;
 use crate::upstream::counters::OriginCounter;
 
-/// The body of a response.
+/// The body of an origin's response.
 ///
-/// It ends with an error unless the origin said that it is complete: by its length, by its last chunk, or by closing a TLS
-/// connection properly.
+/// A truncated body ends with an error, provided that truncation can be detected (see [`Self::has_certain_end`]).
 #[derive(Debug)]
 pub struct OriginBody {
     source: BodySource,
@@ -43,10 +42,10 @@ pub(super) enum BodySource {
 pub(super) struct ServerBody {
     incoming: Incoming,
     has_certain_end: bool,
-    /// The connection; `None` once all of the body is here.
+    /// The pooled connection. `None` once the body has been fully received or has failed.
     lease: Option<ConnectionLease>,
     stall: StallTimer,
-    /// The bytes that are still to come, if only `Content-Range` states a length.
+    /// The number of body bytes still expected. Set only if the length is known from `Content-Range` alone.
     pub(super) owed: Option<u64>,
     /// The final chunk of a body whose length is known only from `Content-Range`. It is held back until the body really ends, because
     /// readers stop after this chunk and would miss an error.
@@ -149,7 +148,7 @@ impl ServerBody {
         }
     }
 
-    /// Like [`Self::poll_frame`], but fails if the body length does not match `Content-Range`.
+    /// Polls for the next frame. If the body length is known only from `Content-Range`, fails when the body is shorter or longer than that.
     fn poll_checked(
         &mut self,
         cx: &mut Context<'_>,
@@ -217,7 +216,7 @@ impl StallTimer {
         Self { limit, timer: None, is_running: false }
     }
 
-    /// Notes that the awaited piece has arrived.
+    /// Records that a chunk has arrived, so that the next wait gets a fresh timeout.
     pub(super) fn note_progress(&mut self) {
         self.is_running = false;
     }

@@ -1,4 +1,4 @@
-//! Requests to buckets: their key, their errors, and lists of their objects.
+//! Signed requests to S3 buckets, including error handling and object listings.
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -30,12 +30,13 @@ use crate::signing::{RequestSignature, key_of_environment};
 
 /// Maximum body size in bytes of a bucket's error response or a token service's response.
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
+/// Timeout for reading the body of a bucket's error response or a token service's response.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size in bytes of a bucket listing page. A page has up to 1,000 keys of up to 1 KiB each, which XML escaping may expand.
 const MAX_PAGE_BYTES: usize = 8 << 20;
 const MAX_CODE_BYTES: usize = 64;
 
-/// One page of a bucket's list of the objects below a path.
+/// One page of a bucket listing.
 #[derive(Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BucketPage {
@@ -49,7 +50,7 @@ pub struct BucketPage {
 #[derive(Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BucketObject {
-    /// The object's path at the node.
+    /// The request path under which the node serves the object.
     pub path: String,
     /// The object's length in bytes.
     pub bytes: u64,
@@ -77,7 +78,7 @@ struct BucketError {
     code: String,
 }
 
-/// Sends the requests for a web identity, with the route's proxy and its trusted certificates.
+/// The HTTP client that exchanges a web identity token for bucket credentials at AWS STS. It uses the route's proxy and TLS settings.
 #[derive(Debug)]
 struct TokenService {
     pool: Arc<ServerPool>,
@@ -101,7 +102,7 @@ impl OriginClient {
         self.ask_signed(outgoing, target, server, route).await
     }
 
-    /// Signs and sends a request for `target`, which the route has made or checked.
+    /// Signs and sends a bucket request for `target`. This function does not validate `target`, so the route must have built or checked it.
     pub(super) async fn ask_signed(
         &self,
         outgoing: &mut OutgoingRequest,

@@ -6,11 +6,11 @@ use straightway_caching::structured::members;
 use super::status::StatusClass;
 use crate::ranges::remove_checksums;
 
-/// The header that carries the code of an error in place of its body.
+/// The header that carries the S3 error code after the error response's body has been dropped.
 pub(super) const ERROR_CODE: HeaderName = HeaderName::from_static("x-amz-error-code");
 const REGION: HeaderName = HeaderName::from_static("x-amz-bucket-region");
 const MAX_REGION_BYTES: usize = 64;
-/// Errors that are about the node's key or settings, and say nothing about the object.
+/// The S3 error codes that indicate a problem with the node's credentials, region or clock, rather than with the requested object.
 const OF_THE_KEY: [&str; 10] = [
     "AuthorizationHeaderMalformed",
     "ExpiredToken",
@@ -31,7 +31,7 @@ const SAME_FOR_ALL: [&str; 4] = [
     "origin",
 ];
 
-/// What the answer to a signed request means.
+/// The classification of a bucket's response to a signed request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BucketAnswer {
     /// A successful response: full or partial content, a 304, or a redirect.
@@ -45,7 +45,7 @@ pub(super) enum BucketAnswer {
 /// Why a bucket cannot be read.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BucketOutage {
-    /// Another attempt may succeed. Clients get this status.
+    /// A temporary failure, so a retry may succeed. Holds the status to send to clients.
     Passing(StatusCode),
     /// The bucket does not accept the signature. Holds the message.
     Key(String),

@@ -37,9 +37,9 @@ pub(super) struct ServerAddress {
     port: u16,
     authority: Authority,
     tls: Option<Arc<ClientConfig>>,
-    /// The name that the server's certificate must have. `None` means the host.
+    /// The name that the server's certificate must match. If this is `None`, `host` is used.
     tls_name: Option<ServerName<'static>>,
-    /// The pinned certificate of a member. `None`: the server is no member of the cluster.
+    /// The pinned certificate, if the server is a cluster member that is reached over TLS.
     pub(super) pin: Option<MemberPin>,
     proxy: Option<Arc<OutgoingProxy>>,
     must_be_public: bool,
@@ -83,7 +83,8 @@ impl ServerAddress {
         self.proxy.as_deref().filter(|_| !self.is_encrypted())
     }
 
-    /// Makes a request fit for the [forwarding proxy](Self::forwarding_proxy), if there is one (RFC 9112 §3.2.2).
+    /// Rewrites a plain HTTP request for the outgoing proxy: makes the target an absolute URL (RFC 9112
+    /// 3.2.2) and adds the proxy's credentials. Does nothing with TLS or without a proxy.
     pub(super) fn address_to_proxy(&self, head: &mut request::Parts) -> Result<(), OriginError> {
         let Some(proxy) = self.forwarding_proxy() else { return Ok(()) };
         let target = head.uri.path_and_query().map(http::uri::PathAndQuery::as_str);
@@ -201,7 +202,7 @@ impl ServerAddress {
     }
 }
 
-/// Whether a name has a meaning only on one machine or in one network.
+/// Whether `host` is a local name: it has no dot, or ends in `.localhost`, `.local` or `.internal`.
 fn is_local_name(host: &str) -> bool {
     let is_local = |last: &str| {
         ["localhost", "local", "internal"].iter().any(|name| last.eq_ignore_ascii_case(name))

@@ -20,11 +20,11 @@ use tokio::time::Instant;
 use super::error::ErrorCause;
 use super::upload::UploadBody;
 
-/// Maximum number of fields in the head of a response.
+/// Maximum number of headers in a response.
 const MAX_FIELDS: usize = 200;
-/// Largest head of a response in bytes.
+/// Maximum size of a response's status line and headers, in bytes.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
-/// Largest read buffer of a connection in bytes. A body arrives in pieces of at most this size.
+/// Maximum size of a connection's read buffer, and therefore of each body chunk that hyper yields.
 const MAX_BUFFER_BYTES: usize = 256 * 1024;
 
 /// A TCP stream, with or without TLS.
@@ -79,20 +79,21 @@ impl DerefMut for RequestSender {
 }
 
 impl RequestSender {
-    /// Tells the server that no other request follows. It then closes the connection after its response.
+    /// Shuts down the socket's write half, so that the server closes the connection after the current response.
     pub(super) fn end(&self) {
         self.ending.wanted.store(true, Ordering::Release);
         self.ending.reader.wake();
     }
 
-    /// Takes the connection out of its task. `None`: it has ended, or [`Self::allow_upgrade`] was called.
+    /// Takes the connection from its background task and stops that task. Returns `None` if the connection has ended or
+    /// [`Self::allow_upgrade`] was called.
     pub(super) fn take_connection(&self) -> Option<Connection> {
         let connection = self.connection.upgrade()?.lock().take()?;
         self.abort();
         Some(connection)
     }
 
-    /// Lets the server switch to another protocol. hyper never gives the socket of such a connection back.
+    /// Enables protocol upgrades, such as WebSocket, on this connection. Afterwards, [`Self::take_connection`] returns `None`.
     pub(super) fn allow_upgrade(&mut self) {
         if let Some(Connection(connection)) = self.take_connection() {
             self.task = spawn(connection.with_upgrades());

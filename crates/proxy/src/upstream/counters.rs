@@ -13,7 +13,7 @@ use crate::upstream::status::StatusClass;
 
 /// Maximum number of origins with separate counters on each network thread. Any further origins share one counter.
 const MAX_ORIGINS: usize = 32;
-/// The name under which further origins are counted.
+/// The name of the counter that is shared by all origins beyond [`MAX_ORIGINS`].
 const OTHERS: &str = "other";
 
 /// Upper bounds of the buckets for the time until an origin's response begins, in microseconds. One more bucket counts slower responses.
@@ -47,7 +47,7 @@ pub struct OriginCounter {
 }
 
 impl OriginCounters {
-    /// Counters for another thread of the same node.
+    /// Creates empty counters for another network thread. The record of each origin's recent failures is shared with `self`.
     pub(super) fn another(&self) -> Self {
         Self {
             known: Mutex::default(),
@@ -60,13 +60,14 @@ impl OriginCounters {
         Self { is_of_members: true, ..Self::default() }
     }
 
-    /// The counter of an origin, which is known by its scheme, host and port. Callers should keep it for many requests.
+    /// Returns the counter for `origin` (`scheme://host:port`), creating it if needed. This takes a lock, so callers should reuse the
+    /// result.
     pub fn of(&self, origin: &str) -> Arc<OriginCounter> {
         self.among(MAX_ORIGINS, origin)
     }
 
-    /// Like [`Self::of`], but for a server reached through a link or redirect. Such servers may use only half of the counters, so that the
-    /// rest remain for configured origins.
+    /// Returns the counter for a server reached through a link or redirect. Such servers may use only half of the [`MAX_ORIGINS`] counters,
+    /// so that the rest remain for configured origins.
     pub(super) fn of_other(&self, server: &str) -> Arc<OriginCounter> {
         let counter = self.among(MAX_ORIGINS / 2, server);
         counter.is_linked.store(true, Ordering::Relaxed);
@@ -111,7 +112,7 @@ impl OriginCounters {
 }
 
 impl OriginCounter {
-    /// Counts a request and the head of its response, which came after `took`.
+    /// Counts a request that got a response. `took` is the time until the response headers arrived.
     pub fn answered(&self, status: StatusCode, took: Duration) {
         let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         bump(&self.requests, 1);
@@ -145,7 +146,8 @@ impl OriginCounter {
         }
     }
 
-    /// Logs why no connection could be made, as the start of an outage. `false`: outages of this server are not logged.
+    /// Logs a connection error as the start of an outage. Returns `false` if this counter does not log outages, in which case the caller
+    /// should log the error.
     pub(super) fn announce_unreachable(&self, error: &(dyn std::error::Error + 'static)) -> bool {
         let streak = self.streak.as_ref().filter(|streak| streak.is_logged());
         streak.inspect(|streak| streak.announce("cannot be reached", Some(error))).is_some()
@@ -191,7 +193,7 @@ impl OriginCounter {
 pub struct OriginStats {
     /// Scheme, host and port.
     pub origin: String,
-    /// Requests, also those without a response.
+    /// The number of requests, including those that got no response.
     pub requests: u64,
     /// Body bytes of the origin's responses.
     pub received_bytes: u64,
@@ -199,7 +201,7 @@ pub struct OriginStats {
     pub faults: [u64; OriginFault::ALL.len()],
     /// A histogram of the time to response headers, with one bucket per bound in [`ORIGIN_BOUNDS_US`] and an overflow bucket.
     pub latency: [u64; ORIGIN_BOUNDS_US.len() + 1],
-    /// Sum of the times until a response's head, in nanoseconds.
+    /// The total time spent waiting for response headers, in nanoseconds.
     pub latency_sum_ns: u64,
     /// The origin's latest failures, if it is failing.
     pub outage: Option<Outage>,

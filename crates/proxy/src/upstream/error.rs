@@ -11,7 +11,7 @@ pub(super) type ErrorCause = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum OriginError {
-    /// No connection, or one that ended before the response began.
+    /// Connecting failed, or the connection closed before the response began.
     #[error("no origin can be reached")]
     Unreachable(#[source] ErrorCause),
     /// Connecting, waiting for the response, or reading the body timed out.
@@ -29,7 +29,7 @@ pub enum OriginError {
     /// The body of the request broke off, so the origin did not get all of it.
     #[error("the body of the request broke off")]
     Request(#[source] ErrorCause),
-    /// The request has already passed this node, so the origin leads back to it. The answer to it is 508.
+    /// The request has already passed through this node, so there is a forwarding loop. The client gets a 508.
     #[error("the origin sends requests back to this node; check the addresses of the routes")]
     Loop,
     /// The node runs with `--offline`.
@@ -37,7 +37,7 @@ pub enum OriginError {
         "nothing usable is stored, and the node is offline; import it, or start the node without the setting offline"
     )]
     Offline,
-    /// The request is about a model that was imported from a folder.
+    /// The requested content is not stored and cannot be fetched, because it belongs to a model that was imported from a local folder.
     #[error(
         "this is not stored, and the service is never asked for an own model; import it again, or remove the model with rm"
     )]
@@ -55,7 +55,7 @@ pub enum OriginError {
     /// The body does not match the digest that the origin declared.
     #[error("the file does not have the digest that the origin promises")]
     WrongDigest,
-    /// The response is beyond a limit, or makes no sense.
+    /// The node rejected the response, because it is invalid or exceeds a limit.
     #[error("the response of the origin is refused: {0}")]
     Refused(ErrorCause),
     /// The outgoing proxy does not pass the request on.
@@ -63,10 +63,11 @@ pub enum OriginError {
         "the outgoing proxy refuses the request with {0}; check the settings proxy and no_proxy"
     )]
     ProxyRefused(StatusCode),
-    /// The node has no key that the bucket accepts, or the bucket does not list its objects.
+    /// A bucket request failed because of missing or rejected credentials, a wrong region or endpoint, or an unusable listing. Holds the
+    /// error message.
     #[error("{0}")]
     Bucket(String),
-    /// The bucket does not list its objects now, but may at the next attempt. The answer to it is 503.
+    /// A bucket listing failed temporarily, so a retry may succeed. The client gets a 503.
     #[error("the bucket answers {status} when it is asked for a list; try again")]
     BucketBusy {
         /// The bucket's status.
@@ -109,7 +110,7 @@ impl OriginError {
         )
     }
 
-    /// The kind under which the error is counted. `None`: the origin did not cause it.
+    /// Returns the error's category in the origin's statistics, or `None` if the error is not counted there.
     pub(super) fn fault(&self) -> Option<OriginFault> {
         match self {
             Self::Unreachable(_) | Self::ProxyRefused(_) | Self::Bucket(_) => {

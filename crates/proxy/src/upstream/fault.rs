@@ -7,16 +7,16 @@ use parking_lot::Mutex;
 /// The number of consecutive bad responses after which an origin counts as failing. A single request with no response at all has the same
 /// effect.
 const BAD_RESPONSES: u64 = 3;
-/// Maximum number of outages of one origin that are logged in [`LOG_PERIOD`]. One that fails every other request would
-/// flood the log.
+/// Maximum number of outages logged per origin in each [`LOG_PERIOD`], so that a flapping origin cannot flood the log.
 const MAX_LOGGED: u32 = 5;
+/// The rate-limiting period for log messages about outages.
 const LOG_PERIOD: Duration = Duration::from_mins(1);
 
 /// The kind of an error of an origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum OriginFault {
-    /// No connection, or one that ended before the response began.
+    /// Connecting failed, or the connection closed before the response began.
     Unreachable,
     /// The response did not begin in time, or its body stalled.
     TimedOut,
@@ -27,7 +27,7 @@ pub enum OriginFault {
 }
 
 impl OriginFault {
-    /// All kinds, in the order of their numbers.
+    /// All variants, in discriminant order.
     pub const ALL: [Self; 4] = [Self::Unreachable, Self::TimedOut, Self::Broken, Self::Status];
 
     /// The name in metrics.
@@ -62,14 +62,14 @@ pub(super) struct FailureStreak {
     /// Whether any failure is recorded. This lets consecutive successes avoid taking the lock.
     has_failures: AtomicBool,
     failures: Mutex<Failures>,
-    /// The origin's name in the log. `None`: its outages are not logged.
+    /// The origin's name in log messages, or `None` if its outages are not logged.
     name: Option<String>,
 }
 
 #[derive(Debug, Default)]
 struct Failures {
     count: u64,
-    /// The kind, stage and time of the last failure. `None`: a good response has begun since.
+    /// The kind, stage and time of the last failure. Reset to `None` when the headers of a good response arrive.
     last: Option<(OriginFault, FailureStage, Instant)>,
     /// When the start of the current outage was logged.
     logged: Option<Instant>,
@@ -92,14 +92,13 @@ impl Failures {
     }
 }
 
-/// How far a failed request came.
+/// The stage at which a request to an origin failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FailureStage {
     /// The origin has sent nothing.
     Silent,
     Head,
-    /// The origin has answered 408 or 429. One client can cause that, so it is logged but does not make the origin
-    /// failing.
+    /// The origin responded with 408 or 429. A single client can cause these statuses, so they do not mark the origin as failing.
     Throttled,
     Body,
 }
@@ -118,7 +117,7 @@ impl FailureStreak {
         self.failures.lock().logged.is_some()
     }
 
-    /// Logs the start of an outage, unless that is done.
+    /// Logs the start of an outage, unless it was already logged or the log rate limit is reached.
     pub(super) fn announce(&self, what: &str, error: Option<&(dyn std::error::Error + 'static)>) {
         let Some(origin) = self.name.as_deref() else { return };
         if self.failures.lock().is_news(Instant::now()) {
@@ -175,7 +174,7 @@ impl FailureStreak {
         }
     }
 
-    /// The origin's current outage. `None`: the origin is not failing.
+    /// Returns the origin's current outage, or `None` if the origin is not failing.
     pub(super) fn outage(&self) -> Option<Outage> {
         let failures = self.failures.lock();
         let (fault, stage, at) = failures.last.filter(|last| last.1 != FailureStage::Throttled)?;

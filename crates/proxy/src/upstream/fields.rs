@@ -26,18 +26,18 @@ const OVERRIDES: [&str; 5] = [
     "x-rewrite-url",
 ];
 
-/// The information about the client for the origin.
+/// The client details that are sent to the origin in the `Forwarded` and `X-Forwarded-*` headers.
 #[derive(Debug, Clone)]
 pub(crate) struct ForwardedFor {
     /// The client's address.
     pub peer: Option<IpAddr>,
-    /// How the client speaks to the node.
+    /// The scheme of the client's request, http or https.
     pub scheme: Scheme,
-    /// The host that the client asked for, with its port. `None`: it is not sent to the origin.
+    /// The host and port that the client requested, or `None` if they are not forwarded to the origin.
     pub host: Option<HeaderValue>,
 }
 
-/// This node's name in `Via`, with a random number by which it recognises its own requests.
+/// Generates this node's `Via` entry. It includes a random ID, so that the node can detect forwarding loops.
 pub(super) fn own_via() -> HeaderValue {
     let number = getrandom::u64().unwrap_or_else(|_| u64::from(std::process::id()));
     HeaderValue::try_from(format!("1.1 straightway-{number:016x}"))
@@ -80,7 +80,7 @@ pub(super) fn has_via(headers: &HeaderMap, own_via: &HeaderValue) -> bool {
     passed.any(|word| word == own_name)
 }
 
-/// Adds this node to `Via`, unless the request has passed it already.
+/// Appends this node to `Via`. Fails with [`OriginError::Loop`] if the node is already listed.
 pub(super) fn add_via(headers: &mut HeaderMap, own_via: &HeaderValue) -> Result<(), OriginError> {
     if has_via(headers, own_via) {
         return Err(OriginError::Loop);
@@ -101,7 +101,7 @@ pub(super) fn change_request(method: &Method, headers: &mut HeaderMap, settings:
     }
 }
 
-/// Whether a request is a `GET` or `HEAD` that opens no WebSocket.
+/// Whether a request is a `GET` or `HEAD` without an `Upgrade` header.
 pub(crate) fn only_reads(method: &Method, headers: &HeaderMap) -> bool {
     matches!(*method, Method::GET | Method::HEAD) && !headers.contains_key(UPGRADE)
 }

@@ -8,11 +8,11 @@ use straightway_mirrors::DocumentFilter;
 
 use super::error::OriginError;
 
-/// A body that passes a [`DocumentFilter`].
+/// A response body that is transformed by a [`DocumentFilter`] as it is read.
 #[derive(Debug)]
 pub(super) struct FilteredBody<B> {
     pub(super) body: B,
-    /// The filter. `None` after the end.
+    /// The filter, or `None` once the input has ended.
     filter: Option<DocumentFilter>,
     unread: Bytes,
 }

@@ -19,6 +19,7 @@ use crate::route::{HostHeader, OriginAddress, Route, RouteSettings, ServerTrust}
 const MAX_REDIRECTS: usize = 10;
 /// Maximum number of bytes read from a redirect's body in order to reuse the connection.
 const MAX_DRAINED_BYTES: usize = 16 * 1024;
+/// Timeout for reading and discarding a body in order to reuse the connection.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 /// The only request headers that are forwarded when a redirect leads to another server.
 const SENT_ELSEWHERE: [&str; 11] = [
@@ -35,7 +36,7 @@ const SENT_ELSEWHERE: [&str; 11] = [
     "via",
 ];
 
-/// A response extension that holds the requested URL. It is set only on routes that follow redirects.
+/// A response extension that holds the requested URL, against which a redirect's `Location` is resolved.
 #[derive(Debug, Clone)]
 pub(crate) struct AskedUrl(pub(crate) Uri);
 
@@ -43,7 +44,7 @@ pub(crate) struct AskedUrl(pub(crate) Uri);
 #[derive(Debug)]
 pub(crate) struct FollowedResponse {
     pub(crate) response: Response<OriginBody>,
-    /// The response's URL. After a redirect it lacks the query, which may be a signature.
+    /// The URL of the final response. After a redirect, the query is removed, because it may contain a signature.
     pub(crate) url: Uri,
     /// The headers of each redirect from the first server, in order.
     pub(crate) redirects: Vec<HeaderMap>,
@@ -64,14 +65,15 @@ pub(super) struct RedirectTarget {
     later_redirects: Vec<HeaderMap>,
 }
 
-/// The fields and credentials that the requests in a chain of redirects may carry.
+/// Selects which headers and credentials are sent when following redirects.
 #[derive(Clone, Copy)]
 pub(crate) enum RedirectRights<'a> {
     /// Send only the headers of the original request.
     Given,
-    /// Also send the route's configured headers, but only to the origin.
+    /// Send the original request's headers, and add the route's configured headers in requests to the origin.
     Route,
-    /// Also obtain and send a token for each server that demands authentication.
+    /// Add the route's configured headers in requests to the origin, and use this handler to authenticate to any server that responds with
+    /// 401.
     Login(&'a dyn ChallengeHandler),
 }
 
@@ -81,7 +83,8 @@ pub(crate) trait ChallengeHandler: Sync {
     /// Returns the `Authorization` value to send on the first attempt, before any challenge.
     fn known(&self, elsewhere: Option<&Uri>) -> Option<HeaderValue>;
 
-    /// Tries to log in after a 401 with the fields `challenge`. `sent` is the `Authorization` of the refused request.
+    /// Tries to authenticate after a 401. `challenge` holds the response headers, and `sent` is the `Authorization` value that was
+    /// rejected.
     fn answer<'a>(
         &'a self,
         via: (&'a OriginClient, &'a Route),
@@ -208,9 +211,10 @@ impl OriginClient {
         }
     }
 
-    /// Follows the redirects that begin with `response`, the answer to a `GET` or `HEAD` with these fields.
+    /// Follows redirects, starting at `response`. `method` (`GET` or `HEAD`) and `headers` are from the original request.
     ///
-    /// Credentials stay with the first server: once a redirect has left it, not even one that leads back gets them.
+    /// The request's credentials are dropped at the first redirect to another server, and are not restored if a later redirect returns to
+    /// the first server.
     pub(crate) async fn follow(
         &self,
         route: &Route,
@@ -335,7 +339,8 @@ impl OriginClient {
         }
     }
 
-    /// Sends the request to which a redirect leads.
+    /// Sends the request for the redirect target `url`. After leaving the first server, a `HEAD` is sent as a one-byte `GET`, because
+    /// signed URLs often allow only `GET`.
     async fn send_on(
         &self,
         route: &Route,
@@ -443,7 +448,7 @@ fn at_origin(settings: &RouteSettings, headers: &HeaderMap, url: &Uri, next: &Ur
     at.path_and_query(next.path_and_query()?.clone()).build().ok()
 }
 
-/// Where a response redirects to.
+/// Returns the redirect target of `response`, resolved against `url`, or `None` if there is no redirect to follow.
 fn redirect(url: &Uri, response: &Response<OriginBody>) -> Result<Option<Uri>, OriginError> {
     let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
     let Some(location) =

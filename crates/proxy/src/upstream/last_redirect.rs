@@ -1,4 +1,4 @@
-//! Where the origin has redirected a request to. Further ranges go straight there, because hubs limit how often they sign a URL.
+//! Remembers a request's redirect target. Later range requests go directly there, because hubs rate-limit the signing of URLs.
 use std::sync::Arc;
 
 use http::header::{IF_RANGE, RANGE};
@@ -74,8 +74,8 @@ impl LastRedirect {
 }
 
 impl OriginClient {
-    /// Like [`Self::send`], but follows redirects. The request must be a `GET` or `HEAD` without a body. The response headers are adjusted
-    /// for caching under the original URL. `had_credentials` is true if the client's credentials are sent to the origin.
+    /// Sends a bodyless `GET` or `HEAD` to the route's origin and follows redirects. The response headers are adjusted for caching under
+    /// the original URL. `had_credentials` is true if the client's credentials are sent to the origin.
     pub(crate) async fn send_and_follow(
         &self,
         route: &Route,
@@ -112,7 +112,8 @@ impl OriginClient {
     }
 }
 
-/// Sends a range request straight to the last redirect's target. `None`: the target is no longer valid.
+/// Sends a range request directly to a remembered redirect target. Returns `None` if the request fails or the status is neither 206 nor
+/// 429.
 async fn ask_target(
     client: &OriginClient,
     route: &Route,

@@ -1,6 +1,6 @@
-//! What redirects, `immutable` and `unkeyed_query` make of a response's cache directives.
+//! Rewrites a response's cache directives to account for redirects and the settings `immutable` and `unkeyed_query`.
 //!
-//! The fields are changed as the response arrives, so the usual rules of caching decide on it, also in members and clients.
+//! The headers are rewritten on arrival, so that this node, other members and clients can all apply the normal caching rules.
 use std::time::Duration;
 
 use http::header::{AGE, CACHE_CONTROL, EXPIRES, SET_COOKIE, VARY};
@@ -23,7 +23,7 @@ pub(super) struct RedirectChain<'a> {
     pub(super) fields: &'a [HeaderMap],
     /// True if the final response came from a server other than the origin.
     pub(super) has_left: bool,
-    /// Whether the origin got credentials of the client.
+    /// Whether the client's credentials were sent to the origin.
     pub(super) had_credentials: bool,
 }
 

@@ -1,7 +1,7 @@
-//! Logins that hold for a connection instead of a request: NTLM and Negotiate (RFC 4559).
+//! Connection-based authentication: NTLM and Negotiate (RFC 4559).
 //!
-//! A connection that has carried one never returns to the pool. It is closed after its response, unless that is a challenge, which
-//! the client must answer on the same connection.
+//! A connection that has carried such credentials never returns to the pool. It is closed after its response, unless that is a challenge,
+//! which the client must answer on the same connection.
 use std::sync::Arc;
 
 use http::HeaderMap;
@@ -10,15 +10,15 @@ use parking_lot::Mutex;
 
 use super::connection::RequestSender;
 
-/// Holds the connection on which an origin has challenged one client, until the client answers or leaves.
+/// Reserves an origin connection for one client during an NTLM or Negotiate handshake, which must complete on a single connection.
 ///
-/// It belongs to one connection of a client, and is passed in the extensions of its requests. Only requests with such a login use it.
+/// Each client connection has its own value, which is passed in the request extensions.
 #[derive(Debug, Clone, Default)]
 pub struct LoginHandshake(Arc<Mutex<Option<Challenged>>>);
 
 #[derive(Debug)]
 struct Challenged {
-    /// Scheme, host and port of the server.
+    /// The server's key in the connection pool.
     server: String,
     sender: RequestSender,
 }
@@ -29,7 +29,7 @@ impl LoginHandshake {
         *self.0.lock() = Some(Challenged { server, sender });
     }
 
-    /// The kept connection, if it leads to this server and is still open.
+    /// Takes the saved connection, if it is connected to `server` and ready for a request.
     pub(super) fn take(&self, server: &str) -> Option<RequestSender> {
         let kept = self.0.lock().take_if(|kept| kept.server == server)?;
         kept.sender.is_ready().then_some(kept.sender)

@@ -20,16 +20,15 @@ use tokio::time::Instant;
 /// replaced.
 pub(super) const PIN_LIFETIME: Duration = Duration::from_mins(1);
 
-/// Another member, as the cluster has authenticated it.
+/// Provides the ID and TLS certificate of another, authenticated cluster member.
 pub(crate) trait MemberIdentity: Debug + Send + Sync {
     /// The member's ID.
     fn id(&self) -> u64;
-    /// Asks the member for the certificate that it serves now, in DER. `None`: it does not answer in time, or is of an
-    /// earlier version.
+    /// Requests the member's current TLS certificate, in DER. Returns `None` if the request times out or the member runs an older release.
     fn certificate(&self) -> BoxFuture<'_, Option<Bytes>>;
 }
 
-/// The certificate that a member has last sent.
+/// Caches a cluster member's TLS certificate, for certificate pinning.
 #[derive(Debug)]
 pub(super) struct MemberPin {
     member: Arc<dyn MemberIdentity>,
@@ -62,7 +61,7 @@ impl MemberPin {
     }
 }
 
-/// The settings `tls`, changed to trust only this certificate.
+/// Returns a copy of `tls` that trusts only `certificate`.
 pub(super) fn pinned(tls: &ClientConfig, certificate: Bytes) -> Arc<ClientConfig> {
     let algorithms = tls.crypto_provider().signature_verification_algorithms;
     let mut tls = tls.clone();

@@ -77,14 +77,14 @@ pub(crate) struct SignedIn;
 #[derive(Debug, Clone)]
 pub struct OriginClient {
     pool: Arc<ServerPool>,
-    /// Connections to other members of the cluster. They have counters of their own, because members are no origins.
+    /// The connection pool for other cluster members. It is separate so that their traffic stays out of the origin statistics.
     members: Arc<ServerPool>,
-    /// The member that this client asks. `None`: it asks origins.
+    /// The cluster member that this client sends requests to, or `None` if it sends them to origins.
     member: Option<Arc<dyn MemberIdentity>>,
 }
 
 impl OriginClient {
-    /// A client that trusts the certificates that `tls` trusts.
+    /// Creates a client with `tls` as its default TLS configuration.
     pub fn new(tls: Arc<ClientConfig>) -> Self {
         Self::with(ServerPool::new(tls))
     }
@@ -99,19 +99,19 @@ impl OriginClient {
         Self { members: Arc::new(pool.for_members()), pool: Arc::new(pool), member: None }
     }
 
-    /// The same client for requests to another member of the cluster. They are not counted as requests to origins.
+    /// Returns a client that sends requests to the cluster member `member`. These requests are not counted in the origin statistics.
     pub(crate) fn to_member(&self, member: Arc<dyn MemberIdentity>) -> Self {
         Self { pool: self.members.clone(), members: self.members.clone(), member: Some(member) }
     }
 
-    /// Applies a new configuration. Drops the pooled connections to all members, and to servers that `routes` no longer use. Servers added
-    /// from now on are verified with `tls`.
+    /// Applies a new configuration, with `tls` as the default TLS settings. Drops all pooled connections, except plain HTTP connections
+    /// with default settings to origins that `routes` still use.
     pub fn prepare(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
         self.pool.prepare(routes, tls);
         self.members.prepare(&[], tls);
     }
 
-    /// Whether a request with these fields has passed this node before.
+    /// Whether the request's `Via` header lists this node, which indicates a forwarding loop.
     pub(crate) fn is_loop(&self, headers: &HeaderMap) -> bool {
         fields::has_via(headers, &self.pool.via)
     }
@@ -121,15 +121,14 @@ impl OriginClient {
         &self.pool.counters
     }
 
-    /// Sends a request to the route's first origin that can be reached. Returns when the head of the response is here.
+    /// Sends a request to the route's first reachable origin, and returns when the response headers arrive.
     ///
-    /// The URI of the request holds the path and the query for the route's first origin, and `Host` its name; others are asked for
-    /// what lies in the same place below their own path. A `GET` or `HEAD` without a body is sent again if a kept connection turns
-    /// out to be closed.
+    /// The request's URI and `Host` must be those for the route's first origin. They are rewritten for the other origins. A bodyless `GET`
+    /// or `HEAD` is retried if a pooled connection turns out to be closed.
     ///
-    /// An origin that cannot be reached is skipped for a few seconds, unless that holds for all of them. A request that may have
-    /// reached an origin is sent to another one only if it has no body and its method is safe. The same holds after an answer
-    /// that `next_origin` names. The last such answer is returned if no origin has a better one.
+    /// An unreachable origin is skipped for a few seconds, unless no other origin responds. A request that may have reached an origin fails
+    /// over to the next only if it has a safe method and no body. Such a request also fails over on a status listed in the setting
+    /// `next_origin`. If no origin does better, the last of those responses is returned, but "not found" never replaces a failure.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connection.
@@ -141,7 +140,7 @@ impl OriginClient {
         self.ask_origins(route, request, &route.settings.response_headers)
     }
 
-    /// Like [`Self::send`], but applies `changes` to the response headers in place of the route's `response_headers`.
+    /// Tries the route's origins in order, as described at [`Self::send`], and applies `changes` to the response headers.
     async fn ask_origins(
         &self,
         route: &Route,

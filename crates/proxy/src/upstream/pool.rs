@@ -36,13 +36,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 const MAX_AGE: Duration = Duration::from_mins(5);
 /// Maximum number of servers in [`ServerPool::others`]. It can be exceeded while all of them are in use.
 const MAX_OTHERS: usize = 128;
-/// How long a connection counts as surely open after its last response. No common server closes one earlier.
+/// How long an idle connection is assumed to be still open. No common server has a shorter keep-alive timeout.
 const SURELY_OPEN: Duration = Duration::from_secs(1);
 /// How long a server is skipped after it could not be reached.
 const PAUSE: Duration = Duration::from_secs(5);
 /// Minimum interval between log messages that all connections to a server are in use, or that a server is forbidden.
 const WARN_EVERY: Duration = Duration::from_mins(1);
-/// How long a connection may need after a response to send the rest of the request.
+/// Timeout for sending the rest of a request body after the server has already responded.
 const REST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One thread's connections to all servers that it has asked.
@@ -55,9 +55,10 @@ pub(super) struct ServerPool {
     /// The origins that use no proxy and the default TLS settings, as `[HTTP, HTTPS]` maps. The keys are authority strings, because
     /// `Authority` is slow to hash.
     servers: Mutex<[HashMap<String, Arc<PooledServer>>; 2]>,
-    /// All other servers by [`PooledServer::key`], each with the time of its last request.
+    /// The servers that are not origins, or that need a proxy or special TLS settings. Keyed by [`PooledServer::key`], each with the time
+    /// of its last request.
     others: Mutex<HashMap<String, (Arc<PooledServer>, Instant)>>,
-    /// When the log last named a forbidden server.
+    /// When a warning about a forbidden server was last logged, for rate limiting.
     forbidden: Mutex<Option<Instant>>,
 }
 
@@ -73,7 +74,7 @@ pub(super) struct PooledServer {
     idle: Mutex<Idle>,
     /// Until when the server is skipped because it could not be reached.
     skipped_until: Mutex<Option<Instant>>,
-    /// When the log last said that all connections are in use.
+    /// When a warning about reaching the connection limits was last logged, for rate limiting.
     crowded: Mutex<Option<Instant>>,
 }
 
@@ -96,7 +97,7 @@ struct IdleConnection {
 #[derive(Debug)]
 pub(super) struct ConnectionLease {
     pub(super) sender: RequestSender,
-    /// Whether the connection has answered a request before, so that the server may be closing it at this moment.
+    /// Whether the connection was used for an earlier request. The server may close such a connection just as a new request is sent.
     pub(super) is_reused: bool,
     /// Whether the server closes the connection after this response.
     pub(super) is_last: bool,
@@ -118,14 +119,14 @@ pub(super) enum NextUser {
     None,
 }
 
-/// The right to use one of the connections to a server.
+/// A permit to use one connection to a server, counted against [`MAX_CONNECTIONS`].
 #[derive(Debug)]
 pub(super) struct ConnectionPermit {
     server: Arc<PooledServer>,
     _permit: OwnedSemaphorePermit,
 }
 
-/// The right to be one of the [`MAX_STARTING`] requests to a server.
+/// A permit that a request holds while it waits for response headers, counted against [`MAX_STARTING`].
 #[derive(Debug)]
 pub(super) struct StartPermit<'a> {
     _permit: SemaphorePermit<'a>,
@@ -134,11 +135,11 @@ pub(super) struct StartPermit<'a> {
 /// Which idle connections a request may reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConnectionReuse {
-    /// Any kept connection, because the request can be sent again if the connection turns out to be closed.
+    /// Reuse any idle connection, because the request can be retried if the connection turns out to be closed.
     Any,
     /// Only a connection that was used so recently that the server is unlikely to have closed it.
     SurelyOpen,
-    /// No kept connection, so a new one is opened.
+    /// Open a new connection instead of reusing an idle one.
     Never,
 }
 
@@ -147,12 +148,13 @@ impl ServerPool {
         Self::with(tls, own_via())
     }
 
-    /// An empty pool of the same node.
+    /// Creates an empty pool for another network thread, with the same TLS settings and `Via` entry.
     pub(super) fn another(&self) -> Self {
         Self { counters: self.counters.another(), ..self.for_members() }
     }
 
-    /// Like [`Self::another`], but for connections to cluster members, whose failures are not counted as origin failures.
+    /// Creates an empty pool for connections to cluster members. It has separate counters, so that their failures do not count as origin
+    /// failures.
     pub(super) fn for_members(&self) -> Self {
         let pool = Self::with(self.tls.lock().clone(), self.via.clone());
         Self { counters: OriginCounters::of_members(), ..pool }
@@ -170,7 +172,8 @@ impl ServerPool {
         }
     }
 
-    /// See [`super::OriginClient::prepare`].
+    /// Applies a new configuration: sets the default TLS settings, and drops the pool entries that may be outdated. See
+    /// [`super::OriginClient::prepare`].
     pub(super) fn prepare(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
         *self.tls.lock() = tls.clone();
         let is_named = |authority: &str| {
@@ -259,7 +262,7 @@ impl ServerPool {
         server
     }
 
-    /// Logs that an origin leads to a server which its route may not ask.
+    /// Logs a rate-limited warning that an origin linked or redirected to a server that the route may not contact.
     pub(super) fn note_forbidden(&self, error: &OriginError) {
         let mut noted = self.forbidden.lock();
         if noted.is_none_or(|noted| noted.elapsed() >= WARN_EVERY) {
@@ -442,7 +445,7 @@ impl ConnectionLease {
         &self.slot.server.address
     }
 
-    /// Like [`Self::give_back`], for a socket that was taken from hyper.
+    /// Returns a socket to the pool after its response body was read directly, bypassing hyper. Closes the socket if it cannot be reused.
     pub(super) fn give_back_taken(self, socket: TakenSocket) {
         if !self.is_last
             && socket.is_flushed
@@ -452,7 +455,7 @@ impl ConnectionLease {
         }
     }
 
-    /// Keeps the connection for the next request. The response has arrived completely.
+    /// Returns the connection to the pool if it can be reused. Call this only after the whole response has arrived.
     pub(super) fn give_back(self) {
         let Self { mut sender, slot, is_last, next_user, .. } = self;
         if sender.is_ready() {

@@ -23,8 +23,8 @@ use crate::upstream::counters::OriginCounter;
 /// Minimum body size for reading directly from the socket, bypassing hyper. For smaller bodies, copying is cheaper than handing the socket
 /// back to hyper.
 const MIN_DIRECT_BYTES: u64 = 64 * 1024;
-/// Maximum size in bytes of a chunk read directly from the socket. It equals the three 256 KiB chunks that hyper would buffer, but makes
-/// relaying a body a sixth cheaper.
+/// Maximum size of a chunk read directly from the socket. It takes as much memory as the three 256 KiB chunks that hyper would buffer, but
+/// one large chunk cuts the cost of relaying by a sixth.
 const CHUNK_BYTES: usize = 768 * 1024;
 
 /// The body of a response as a stream of bytes. Like [`OriginBody`], it ends with an error unless it is complete.
@@ -34,7 +34,7 @@ pub(crate) struct BodyReader {
     rest: Rest,
 }
 
-/// The source of the bytes that follow the unread ones.
+/// Where a [`BodyReader`] gets more data once its buffered bytes are consumed.
 enum Rest {
     Frames(OriginBody),
     /// The socket, read directly. Boxed, because most bodies are short, and each would carry this state.
@@ -119,7 +119,7 @@ impl BodyReader {
         Poll::Ready(Ok(copied))
     }
 
-    /// The next bytes, at least one and at most `max_len`. `None`: the body is complete.
+    /// Polls for the next non-empty chunk of at most `max_len` bytes. Returns `None` at the end of the body.
     pub(crate) fn poll_chunk(
         &mut self,
         cx: &mut Context<'_>,
@@ -141,7 +141,7 @@ impl BodyReader {
         Poll::Ready(Ok((!bytes.is_empty()).then_some(bytes)))
     }
 
-    /// Waits for the next bytes, and leaves them unread. `None`: the body is complete.
+    /// Waits until more bytes are available, without consuming them. Returns `None` at the end of the body.
     pub(crate) fn poll_peek(
         &mut self,
         cx: &mut Context<'_>,
@@ -158,7 +158,7 @@ impl BodyReader {
         read
     }
 
-    /// Gives the connection to the next request once the socket has delivered the whole body.
+    /// Returns the connection to the pool if the whole body has been read from the socket.
     fn release_if_complete(&mut self) {
         if matches!(&self.rest, Rest::Socket(direct) if direct.left == 0)
             && let Rest::Socket(direct) = std::mem::replace(&mut self.rest, Rest::Nothing)
@@ -213,7 +213,7 @@ impl Direct {
     }
 }
 
-/// The next bytes of a body. They are empty only at its end.
+/// Polls for the next data chunk of `body`, skipping trailers. Returns an empty chunk only at the end of the body.
 fn poll_data(body: &mut OriginBody, cx: &mut Context<'_>) -> Poll<Result<Bytes, OriginError>> {
     while let Some(frame) = ready!(Pin::new(&mut *body).poll_frame(cx)) {
         // Trailers say nothing that is stored.

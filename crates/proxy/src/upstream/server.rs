@@ -36,7 +36,7 @@ pub(super) struct OutgoingRequest {
 #[derive(Debug)]
 pub(super) struct ServerFailure {
     pub(super) error: OriginError,
-    /// Whether the failure ends the request, so that no other server may be asked.
+    /// True if the request must not be retried on another server.
     pub(super) is_final: bool,
 }
 
@@ -169,12 +169,12 @@ impl OutgoingRequest {
 }
 
 impl ServerFailure {
-    /// A failure after which another server may be asked, such as one before the request was sent.
+    /// Creates a failure that allows a retry on another server, for example because the request was never sent.
     pub(super) fn early(error: OriginError) -> Self {
         Self { error, is_final: false }
     }
 
-    /// A failure after the server began to answer. No other server may be asked.
+    /// Creates a failure that forbids a retry on another server, because the response had already begun.
     fn late(error: OriginError) -> Self {
         Self { error, is_final: true }
     }

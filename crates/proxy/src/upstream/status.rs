@@ -8,11 +8,11 @@ pub(crate) enum StatusClass {
     /// Any status below 400: a success, a redirect or a 304.
     Found,
     Missing,
-    /// This client may not read the resource. A bucket also says so if it lacks the file.
+    /// Access is denied (401, 403 or 451). A bucket may also report a missing file this way.
     Denied,
-    /// The origin fails or throttles.
+    /// The origin is failing or throttling requests (408, 429 or 5xx).
     Outage,
-    /// The method, the range or a field is at fault.
+    /// A 4xx status that rejects the request itself, for example its method, range or headers.
     BadRequest,
 }
 

@@ -21,10 +21,11 @@ use crate::route::{OriginAddress, RouteSettings, RouteTls};
 )]
 pub struct CertificatesError(#[source] rustls::Error);
 
-/// The TLS settings for the origins of these routes: the system's certificates or those in `SSL_CERT_FILE`, and HTTP/1.1.
+/// Builds the default TLS configuration for origins, which trusts the system's CA certificates or those in `SSL_CERT_FILE`.
 ///
-/// Only an https origin requires these certificates, so other nodes start on a system that has none. Routes that may be led to https
-/// servers use them if they are there. So do `encrypted_members` of a cluster, for a member whose certificate cannot be pinned.
+/// Missing CA certificates are an error only if a route without its own TLS settings has an https origin. They are optional for mirrors and
+/// routes that follow redirects. They are also optional with `encrypted_members`, where they verify cluster members whose certificate
+/// cannot be pinned.
 pub fn tls_config(
     routes: &[RouteSettings],
     encrypted_members: bool,
@@ -97,14 +98,14 @@ pub fn route_tls(
     })
 }
 
-/// The certificates in `SSL_CERT_FILE`. The system's verifier reads the same file, and reports its faults.
+/// Reads the certificates in `SSL_CERT_FILE`. Errors are ignored, because the system's verifier reads the same file and reports them.
 fn named_certificates() -> Vec<CertificateDer<'static>> {
     let file = std::env::var_os("SSL_CERT_FILE");
     let all = file.and_then(|file| CertificateDer::pem_file_iter(file).ok());
     all.into_iter().flatten().map_while(Result::ok).collect()
 }
 
-/// Trusts the certificates of the system, those in `SSL_CERT_FILE`, and `further` ones.
+/// Builds a verifier that trusts the system's certificates, those in `SSL_CERT_FILE`, and those in `further`.
 fn verifier(
     further: &[CertificateDer<'static>],
     provider: Arc<CryptoProvider>,

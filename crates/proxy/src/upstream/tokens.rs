@@ -22,23 +22,24 @@ use crate::route::Route;
 /// The `User-Agent` of the requests that a mirror makes.
 pub(crate) const OWN_AGENT: HeaderValue =
     HeaderValue::from_static(concat!("straightway/", env!("CARGO_PKG_VERSION")));
-/// Maximum number of tokens that are kept.
+/// Maximum number of cached registry tokens.
 const MAX_TOKENS: usize = 1024;
 /// Maximum size in bytes of a token service's response.
 const MAX_ANSWER_BYTES: usize = 32 * 1024;
-/// The lifetime assumed for a token without `expires_in`. All lifetimes are capped at `MAX_LIFETIME`, because a token may outlive its
-/// user's permissions.
+/// The lifetime assumed for a token without `expires_in`.
 const DEFAULT_LIFETIME: Duration = Duration::from_mins(1);
+/// Maximum time for which a token is cached, because a token may stay valid after its user's permissions are revoked.
 const MAX_LIFETIME: Duration = Duration::from_mins(5);
 
-/// Maximum number of challenges that are answered for one response.
+/// Maximum number of authentication challenges answered for one request, including its redirects.
 const MAX_LOGINS: usize = 4;
 
 /// Handles registry token authentication for one request, at every server in its redirect chain.
 pub(crate) struct TokenLogin<'a> {
     tokens: &'a TokenCache,
     registry: Cow<'a, str>,
-    /// The scope to request a token for. `None`: the origin takes the credentials as they are.
+    /// The scope to request a token for. If this is `None`, the credentials are sent directly to the origin instead of being exchanged for
+    /// a token.
     scope: Option<&'a str>,
     credentials: Option<&'a HeaderValue>,
     granted: Mutex<Vec<GrantedToken>>,
@@ -150,7 +151,7 @@ impl ChallengeHandler for TokenLogin<'_> {
     }
 }
 
-/// Where a `Bearer` challenge says to get a token.
+/// Builds the token request URL from the `Bearer` challenge in `fields`. `scope` is used if the challenge specifies no scope.
 fn token_url(fields: &HeaderMap, scope: Option<&str>) -> Option<Uri> {
     let lines = fields.get_all(WWW_AUTHENTICATE).iter().filter_map(|line| line.to_str().ok());
     let mut challenges = lines.flat_map(ChallengeParser::new).flatten();
@@ -173,7 +174,8 @@ fn token_url(fields: &HeaderMap, scope: Option<&str>) -> Option<Uri> {
     url.parse().ok()
 }
 
-/// Requests a token from a token service. Returns it with its lifetime, or the head of the refusal for the client.
+/// Requests a token from the token service at `url`, and returns it with its lifetime. If the service responds with an error, the inner
+/// `Err` holds the status and headers to send to the client.
 async fn ask(
     client: &OriginClient,
     route: &Route,

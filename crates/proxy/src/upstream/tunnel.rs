@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 use super::error::OriginError;
 use crate::route::OutgoingProxy;
 
-/// Largest head of the proxy's answer in bytes.
+/// Maximum size of the status line and headers in the proxy's response to `CONNECT`.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 
 /// Opens a `CONNECT` tunnel to `server` (`host:port`) over `stream`, a connection to the proxy.

@@ -7,9 +7,10 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-/// Trusts what another verifier trusts, and a server that shows exactly one of the listed certificates.
+/// A certificate verifier that accepts explicitly listed server certificates, and delegates all others to an inner verifier.
 ///
-/// `openssl req -x509` marks a self-signed certificate as an authority, and the usual verifiers refuse those for servers.
+/// The list is needed because `openssl req -x509` marks self-signed certificates as CAs, and standard verifiers reject a CA certificate as
+/// a server certificate.
 #[derive(Debug)]
 pub struct ListedVerifier {
     authorities: Arc<dyn ServerCertVerifier>,
@@ -24,7 +25,7 @@ enum ServerKind {
 }
 
 impl ListedVerifier {
-    /// A verifier of origins. A listed certificate needs no trusted issuer, but it must name the host.
+    /// Creates a verifier for origins. A certificate in `listed` needs no trusted issuer, but must match the host name.
     pub(super) fn of_origins(
         authorities: Arc<dyn ServerCertVerifier>,
         listed: Vec<CertificateDer<'static>>,
@@ -32,10 +33,10 @@ impl ListedVerifier {
         Self { authorities, listed, server: ServerKind::Origin }
     }
 
-    /// A verifier of nodes. A listed certificate needs no trusted issuer only if it is marked as an authority.
+    /// Creates a verifier for connections to nodes. A certificate in `listed` is accepted without a trusted issuer if it is marked as a CA.
     ///
-    /// Without `-addext`, such a certificate has no `subjectAltName`. It is then accepted for any name, because the node proves that it
-    /// holds the key of a trusted authority.
+    /// If such a certificate has no `subjectAltName`, it is accepted for any host name, because the node proves that it holds a trusted
+    /// CA's key.
     pub fn of_nodes(
         authorities: Arc<dyn ServerCertVerifier>,
         listed: Vec<CertificateDer<'static>>,

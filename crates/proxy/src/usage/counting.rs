@@ -16,18 +16,20 @@ use crate::store::attributes::{DecodedAttributes, decode};
 const MAX_BLOBS: usize = 100_000;
 /// Maximum total length of the row prefixes that are remembered for attributing blobs to report rows.
 const MAX_LABEL_BYTES: usize = 1 << 20;
-/// The index of the group for the node's own objects. The groups for unrouted responses and for each route follow.
+/// The index of the usage group for objects stored directly on the node.
 const OWN: usize = 0;
+/// The index of the usage group for responses that match no route.
 const UNROUTED: usize = 1;
+/// The index of the first route's usage group. The other routes follow in order.
 const ROUTES: usize = 2;
 
-/// Counts the objects below a prefix.
+/// Sums the disk usage of the objects under a key prefix.
 #[derive(Debug)]
 pub struct UsageCounter<'a> {
     routes: &'a Routes,
     owners: KeyOwners<'a>,
     node: &'a str,
-    /// The prefixes of the wanted keys. No prefix begins with another.
+    /// The key prefixes to count. They do not overlap.
     prefixes: Vec<String>,
     /// The requested prefix relative to each route's path, or `None` if the route is not a matching mirror. Used to select a mirror's files
     /// from non-origin servers, whose keys do not start with any of `prefixes`.
@@ -41,8 +43,8 @@ pub struct UsageCounter<'a> {
 }
 
 impl<'a> UsageCounter<'a> {
-    /// Creates a counter for a prefix. `typed` is the beginning of a key, a path or a client's URL. `node` is the host
-    /// by which the operator reaches the node.
+    /// Creates a counter for the objects under `typed`, a user-supplied prefix of a key, path or URL. `node` is the host name that the
+    /// operator uses for this node.
     pub fn new(routes: &'a Routes, typed: &str, node: &'a str) -> Self {
         let mut prefixes = routes.resolve_prefix(typed, node);
         prefixes.push(typed.to_owned());
@@ -62,7 +64,7 @@ impl<'a> UsageCounter<'a> {
         }
     }
 
-    /// The prefixes of the keys that must be passed to [`Self::add`]. No prefix begins with another.
+    /// Returns the non-overlapping key prefixes to scan. The caller must pass each object under them to [`Self::add`].
     pub fn ranges(&self) -> Vec<String> {
         let mut ranges = self.prefixes.clone();
         // A mirror's blobs, and its files from other servers, lie below other prefixes than their paths.
@@ -211,7 +213,8 @@ impl<'a> UsageCounter<'a> {
     }
 }
 
-/// The name of the repository that a URL belongs to, such as `pypi:PROJECT`.
+/// Returns the package that `url` belongs to, such as `pypi:PROJECT`. Returns `None` if there is no such package, or if the mirror stores
+/// digest-addressed blobs.
 fn package_of(preset: &dyn Preset, url: &str, owner: KeyOwner<'_>) -> Option<String> {
     let subject = preset
         .subject(&place_of(url, owner.base, owner.is_elsewhere))

@@ -23,7 +23,7 @@ pub(super) struct LargestPrefixes {
 #[derive(Debug, Default)]
 pub(super) struct PrefixGroup {
     pub(super) prefixes: HashMap<Box<str>, UsageAmount>,
-    /// The sum of the prefixes that were dropped to save memory.
+    /// The total usage of the prefixes that are no longer tracked individually.
     pub(super) rest: UsageAmount,
 }
 

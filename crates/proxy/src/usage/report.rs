@@ -14,7 +14,7 @@ pub struct UsageReport {
     pub total: UsageAmount,
     /// The largest rows, in descending order of size.
     pub rows: Vec<UsageRow>,
-    /// The sum of all other rows, if there are some.
+    /// The total usage that `rows` does not cover, or `None` if `rows` is complete.
     pub rest: Option<UsageAmount>,
     /// The total for each route, in descending order of size.
     pub routes: Vec<RouteUsage>,

@@ -38,7 +38,7 @@ pub enum UsageKind {
     Unrouted,
 }
 
-/// Which objects a row stands for.
+/// Identifies the objects that a row of a usage report covers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UsageLabel {
     /// The objects' key prefix. Empty for the catch-all row that sums up a route's remaining objects.
@@ -51,7 +51,7 @@ pub struct UsageLabel {
     pub path: Option<String>,
 }
 
-/// The objects with one prefix.
+/// One row of a usage report: the space used by the objects under one prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageRow {
     /// The prefix, route and kind of the objects.

@@ -47,7 +47,7 @@ impl<'a> Signature<'a> {
         }
     }
 
-    /// Checks the signature with a secret, at a time in seconds since the Unix epoch. The comparison takes constant time.
+    /// Verifies the signature against `secret` in constant time, and checks that it is valid at the Unix time `now_seconds`.
     pub fn verify(&self, secret: &[u8], now_seconds: i64) -> Result<(), S3Error> {
         let (validity, is_right) = match &self.version {
             Version::V2(claim) => {
@@ -67,7 +67,7 @@ impl<'a> Signature<'a> {
     }
 }
 
-/// Leaves out the signature, with which a reader of the log could repeat the request.
+/// Omits the signature, because anyone who reads it in a log could replay the request.
 impl fmt::Debug for Signature<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Signature").field("key_id", &self.key_id()).finish_non_exhaustive()

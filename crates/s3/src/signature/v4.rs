@@ -19,7 +19,7 @@ use crate::query::Query;
 pub(super) const PARAMETER: &str = "X-Amz-Signature";
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SCOPE_END: &str = "/s3/aws4_request";
-/// The SHA-256 of an empty body, for clients such as older curl that sign it without sending it.
+/// The SHA-256 of an empty body. It is the default payload hash for clients, such as older curl, that omit `x-amz-content-sha256`.
 const EMPTY_PAYLOAD: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 const MAX_URL_SECONDS: i64 = 7 * 24 * 60 * 60;
 const MAX_SIGNED_HEADERS: usize = 64;
@@ -110,7 +110,8 @@ impl SignatureV4 {
         })
     }
 
-    /// The canonical request, which the signature covers. `None`: a signed header is missing, or the path is not UTF-8.
+    /// Builds the canonical request, which the signature covers. Returns `None` if a signed header is missing or not ASCII, or the path is
+    /// not UTF-8.
     fn canonical_request(&self, request: &Parts, query: &Query) -> Option<String> {
         let mut headers = HeaderMap::new();
         for name in &self.signed_headers {

@@ -1,7 +1,7 @@
 //! [`Validity`]: the time in which a signature holds.
 use crate::error::{ErrorCode, S3Error};
 
-/// How far the clocks may differ, as in S3.
+/// Maximum clock skew between the client and the node, as in S3.
 const MAX_SKEW_SECONDS: i64 = 15 * 60;
 
 /// The period in which a signature is valid. Times are seconds since the Unix epoch.

@@ -1,4 +1,5 @@
-//! `/api/import` takes a bundle whose entries are in the order of an export, and answers once all of it is stored. `/api/export` sends one.
+//! `/api/import` receives a bundle, whose entries must be in export order, and responds once all of it is stored. `/api/export` sends a
+//! bundle.
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,7 +66,7 @@ struct ImportAnswer {
     warnings: Vec<String>,
 }
 
-/// Handles `POST /api/export` with the bundle. If a file is lost during the transfer, the body ends before its announced length.
+/// Handles `POST /api/export` by streaming a bundle. If a file is lost during the transfer, the body ends short of its `Content-Length`.
 pub(super) async fn export(
     node: &Arc<NodeState>,
     request: Request<Incoming>,

@@ -1,5 +1,5 @@
-//! Detects that the cache file was deleted, replaced or truncated. The running node continues to use the open file, but loses all
-//! objects when it stops. Also logs when a disk stops answering, and has those given up that keep failing.
+//! Detects that the cache file was deleted, replaced or truncated. The running node continues to use the open file, but loses all objects
+//! when it stops. Also logs stalled disks, and takes persistently failing disks out of service.
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use tokio::time::{MissedTickBehavior, interval, timeout_at};
 
 use crate::state::NodeState;
 
-/// Time between two checks.
+/// Interval between checks that the cache files are still in place.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// Time between two checks of the disk.
+/// Interval between checks for a stalled disk.
 const DISK_PERIOD: Duration = Duration::from_secs(1);
 
 /// The message for a stalled disk, with its effects and the remedy.
@@ -71,13 +71,13 @@ fn report(path: &Path, before: Presence, now: Presence) {
     }
 }
 
-/// Returns the state of the first cache file that is no longer at its path, or `InPlace` if all files are.
+/// Returns the state of the first cache file that was deleted, replaced or truncated, or `InPlace` if there is no such file.
 pub(super) fn presence(disks: &[DiskReport]) -> Presence {
     let mut all = disks.iter().map(|disk| disk.presence);
     all.find(|found| *found != Presence::InPlace).unwrap_or(Presence::InPlace)
 }
 
-/// Returns a message that tells the operator what happened to the cache file and what to do. `None` if the file is still at its path.
+/// Returns a message that tells the operator what happened to the cache file and what to do. Returns `None` for [`Presence::InPlace`].
 pub(super) fn loss(found: Presence) -> Option<&'static str> {
     match found {
         Presence::InPlace => None,

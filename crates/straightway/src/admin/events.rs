@@ -38,8 +38,8 @@ use crate::feed::{
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// Marks a WebSocket subprotocol name that carries a bearer token after this prefix. Browsers send the token this way because they cannot
-/// set headers on a WebSocket.
+/// The prefix of a WebSocket subprotocol name that carries a base64url-encoded bearer token. Browsers send the token this way because they
+/// cannot set headers on a WebSocket.
 const BEARER_SUBPROTOCOL: &str = "straightway.bearer.";
 /// Maximum number of events in one body chunk of an event stream.
 const STREAM_BATCH: usize = 64;
@@ -105,8 +105,8 @@ impl Source {
         }
     }
 
-    /// Registers the client as a request watcher, which makes the node publish matching requests. `Ok(None)` if the client did not ask for
-    /// requests. Fix the client's start offset before this call, so that it misses no event.
+    /// Makes the node publish the HTTP requests that match this client's filter. Returns `Ok(None)` if the client did not subscribe to
+    /// requests. Determine the client's start offset before this call, so that it misses no event.
     fn watcher(&self) -> Result<Option<RequestWatcher>, Problem> {
         let Some((_, filter)) = &self.requests else { return Ok(None) };
         let watcher = self.node.feed.add_watcher(filter);
@@ -245,7 +245,7 @@ async fn take_over(
     Ok((parts.io.into_inner().into_std()?, parts.read_buf))
 }
 
-/// A stream of server-sent events: `id` is the offset, `event` the kind, `data` the JSON.
+/// Starts a response of server-sent events. In each event, `id` is `EPOCH-OFFSET`, `event` is the kind, and `data` is the JSON.
 fn stream(
     source: Source,
     headers: &HeaderMap,
@@ -356,7 +356,7 @@ impl Reading {
         tokio::time::timeout(time, self.head.changed()).await.ok()?.ok()
     }
 
-    /// The pending events as text, and whether there may be more.
+    /// Formats the next batch of events as server-sent events. The flag is true if the batch was full, so more events may be pending.
     fn gather(&mut self) -> (Bytes, bool) {
         let feed = self.source.feed();
         let mut out = BytesMut::new();

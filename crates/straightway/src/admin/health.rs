@@ -66,7 +66,8 @@ pub(super) struct HealthSigns<'a> {
     pub(super) is_draining: bool,
     pub(super) disks: &'a [DiskReport],
     pub(super) troubles: TroubleCounts,
-    /// Whether the node may have missed purges, so that its artifact ledger or its cached responses may still contain purged content.
+    /// Whether the node may have missed purges, so that its cached responses or its record of kept artifacts may still include purged
+    /// content.
     pub(super) is_in_doubt: bool,
     pub(super) losses: &'a [KeepLoss],
     pub(super) shortages: &'a [(String, ReplicaShortage)],

@@ -262,7 +262,7 @@ impl Kept {
         }
     }
 
-    /// The increase of the counters since the newest sample.
+    /// Returns the time since the newest sample, and the increase of the counters in that time.
     fn unsampled(&self, now: &Moment) -> (Duration, CounterValues) {
         let Some((at, figures)) = &self.last else { return Default::default() };
         (now.at.saturating_duration_since(*at), now.figures.since(figures))

@@ -1,5 +1,5 @@
-//! `/api/keeps`: GET lists the keeps, POST makes some, and DELETE with `?name=` releases those of a name. `/api/leases` and
-//! `/api/choices` are the other steps of `warm`.
+//! `/api/keeps` manages keeps, which protect sets of files from eviction. GET lists them, POST creates them, and DELETE with `?name=`
+//! releases them. Also handles `/api/leases` and `/api/choices`, which `warm` uses.
 use std::sync::Arc;
 
 use http::header::AUTHORIZATION;
@@ -24,9 +24,10 @@ use crate::state::NodeState;
 const MAX_BODY_BYTES: usize = 32 << 20;
 /// Limits the request bodies that are in memory at a time.
 static BODIES: Semaphore = Semaphore::const_new(2);
-/// A second concurrency limit, for requests with at most [`SHORT_PATHS`] paths. Once its body is read, such a request moves here and frees
-/// its [`BODIES`] permit.
+/// Limits concurrent requests with at most [`SHORT_PATHS`] paths. Once its body is read, such a request swaps its scarce [`BODIES`] permit
+/// for one of these, if one is free.
 static SHORT_BODIES: Semaphore = Semaphore::const_new(32);
+/// Maximum number of paths in a request that may use a [`SHORT_BODIES`] permit.
 const SHORT_PATHS: usize = 10_000;
 /// Timeout for acquiring a [`BODIES`] permit and receiving the request body.
 const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(1);

@@ -49,14 +49,14 @@ pub(super) fn text(
     response
 }
 
-/// Reads a request's body, a small JSON object of known fields.
+/// Reads a request body of at most [`MAX_BODY_BYTES`] and parses it as JSON.
 pub(super) async fn read_json<T: DeserializeOwned>(
     request: Request<Incoming>,
 ) -> Result<T, Problem> {
     read_json_up_to(request, MAX_BODY_BYTES).await
 }
 
-/// Like [`read_json`], with another limit in bytes.
+/// Reads a request body of at most `limit` bytes and parses it as JSON.
 pub(super) async fn read_json_up_to<T: DeserializeOwned>(
     request: Request<Incoming>,
     limit: usize,

@@ -85,7 +85,7 @@ fn plain(text: &str) -> String {
     plain
 }
 
-/// Appends a sample: its name, labels if it has some, and the value.
+/// Appends the metric sample `line` to `plain`, converting milliseconds and nanoseconds to seconds.
 fn sample(plain: &mut String, line: &str) {
     let (name, rest) = line.split_at(line.find(['{', ' ']).unwrap_or(line.len()));
     let (name, unit, parts) = in_seconds(name);
@@ -171,7 +171,7 @@ fn cluster(encoder: &mut DescriptorEncoder, metrics: &Metrics) -> fmt::Result {
     wire(encoder, &metrics.wire)
 }
 
-/// Encodes the histograms of the messages between members: their lengths, and the time to hand them on.
+/// Encodes the size and dispatch latency histograms for messages between cluster members.
 fn wire(encoder: &mut DescriptorEncoder, wire: &WireSnapshot) -> fmt::Result {
     let help = "Messages on the lanes between members, by the length of their payload.";
     let name = "cluster_wire_message";

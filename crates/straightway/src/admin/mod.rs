@@ -58,8 +58,8 @@ use crate::state::NodeState;
 
 /// How long open admin connections may take to finish once the node stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum lifetime of an admin connection. It is longer than any metrics scrape, and disconnects clients that never read. An event stream
-/// stays open as long as the client reads some data in each such period. Heartbeats ensure that there is data to read.
+/// An admin connection is closed after a period of this length without a [`Pulse`], which disconnects clients that never read. Streamed
+/// responses pulse as the client reads, and long-running requests pulse on a timer. The period is longer than any metrics scrape.
 const LIFETIME: Duration = Duration::from_mins(5);
 
 /// The running admin listener, and the monitoring listener if there is one.

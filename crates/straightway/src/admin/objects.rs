@@ -60,7 +60,7 @@ impl From<ObjectMeta> for ListedObject {
     }
 }
 
-/// Reads one page.
+/// Handles `/api/objects` by returning one page of stored objects.
 pub(super) async fn list(node: &NodeState, query: &str) -> Result<ObjectListAnswer, Problem> {
     let Query { prefix, limit, cursor } = Query::parse(query)?;
     let objects::ObjectPage { objects, cursor, missing } = match node.proxied() {

@@ -1,7 +1,8 @@
 //! Ends connections whose client does not read.
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A connection's activity counter, incremented for each event stream chunk that is sent. The connection stays open while the count grows.
+/// A connection's activity counter. It is incremented for each streamed response chunk, and periodically during long requests. The
+/// connection stays open while the count grows.
 #[derive(Debug, Default)]
 pub(super) struct Pulse(AtomicU64);
 

@@ -1,5 +1,5 @@
-//! `/api/resolve?host=&key=` or `?host=&prefix=`: the keys behind routes that a path, a URL or a key stands for.
-//! `?kind=`: the paths of the mirrors of a kind, and how their keys begin.
+//! `/api/resolve?host=&key=` or `?host=&prefix=` maps a path, URL or key to the cache keys of routed responses. `?kind=` returns the paths
+//! and key prefixes of all mirrors of one kind.
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use crate::artifacts::filter::MirrorPlaces;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// Handles `/api/resolve` with a JSON object that has the field `keys`.
+/// Handles `/api/resolve`. Returns a JSON object whose `keys` field lists the matching cache keys or key prefixes.
 pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
     let value = |name: &str| {
         let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));

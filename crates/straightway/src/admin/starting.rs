@@ -34,7 +34,7 @@ impl StartupAdmin {
         Self { stop, task: tokio::spawn(accept(listener, stopped)) }
     }
 
-    /// Stops answering and returns the listener. New connections wait in its queue.
+    /// Stops accepting connections and returns the listener. New connections wait in its backlog.
     pub(crate) async fn end(self) -> io::Result<TcpListener> {
         drop(self.stop);
         self.task.await.map_err(io::Error::other)

@@ -108,7 +108,7 @@ pub const FEED: &[Stat<FeedStats>] = stats! {
     Counter request_events "" "Requests published for them." |s| s.request_events;
 };
 
-/// The feed optimizer's statistics and plan for one message type.
+/// The serialization statistics for one feed message type, and the encoding settings that the optimizer chose for it.
 pub type Encoded = (TypeStats, Plan);
 
 /// Encoding statistics of one message type, under `encoding.TYPE` in `/api/stats`.
@@ -125,7 +125,7 @@ pub const ENCODING: &[Stat<Encoded>] = stats! {
     Gauge plan_cache_ms "milliseconds" "How long encoded forms are kept; 0: not at all." |(_, p)| u64::from(p.cache_ms);
 };
 
-/// The state of a cluster member, under `cluster` in `/api/stats`, only while the node is in one.
+/// Statistics of this cluster member, under `cluster` in `/api/stats`. Absent if the node is not in a cluster.
 pub const CLUSTER: &[Stat<Metrics>] = stats! {
     Gauge is_leader "" "Whether this member leads." |s| u64::from(s.is_leader);
     Gauge has_leader "" "Whether this member knows of a leader." |s| u64::from(s.has_leader);
@@ -195,7 +195,7 @@ pub const CLUSTER_REFUSED: &[Stat<u64>] = stats! {
     Counter refused "" "Connections, frames, messages and tickets that were refused, by reason." |count| *count;
 };
 
-/// Counts of datagrams that the members' UDP mesh rejected, under `cluster.STATISTIC.REASON` in `/api/stats`.
+/// Counts of rejected UDP datagrams on the cluster's heartbeat socket, under `cluster.mesh_rejected.REASON` in `/api/stats`.
 pub const CLUSTER_REJECTED: &[Stat<u64>] = stats! {
     Counter mesh_rejected "" "Datagrams that the mesh refused, by reason." |count| *count;
 };
@@ -333,7 +333,7 @@ fn cluster(metrics: &Metrics) -> Value {
     Value::Object(document)
 }
 
-/// Properties that the node determined at its start.
+/// Builds the `info` section of `/api/stats`: the node's URL and the cache's properties.
 fn info(info: &CacheInfo, url: &str) -> Value {
     json!({
         "url": url,

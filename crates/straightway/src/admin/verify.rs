@@ -1,4 +1,4 @@
-//! `POST /api/verify`: checks and mends artifacts, and answers with lines of JSON meanwhile. The work ends when the client leaves.
+//! `POST /api/verify`: verifies and repairs artifacts, streaming progress as JSON lines. The work is cancelled if the client disconnects.
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `/api/warm`: `POST` has the node warm names by itself, and `GET` lists these jobs.
+//! `/api/warm`: `POST` starts a background job that fetches artifacts into the cache, and `GET` lists the jobs.
 use std::error::Error;
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::state::NodeState;
 use crate::state::warm_jobs::{JobState, WarmJob};
 use crate::warm::{InProcess, keep_time};
 
-/// Files that one job fetches at a time.
+/// Maximum number of files that one job fetches concurrently.
 const FILES_AT_A_TIME: usize = 4;
 /// Once a job's error message reaches this length, no more failures are appended to it.
 const MAX_ERROR_BYTES: usize = 4096;
@@ -37,7 +37,7 @@ struct WarmRequest {
     names: Vec<String>,
     /// The host by which clients reach the node.
     host: Option<String>,
-    /// How long to keep the files, written like the value of `--keep`.
+    /// How long to protect the files from eviction, in the syntax of `--keep`.
     keep: Option<String>,
 }
 

@@ -10,8 +10,8 @@ use crate::http::problem::Problem;
 use crate::objects::MissingMember;
 use crate::state::NodeState;
 
-/// Parses the user input `typed` as an artifact name. Returns `None` if it is not such a name, or if a stored object has that key. With
-/// `is_beginning`, any object whose key starts with `typed` counts.
+/// Parses the user input `typed` as an artifact name. Returns `None` if it is not such a name, or if it is the key of a stored object,
+/// which takes precedence. If `is_beginning` is true, `typed` is matched as a prefix.
 pub(crate) async fn name_unless_key(
     node: &NodeState,
     typed: &str,
@@ -33,7 +33,8 @@ pub(crate) fn nothing_matches(name: &ArtifactName) -> Problem {
     Problem::new(StatusCode::NOT_FOUND, no_match_text(name))
 }
 
-/// Runs `work` on a thread that may block. Also returns the members that have not answered. The work goes on if the future is dropped.
+/// Runs `work` with the artifact inventory on a blocking thread. Returns its result, and the cluster members that did not respond. Dropping
+/// the future does not cancel `work`.
 ///
 /// # Errors
 /// 503 if a cache cannot be read in time, and 404 on a node without routes.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const FILE_NAME: &str = "pulls";
 const PERIOD: Duration = Duration::from_mins(1);
-/// Minimum interval between two writes of the pull counts to disk.
+/// The delay after appending new pull counts to the file, which limits the write rate.
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long shutdown waits for the pull counts to be written.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,7 +24,7 @@ pub(crate) struct SavedTables {
 }
 
 impl SavedTables {
-    /// Loads the saved tables from `data_dir`, and starts the task that saves the pull counts.
+    /// Loads the pull counts and the proxy's journals from `data_dir`, and starts the task that saves the pull counts.
     pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path, is_cache_empty: bool) -> Self {
         let reader = proxy.clone();
         let path = data_dir.join(FILE_NAME);
@@ -50,7 +50,7 @@ impl SavedTables {
     }
 }
 
-/// Why the task has woken.
+/// The event that triggers a write of the pull counts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WriteCause {
     News,

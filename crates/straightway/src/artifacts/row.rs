@@ -21,14 +21,14 @@ pub(crate) struct ArtifactList {
     pub(crate) missing_members: Vec<MissingMember>,
 }
 
-/// One stored version.
+/// One stored version of a model, image or package, as listed by `/api/artifacts`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ArtifactRow {
     pub(crate) name: String,
     /// The artifact name qualified with this version, so that it selects no other version.
     pub(crate) versioned_name: String,
     pub(crate) revision: Option<String>,
-    /// The branches and tags that lead to this version.
+    /// The branches and tags that point to this version.
     pub(crate) pointers: Vec<String>,
     pub(crate) platforms: Vec<String>,
     pub(crate) route: String,

@@ -42,8 +42,8 @@ impl OfflineStock {
         Ok(Self { repositories, entries, missing_members })
     }
 
-    /// The versions that have lost content since [`Self::take`]. The error tells the operator why a cache cannot be read, or which
-    /// member has stopped answering.
+    /// Returns the versions that have lost content since this snapshot was taken. Fails with a message for the operator if a cache cannot
+    /// be read or a member has stopped responding.
     pub(crate) async fn evicted(self, node: &NodeState) -> Result<BTreeSet<String>, String> {
         let Self { repositories, entries: earlier, missing_members } = self;
         let listing = with_inventory(node, move |inventory| entries_of(inventory, &repositories));

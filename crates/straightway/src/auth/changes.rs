@@ -8,7 +8,7 @@ use crate::config::secret_text::node_token;
 use crate::config::settings::TokenSettings;
 use crate::config::token_file::{self, RANDOM_BYTES};
 
-/// For one token name, how many tokens a reload added, revoked and left valid.
+/// For one token name, how many tokens a reload added and revoked, and how many are valid afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TokenChange {
     name: String,

@@ -15,10 +15,10 @@ use super::version::FileVersion;
 /// Maximum number of bytes that are read at once.
 const PIECE_BYTES: u64 = 256 * 1024;
 
-/// The bytes of a file, or a short text.
+/// A response body that streams a local file or holds a short error message.
 #[derive(Debug, Default)]
 pub(in super::super) struct FileBody {
-    /// The bytes that were not handed out yet.
+    /// The number of body bytes not yet returned to the reader.
     left: u64,
     /// The next piece, if it has been read already.
     next: Option<Bytes>,

@@ -21,10 +21,10 @@ use crate::ranges::{content_range, unsatisfied_range, value};
 use crate::read_plan::ReadPlan;
 use open::{OpenedFile, open};
 
-/// Answers a request from the files of a folder. It fails only if the folder cannot be read.
+/// Serves a request from the files in `folder`. Fails only if the folder cannot be read.
 ///
-/// `may_change` is true unless the operator has set a cache lifetime. A cached response is then revalidated on every use, which is cheap
-/// for local files.
+/// If `may_change` is true, files are sent with `no-cache`, so that they are revalidated on every use. Pass `false` if the operator has set
+/// a cache lifetime.
 pub(super) async fn answer(
     folder: &Path,
     head: &request::Parts,

@@ -1,4 +1,4 @@
-//! Finds the file that a path means, and never one outside the folder.
+//! Maps a request path to a file, without ever leaving the origin's folder.
 use std::fs::File;
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -19,7 +19,8 @@ pub(super) struct OpenedFile {
     pub(super) name: String,
 }
 
-/// Opens the file for the path of a request. `None`: there is none. An error means that the folder cannot be read.
+/// Opens the file in `folder` for the request path `path`. Returns `None` if there is no such readable file, and an error if the folder
+/// cannot be read.
 pub(super) fn open(folder: &Path, path: &str) -> io::Result<Option<OpenedFile>> {
     // First, so that a folder that is not mounted does not look like an empty one.
     let folder = folder.canonicalize()?;

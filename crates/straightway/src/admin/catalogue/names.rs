@@ -101,7 +101,7 @@ impl Order {
         }
     }
 
-    /// Sorts rows that arrive in the order of their names. The sort is stable, so ties stay in that order.
+    /// Sorts `rows` by this criterion. The rows must already be in name order, which the stable sort preserves for ties.
     fn sort(self, rows: &mut [&NameRow]) {
         match self {
             Self::Name => {}

@@ -1,4 +1,4 @@
-//! The setting that would turn a request into a hit, as it is typed.
+//! Suggests configuration changes that would turn a request into a cache hit.
 use serde::Serialize;
 use straightway_proxy::explain::RequestFinding;
 use straightway_proxy::route::{FieldChanges, OriginAddress};

@@ -1,4 +1,4 @@
-//! Explains a name by its first missing file, or by its largest one.
+//! Picks the file by which `explain` describes an artifact: a lost or missing file if there is one, and otherwise the largest.
 use straightway_artifacts::inventory::{Artifact, MissingReason};
 use straightway_mirrors::ArtifactName;
 

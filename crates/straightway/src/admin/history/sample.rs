@@ -59,7 +59,7 @@ impl Default for CounterValues {
 }
 
 impl CounterValues {
-    /// The counters as they are now.
+    /// Reads the counter values from the snapshot `now`.
     pub(super) fn of(now: &StatsSnapshot) -> Self {
         let mut origins = [0; ORIGIN_BOUNDS_US.len() + 1];
         for origin in &now.routes.served.origins {
@@ -86,7 +86,7 @@ impl CounterValues {
         grown
     }
 
-    /// Adds the increase in another period.
+    /// Adds each value of `other` to the corresponding value of `self`.
     pub(super) fn add(&mut self, other: &Self) {
         for (sum, grown) in self.0.iter_mut().zip(&other.0) {
             *sum += grown;

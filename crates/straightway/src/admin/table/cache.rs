@@ -1,4 +1,4 @@
-//! Statistics of the cache and of the ways out of it.
+//! Statistics of the cache, and of the methods by which cached bytes are sent.
 use std::time::Duration;
 
 use straightway_artifacts::keep::messages::KeepLoss;
@@ -40,7 +40,7 @@ pub(in crate::admin) fn evicted(cache: &CacheStats) -> [(&'static str, u64); 2] 
     [("space", space), ("index_memory", cache.index_evictions)]
 }
 
-/// Whether the cache file is still in place. These statistics also belong to the group `cache`.
+/// The statistic that shows whether the cache file is still in place, under `cache` in `/api/stats`.
 pub const CACHE_FILE: &[Stat<Presence>] = stats! {
     Gauge file_in_place "" "Whether the cache file is still at its path, with its full length; 0: it was deleted, replaced or truncated, and `/health/ready` says what to do." |found| u64::from(*found == Presence::InPlace);
 };
@@ -55,7 +55,7 @@ pub(in crate::admin) struct KeepStats {
     pub(super) oldest_check: Duration,
 }
 
-/// Statistics of the kept files. They also belong to the group `cache`.
+/// Statistics of the kept (eviction-protected) files, under `cache` in `/api/stats`.
 pub(in crate::admin) const KEEPS: &[Stat<KeepStats>] = stats! {
     Gauge kept_bytes "bytes" "Space that is set aside for kept files, whether they are stored yet or not." |keeps| keeps.room.bytes;
     Gauge keep_limit_bytes "bytes" "The most that may be kept: about three quarters of the capacity." |keeps| keeps.room.limit;

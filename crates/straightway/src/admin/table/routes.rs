@@ -1,4 +1,4 @@
-//! Statistics of requests behind routes, and of the origins behind those.
+//! Statistics of routed requests and of their origins.
 use serde_json::{Map, Value};
 
 use super::by_route::{self, NamedRoute};

@@ -10,7 +10,7 @@ pub enum Kind {
     Gauge,
 }
 
-/// One statistic of a group whose numbers come from `S`.
+/// Describes one statistic, and how to read its value from a snapshot of type `S`.
 #[derive(Debug)]
 pub struct Stat<S: 'static> {
     /// Name within its group, as `/api/stats` shows it.
@@ -19,7 +19,7 @@ pub struct Stat<S: 'static> {
     pub unit: &'static str,
     /// Counter or gauge.
     pub kind: Kind,
-    /// A description in one sentence.
+    /// The description shown in `/metrics` and in the documentation.
     pub help: &'static str,
     /// Reads the value from a snapshot.
     pub read: fn(&S) -> u64,
