@@ -1,4 +1,4 @@
-//! [`Proxy`]: builds the layers, and chooses the one that takes a request.
+//! [`Proxy`]: builds the proxy's layers, and dispatches each request to the right layer.
 //!
 //! ```text
 //! XetService -> MirrorService -> HttpCache -> BodyService -> OriginService
@@ -66,7 +66,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// A proxy that keeps responses in `store`. `clients` has one client for each network thread, and at least one.
+    /// Creates a proxy that caches responses in `store`. `clients` must hold one HTTP client per network thread, and must not be empty.
     pub fn new(
         routes: Routes,
         store: ResponseStore,
@@ -141,8 +141,8 @@ impl Proxy {
         self.mirrors.count_pull(hit, address);
     }
 
-    /// Builds a resumable body for `range` of a [`HotHit`]'s object. Returns `None` for a mirror hit that cannot be resumed, or whose route
-    /// a reload has changed.
+    /// Wraps `range` of the cached `object` from a [`HotHit`] in a body that can be resumed from the origin. Returns `None` for a mirror
+    /// hit whose origin request cannot be rebuilt, for example after a reload has changed the route.
     pub fn stored_body(
         &self,
         request: Arc<ProxyRequest>,
@@ -185,8 +185,8 @@ impl Proxy {
         }
     }
 
-    /// Converts an origin failure to [`ProxyError::NoMajority`] if this member cannot fall back to stored responses only because it may
-    /// have missed purges.
+    /// Converts an origin failure to [`ProxyError::NoMajority`] if the cache might have served the request, but this member cannot confirm
+    /// that it has applied all purges. Returns other errors unchanged.
     fn explained(&self, request: &ProxyRequest, error: ProxyError) -> ProxyError {
         use OriginError::{Broken, Offline, OwnModel, TimedOut, Unreachable};
         if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error
@@ -201,12 +201,15 @@ impl Proxy {
         error
     }
 
-    /// For a request that carries a Xet token instead of a node token, returns the URI and headers to use for the access check.
+    /// Decrypts the token in a request of Xet, Hugging Face's download protocol. Returns the URI for which the token was issued, and the
+    /// client's original `Authorization` header for this node, so that the caller can check access. Returns `None` if there is no such
+    /// token.
     pub fn redeem(&self, route: &Route, request: &Parts) -> Option<(Uri, HeaderMap)> {
         self.xet.redeem(route, request)
     }
 
-    /// Answers `GET` or `HEAD` from the origin alone, also in a cluster.
+    /// Answers a `GET` or `HEAD` from the origin, bypassing cached bodies on this node and other members. A mirror may still use cached
+    /// metadata.
     pub async fn pass(
         &self,
         request: &Arc<ProxyRequest>,
@@ -313,8 +316,8 @@ impl Proxy {
         Ok(page)
     }
 
-    /// Like [`Self::get`], but buffers a model hub's document (or `HEAD` response) for the node's own use. Only a 200 has a body. To bound
-    /// memory, the caller must drop the body before its next await.
+    /// Fetches a model hub's document (or `HEAD` response) through the cache, and buffers it for the node's own use. Only a 200 has a body.
+    /// To bound memory, the caller must drop the body before its next await.
     ///
     /// A long file list generated from an artifact record has the extension [`SortedFiles`](straightway_mirrors::SortedFiles) instead of a
     /// body.
@@ -347,17 +350,17 @@ impl Proxy {
         self.cache.range_ledgers.open_journal(data_dir.join("range-sums"));
     }
 
-    /// The pages of lists that the S3 listener has read.
+    /// Returns the cached path range of each page of a hub's file list, which lets S3 list requests skip pages.
     pub fn page_spans(&self) -> &PageSpans {
         &self.mirrors.page_spans
     }
 
-    /// This node's part of the inventory.
+    /// Returns a handle that answers the artifact inventory's queries about this node's cache.
     pub fn local_cache(&self) -> LocalCache {
         LocalCache { mirrors: self.mirrors.clone(), routes: self.routes.load_full() }
     }
 
-    /// The pulls through this node.
+    /// Returns this node's download (pull) statistics per artifact version.
     pub fn pulls(&self) -> &PullTable {
         &self.mirrors.pulls
     }
@@ -407,7 +410,7 @@ impl Proxy {
         self.bodies().wrong_digests()
     }
 
-    /// The bytes of the files that were hashed and compared with their digests.
+    /// The total number of bytes hashed to verify files against their digests.
     pub fn hashed_bytes(&self) -> u64 {
         self.bodies().hashed_bytes()
     }
@@ -417,7 +420,7 @@ impl Proxy {
         self.mirrors.background_tasks()
     }
 
-    /// Adds the counters of each origin.
+    /// Adds the per-origin statistics to `totals`, and clears the outages that no longer affect any route.
     pub fn add_counts_to(&self, totals: &mut Vec<OriginStats>) {
         self.cache.origins.add_counts_to(totals);
         crate::origin::outages::judge(&self.routes.load(), totals);
@@ -433,8 +436,8 @@ impl Proxy {
         }
     }
 
-    /// Outdates the fetches that began during a purge. Call it after the purge. If the key had variants (`varied`),
-    /// removes them and returns their number.
+    /// Prevents matching responses whose fetch began during a purge from being stored. Call it after the purge. `varied` is the result of
+    /// [`Self::before_purge`]. If it is true, also removes the key's `Vary` variants. Returns the number of variants removed.
     pub async fn after_purge(&self, what: &Purge, varied: bool) -> u64 {
         self.bodies().in_flight.outdate(what);
         match what {
@@ -448,7 +451,8 @@ impl Proxy {
         self.bodies().in_flight.outdate(what);
     }
 
-    /// As [`Self::before_purge`], for a purge that this member of the cluster applies.
+    /// Records that this member is applying the cluster-wide purge at the Raft log position `index`. Also prevents in-flight responses that
+    /// match `what` from being stored.
     pub fn note_purge(&self, index: u64, what: &Purge) {
         if let Some(members) = &self.cache.origins.members {
             members.note_purge(index);

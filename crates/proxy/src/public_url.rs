@@ -9,7 +9,7 @@ use crate::route::has_host_characters;
 /// Maximum length of the path prefix, and of `host:port`. Limited because every link in a page repeats both.
 const MAX_PART_BYTES: usize = 260;
 
-/// The address by which clients reach a node: a scheme, a host and a prefix. It is shown without a slash at its end.
+/// The URL through which clients reach a node: a scheme, a host and a path prefix. It is displayed without a trailing slash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublicUrl {
     is_https: bool,

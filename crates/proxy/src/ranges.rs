@@ -1,4 +1,4 @@
-//! The fields and the framing of responses to ranges (RFC 9110 §14), for responses of origins and the node's own objects.
+//! Headers and multipart framing for range responses (RFC 9110 §14). Used both for cached responses and for the node's own objects.
 use std::iter::successors;
 use std::ops::Range;
 
@@ -53,7 +53,7 @@ pub struct MultipartFraming<'a> {
 }
 
 impl<'a> MultipartFraming<'a> {
-    /// The framing for ranges of a body of `len` bytes with this type.
+    /// Creates the multipart framing for ranges of a body with the media type `content_type` and the total length `len`.
     pub fn new(boundary: &'a str, content_type: HeaderValue, len: u64) -> Self {
         Self { boundary, content_type, len }
     }
@@ -73,7 +73,7 @@ impl<'a> MultipartFraming<'a> {
         framing.into()
     }
 
-    /// The bytes after the last range.
+    /// Returns the closing boundary that follows the last range.
     pub fn end(&self) -> Bytes {
         format!("\r\n--{}--\r\n", self.boundary).into()
     }

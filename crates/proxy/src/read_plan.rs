@@ -1,4 +1,4 @@
-//! The answer to the conditions and ranges of a `GET` or `HEAD`, where the node is the origin server (RFC 9110 §13.2.2, §14.2).
+//! Evaluates the conditional and range headers of a `GET` or `HEAD` for which the node is the origin server (RFC 9110 §13.2.2, §14.2).
 //!
 //! That is the case for its own objects and for the files of a folder. Stored responses follow a cache's rules, in `Stored::answer`.
 use std::ops::Range;

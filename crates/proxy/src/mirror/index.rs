@@ -96,7 +96,7 @@ enum Source {
     Stored,
     /// The stored document, after a revalidation.
     Confirmed,
-    /// A new copy from the origin, because no revalidation has shown that the stored one is current.
+    /// A new copy fetched directly from the origin. Used when revalidation could not prove that the cached copy is current.
     Fetched,
 }
 

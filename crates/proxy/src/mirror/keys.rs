@@ -35,14 +35,14 @@ pub(super) fn request(
     client.for_mirror(at, target, (mirrored, mirrors.clone()), method, fields)
 }
 
-/// The fields with these names.
+/// Returns a copy of `fields` with only the headers listed in `names`.
 pub(super) fn only(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
     let named = fields.iter().filter(|(name, _)| names.contains(&name.as_str()));
     named.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// Returns the cache key for `mirrored`, based on the normalized URL. Earlier releases used the URL as the client spelled it, so that key
-/// is returned if it alone has a stored response.
+/// Returns the cache key for `mirrored`, based on the normalized URL. Falls back to the unnormalized key of earlier releases if a response
+/// is stored only under that key.
 pub(super) fn key(
     mirrors: &MirrorService,
     client: &ProxyRequest,
@@ -59,7 +59,8 @@ pub(super) fn key(
     }
 }
 
-/// Returns the possible cache key suffixes for `mirrored`, such as `#name-HASH`. There is one for each secret that keys may be hashed with.
+/// Returns the possible cache key suffixes for `mirrored`, such as `#name-HASH`. The hash is keyed with a secret and the node may know
+/// several secrets, so there is one suffix per secret.
 pub(super) fn ends(
     mirrors: &MirrorService,
     client: &ProxyRequest,

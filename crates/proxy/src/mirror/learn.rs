@@ -1,10 +1,10 @@
-//! What a mirror learns behind an answer of its service, for the next outage. It runs in a task of its own, which no client waits for.
+//! Prefetches data that a mirror will need during an outage. An origin response triggers the work, which runs in a background task.
 //!
-//! | after | it stores |
+//! | trigger | data stored |
 //! |---|---|
-//! | a response to a login | the service's response without one, if the repository is [public] |
-//! | a file of a hub | the list of its commit, and where the branch points |
-//! | the manifest of a tag | its name by digest |
+//! | a response to a request with credentials | the anonymous response, if the repository is [public] |
+//! | a file from a model hub | the commit's file list, and the branch's current commit |
+//! | the manifest of an image tag | the same headers under the manifest's digest path |
 mod public;
 
 use std::sync::Arc;
@@ -31,7 +31,7 @@ const TOO_LONG_LIFETIME: Duration = Duration::from_hours(1);
 /// Maximum length of a body that is prefetched in the background.
 const MAX_OWN_BODY_BYTES: usize = 64 << 20;
 
-/// One answer of a service, from which a mirror decides what else to store for an outage.
+/// A background job that prefetches related data for use during an outage. Holds the origin response headers that triggered it.
 struct Lesson {
     mirrors: Arc<MirrorService>,
     preset: &'static dyn Preset,
@@ -95,14 +95,14 @@ impl MirrorService {
         });
     }
 
-    /// Whether background work that `warm` has caused for the request's URL is still running.
+    /// Whether a background prefetch that the `warm` command triggered for the request's URL is still running.
     pub(crate) fn is_learning_for_warm(&self, request: &ProxyRequest) -> bool {
         let url = request.mirrored.as_ref().map(|mirrored| &mirrored.located.target.key);
         url.is_some_and(|url| self.lessons.is_announced(url))
     }
 
-    /// Revokes a user's cached access to a repository after the service has refused the user's credentials. Otherwise the user would regain
-    /// access during an outage, and permanently to kept files once the service withdraws the repository.
+    /// Revokes a user's cached access to a repository after the service has refused the user's credentials. Otherwise the cache would serve
+    /// the user again during an outage, and would serve kept files indefinitely if the service later deleted the repository.
     pub(super) async fn forget_names(
         self: &Arc<Self>,
         request: &ProxyRequest,
@@ -215,8 +215,8 @@ impl Lesson {
 
 /// Prefetches the hub document that maps the branch of `file` to a commit.
 ///
-/// For a file requested by commit ID, uses the default branch. An already stored mapping is then not refreshed, because the node may have
-/// no files of a newer commit.
+/// If `file` was requested by commit ID, fetches the default branch's document, but only if none is cached. A refreshed document could
+/// point to a newer commit whose files the node lacks.
 async fn fetch_pointer(reader: OwnReader<'_>, file: &HubRequest, commit: &str) {
     let is_pinned = file.commit().is_some();
     let revision = if is_pinned { HubRequest::MAIN } else { &file.revision };

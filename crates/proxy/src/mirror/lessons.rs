@@ -1,4 +1,4 @@
-//! [`LearningState`]: the state of the requests that a mirror makes to learn about a repository.
+//! [`LearningState`]: limits and deduplicates the background requests with which a mirror prefetches data for outages.
 use std::hash::Hash;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -19,8 +19,8 @@ type Attempt = Arc<OnceCell<(bool, Duration)>>;
 
 #[derive(Debug)]
 pub(super) struct LearningState {
-    /// The background tasks. They are separate from the cache's tasks, so that a silent service does not crowd out
-    /// revalidations.
+    /// The prefetch tasks. They are separate from the cache's background tasks, so that prefetches waiting for an unresponsive service
+    /// cannot block revalidations.
     pub(super) tasks: BackgroundTasks,
     pub(super) fetches: Semaphore,
     pub(super) searches: Semaphore,
@@ -60,7 +60,8 @@ impl LearningState {
         current.get_or_init(|| attempt).await.0
     }
 
-    /// Makes the checks of `warm` for a URL wait until the returned value is dropped.
+    /// Marks a prefetch for `url` as running until the returned guard is dropped. The `warm` command waits for such prefetches when it
+    /// checks that the URL is stored.
     pub(super) fn announce(&self, url: &str) -> Arc<str> {
         let url = Arc::from(url);
         let mut awaited = self.awaited.lock();

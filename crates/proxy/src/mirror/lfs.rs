@@ -1,4 +1,4 @@
-//! Git LFS downloads: the links of a batch lead to the node, which follows the real link when it has to fetch an object.
+//! Handles Git LFS downloads. Batch responses link to this node, which uses the service's real link when it must fetch an object.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,7 +32,7 @@ use crate::upstream::{
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// The maximum length of a batch request. git asks for 100 objects at a time, in about 10 KB. The hub takes 1,000.
+/// Maximum size of a Git LFS batch request. git requests 100 objects per batch (about 10 KB), and the hub accepts up to 1,000.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 const MAX_LINKS_BYTES: usize = 4 << 20;
 /// Limits the size of a batch response, which repeats the repository URL and the client's credentials for each object:
@@ -45,7 +45,8 @@ const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
 const OF_REFUSAL: [&str; 5] =
     ["lfs-authenticate", "location", "www-authenticate", "x-error-code", "x-error-message"];
 
-/// Marks a forwarded request whose client has no right to write. Only the body shows whether a batch is a download.
+/// Request extension that marks a client without write permission. Git LFS uses the same `POST` for uploads and downloads, so the
+/// permission can only be enforced after the body has been read.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadOnlyClient;
 
@@ -105,7 +106,7 @@ pub(crate) async fn answer_batch(
     Ok(respond(request, StatusCode::OK, text))
 }
 
-/// Sends a client's batch to the service, and remembers the links. `None`: the service is failing.
+/// Sends a Git LFS batch request to the service, and caches the returned download links. Returns `None` if the service fails or times out.
 async fn ask_and_note(
     mirrors: &MirrorService,
     request: &ProxyRequest,
@@ -122,7 +123,7 @@ async fn ask_and_note(
     Some(answer)
 }
 
-/// Builds the same redirect as [`locate`] from an already known download `link`, without contacting the service.
+/// Builds a redirect to the known download `link` of the Git LFS object `oid`, without contacting the service.
 pub(super) fn redirect(
     route: &Route,
     target: &PathAndQuery,
@@ -169,7 +170,8 @@ pub(super) async fn locate(
     Ok(Response::from_parts(head, OriginBody::empty()))
 }
 
-/// Sends a batch to the service. The body of the response is `None` unless it has links.
+/// Sends a Git LFS batch request to the service. The returned body holds the download links, or `None` if the response is unsuccessful or
+/// cannot be parsed.
 async fn ask(
     mirrors: &MirrorService,
     client: &OriginClient,
@@ -194,8 +196,8 @@ async fn ask(
     Ok(Response::from_parts(head, links))
 }
 
-/// Reads a body of at most `limit` bytes. This is not an `async fn`, whose future the compiler cannot prove to be
-/// `Send` with a boxed error.
+/// Reads a body of at most `limit` bytes. Returns a boxed future because, with the boxed error type, the compiler cannot prove that an
+/// `async fn` would be `Send`.
 pub(super) fn read_all<B>(body: B, limit: usize) -> BoxFuture<'static, Result<Bytes, Cause>>
 where
     B: Body<Data = Bytes, Error: Into<Cause>> + Send + 'static,

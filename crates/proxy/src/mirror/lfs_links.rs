@@ -11,14 +11,15 @@ use crate::route::Route;
 
 const MAX_LINKS: usize = 4096;
 const MAX_LINK_BYTES: usize = 4096;
-/// How long a link is used. A link stands for the right to read, which may be revoked.
+/// How long a Git LFS download link is reused. The time is short because reuse skips the service's access check, and access may have been
+/// revoked.
 const LIFETIME: Duration = Duration::from_mins(1);
 
 /// The download links from recent Git LFS batches. They are signed, so they are only kept in memory.
 #[derive(Default)]
 pub(super) struct RecentLinks(BoundedTable<Arc<str>, MAX_LINKS>);
 
-/// The requests that may use a link: those for the same repository with the same login.
+/// The route, repository and credentials for which a Git LFS download link was issued. Only requests that match all three may reuse it.
 #[derive(Clone, Copy)]
 pub(super) struct LinkScope<'a> {
     pub(super) route: &'a Route,

@@ -1,4 +1,4 @@
-//! The lists of a hub's commits, and the documents that say where its branches point. They are stored responses, or else made from records.
+//! Reads a hub commit's file list, and resolves branches to commits, from cached responses or artifact records.
 use http::header::{AGE, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
@@ -14,7 +14,7 @@ use crate::request::mirrored::{MirrorStep, parsed};
 /// Maximum length of a repository description or branch list that is read to resolve a branch.
 const MAX_POINTER_BYTES: usize = 4 << 20;
 
-/// Whether the hub is asked for the pages that are not stored.
+/// Whether to fetch an uncached page of a commit's file list from the hub, or to fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum MissingPages {
     Fetch,

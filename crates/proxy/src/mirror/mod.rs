@@ -1,25 +1,24 @@
-//! Mirrors: routes that know their service from a preset.
+//! Mirrors: routes that use a preset to understand the protocol of their service.
 //!
-//! A mirror stands on both sides of the cache. [`visit`] turns a client's request into one or two plain requests of the cache, and
-//! [`ask`] answers their misses as a well-behaved origin would: without redirects, logins or compression, and with a stated lifetime. So
-//! collapsing, slices, stale responses and the cluster work as for any route.
+//! Mirror code runs both before and after the cache. [`visit`] turns a client's request into one or two ordinary cache requests. On a miss,
+//! [`ask`] acts as a well-behaved origin: its responses have no redirects, login challenges or compression, and state a lifetime. So
+//! request collapsing, slices, stale responses and clustering work as for any route.
 //!
 //! ```text
 //!   client --> visit --> Cache::get (name) --+--> cache --> ask --> login --> origin --> redirects
 //!                 +----> Cache::get (body) --+               +----> index (Cache::get)
 //! ```
 //!
-//! A model, an image, and any file for a client with credentials take two requests. The *name* is a stored response without bytes that
-//! says which body these credentials may read, and the *body* is shared among names. Credentials become part of the name's key
-//! (`keys.rs`). Only a response of the origin makes a name, so knowing a digest is not enough to read a body.
+//! Model files, image files, and any file requested with credentials use two cache entries. The *name* is a bodiless response that says
+//! which body these credentials may read, and the *body* is shared among names. The credentials are hashed into the name's key (`keys.rs`).
+//! A client can only obtain a name through an origin response or an import, so knowing a digest is not enough to read a body.
 //!
-//! A network thread remembers its answers ([`hot`]), so a repeated request takes none of these steps.
+//! Each network thread remembers its recent responses ([`hot`]), so a repeated request skips these steps.
 //!
-//! A document is rewritten before it is stored (`document.rs`), so a hit copies nothing, unless its client
-//! needs other links (`public_links.rs`). `learn.rs` stores the lists and names that the
-//! next outage needs, and `visit/substitutes.rs` answers from them and from the records of artifacts (`recorded.rs`).
-//! They are read under the client's own keys (`reader.rs`), so they open
-//! nothing that the client could not ask for.
+//! A document's links are rewritten before it is stored (`document.rs`), so a hit copies nothing unless the client uses a different public
+//! address (`public_links.rs`). `learn.rs` prefetches the file lists and names needed during an outage. `visit/substitutes.rs` builds
+//! fallback responses from these and from artifact records (`recorded.rs`). Fallbacks use the client's own cache keys (`reader.rs`), so
+//! they expose nothing that the client could not request itself.
 mod ask;
 mod centre_probe;
 pub(crate) mod commit_pins;

@@ -10,26 +10,27 @@ use crate::bounded_table::BoundedTable;
 use crate::route::Route;
 
 const MAX_SPANS: usize = 4096;
-/// The maximum total length of the paths and the link in one span.
+/// Maximum combined length of the two paths and the next-page link in a [`PageSpan`]. Longer entries are not cached.
 const MAX_SPAN_BYTES: usize = 2048;
-/// How long a span is used. The files of a commit never change, but the hub's cursors may.
+/// How long the path range and next-page link of a file list page are cached. A commit's files never change, but the hub's pagination
+/// cursors may.
 const LIFETIME: Duration = Duration::from_mins(5);
 
 /// The range of paths on one page of a hub's file list. It assumes no order of the files.
 #[derive(Debug)]
 pub struct PageSpan {
-    /// From the lowest path to the highest. `None`: the page has only folders.
+    /// The lowest and highest file path on the page, or `None` if the page lists no files.
     pub paths: Option<RangeInclusive<String>>,
     /// The path and query of the next page. `None` on the last page.
     pub next: Option<String>,
 }
 
-/// The spans of recently read pages, by their origins and targets.
+/// Caches the range of paths on each recently read page of a hub's file list, keyed by the page's URL.
 #[derive(Debug, Default)]
 pub struct PageSpans(BoundedTable<Arc<PageSpan>, MAX_SPANS>);
 
 impl PageSpans {
-    /// The remembered span of a page. `None` if the page has to be read.
+    /// Returns the cached path range of the file list page at `target`, or `None` if it is unknown or has expired.
     pub fn find(&self, route: &Route, target: &str) -> Option<Arc<PageSpan>> {
         let (span, age) = self.0.get((route.root(), target))?;
         (age < LIFETIME).then_some(span)

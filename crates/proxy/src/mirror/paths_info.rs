@@ -26,8 +26,8 @@ const MAX_BODY_BYTES: u64 = 256 << 10;
 type Answer = Result<ProxyResponse, ProxyError>;
 
 impl MirrorService {
-    /// Like [`Self::query`], but retries anonymously if the credentials are refused, and answers from the stored file list if the hub is
-    /// slow or failing.
+    /// Forwards a read-only `POST`, such as `paths-info`, to the hub. If the body is small enough to buffer, retries anonymously when the
+    /// credentials are refused, and answers from the stored file list when the hub is slow or failing.
     pub(crate) async fn query_or_known(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,

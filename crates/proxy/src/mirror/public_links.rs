@@ -17,7 +17,7 @@ use crate::error::ProxyError;
 use crate::public_url::PublicUrl;
 use crate::request::ProxyRequest;
 
-/// Marks a response whose links have been changed.
+/// Marks a response whose links already use the node's public address, so that they are not rewritten twice.
 #[derive(Clone)]
 struct HasPublicLinks;
 
@@ -25,7 +25,8 @@ struct HasPublicLinks;
 #[derive(Clone)]
 pub(super) struct RewrittenFromStore;
 
-/// As [`use_public_links`], but rewrites a page of up to `max_bytes` at once, so that the thread can remember the result.
+/// Rewrites the links in `response` to the node's public address. A stored or generated page of up to `max_bytes` is rewritten into a
+/// buffer instead of being streamed, so that the thread can reuse the result.
 pub(super) async fn use_public_links_now(
     response: &mut ProxyResponse,
     request: &ProxyRequest,
@@ -92,7 +93,7 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
     }
 }
 
-/// Maps the links of one route.
+/// Rewrites the links of one route to the public address through which the client reached the node.
 struct PublicLinks {
     /// The scheme and host in the node's absolute links.
     node: String,
@@ -102,8 +103,8 @@ struct PublicLinks {
 }
 
 impl PublicLinks {
-    /// Maps a link to the client's public address. A path stays a path, because Hugging Face's client follows only such
-    /// redirects. `None`: the link leaves the route.
+    /// Rewrites `link` to use the node's public address. Returns `None` if the link points outside the route. A relative link stays
+    /// relative, because Hugging Face's client follows only relative redirects.
     fn map(&self, link: &str) -> Option<String> {
         let is_inside = |path: &str| {
             path.starts_with('/') && !path.starts_with("//") && path.starts_with(&self.path)

@@ -1,4 +1,4 @@
-//! A `POST` that only reads, such as the hub's `paths-info`. It is sent like the node's own requests, and its answer is not stored.
+//! Forwards read-only `POST` requests, such as the hub's `paths-info`. Their responses are not cached.
 use std::sync::Arc;
 
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, SET_COOKIE};

@@ -1,4 +1,4 @@
-//! [`OwnReader`]: the node's requests for other paths than the client has named, with the client's credentials or with none.
+//! [`OwnReader`]: reads additional mirror paths while handling a client's request, either with the client's credentials or anonymously.
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
@@ -15,22 +15,22 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorRequest, MirrorStep, parsed};
 use crate::route::{LocatedResource, MirrorRouting};
 
-/// Maximum number of keys that are looked at below one path.
+/// Maximum number of cache keys returned by one prefix search.
 const MAX_KEYS: usize = 4096;
 
-/// Reads other paths of a mirror on a client's behalf. Its requests use the keys of that client's credentials, so it
-/// finds only responses that the client may read.
+/// Reads additional mirror paths, such as file lists, while handling a client's request. The cache keys depend on the client's credentials,
+/// so it finds only responses that this client may read.
 #[derive(Clone, Copy)]
 pub(super) struct OwnReader<'a> {
     pub(super) mirrors: &'a Arc<MirrorService>,
     pub(super) client: &'a ProxyRequest,
-    /// The host that the client has named in place of the origin.
+    /// The upstream host that the client's request specifies, or `None` for the route's origin.
     pub(super) host: Option<&'a str>,
     pub(super) credentials: Option<&'a HeaderValue>,
     pub(super) source: &'a StepSource,
 }
 
-/// A resource with its path at this node.
+/// A mirrored resource, together with the path and query under which this node serves it.
 #[derive(Clone)]
 pub(super) struct NodePath {
     pub(super) at: PathAndQuery,
@@ -54,14 +54,16 @@ impl OwnReader<'_> {
         [self].into_iter().chain(self.credentials.map(|_| self.anonymous())).collect()
     }
 
-    /// Resolves a path, relative to the mirror's route, to a cached resource on this reader's host.
+    /// Resolves `path`, relative to the mirror's route, to a cacheable resource on this reader's upstream host. Does not check whether the
+    /// resource is stored.
     pub(super) fn locate(self, path: &str) -> Option<NodePath> {
         let preset = self.client.preset()?;
         let path = self.host.map_or_else(|| path.to_owned(), |host| preset.path_on(host, path));
         self.locate_anywhere(&path).filter(|found| found.located.place.host.as_deref() == self.host)
     }
 
-    /// Like [`Self::locate`], but `path` may refer to any host, not only this reader's.
+    /// Resolves `path`, relative to the mirror's route, to a resource on any upstream host. Returns `None` if the mirror does not cache
+    /// such paths.
     pub(super) fn locate_anywhere(self, path: &str) -> Option<NodePath> {
         let route = &self.client.route;
         let at: PathAndQuery = format!("{}{path}", route.settings.path).parse().ok()?;
@@ -71,7 +73,8 @@ impl OwnReader<'_> {
         Some(NodePath { at, located: located.into() })
     }
 
-    /// Builds a request to the cache. Its bytes are not memory-mapped, so this thread may read them.
+    /// Builds a cache request for `path` with this reader's credentials. The response body will not be memory-mapped, so a network thread
+    /// may read it.
     pub(super) fn request(
         self,
         path: &NodePath,
@@ -97,7 +100,7 @@ impl OwnReader<'_> {
         Box::pin(getting).await.ok().filter(|response| !is_outage(response.head.status()))
     }
 
-    /// Asks the service, also if a fresh response is stored.
+    /// Requests `path` with `no-cache`, so that the service is contacted even if a fresh response is cached.
     pub(super) async fn fetch(self, path: &NodePath, step: MirrorStep) -> Option<ProxyResponse> {
         let fields = [(CACHE_CONTROL, HeaderValue::from_static("no-cache"))].into_iter().collect();
         self.send(self.request(path, step, Method::GET, fields)).await
@@ -108,7 +111,7 @@ impl OwnReader<'_> {
         self.stored_for(self.request(path, step, Method::GET, HeaderMap::new())).await
     }
 
-    /// As [`Self::stored`], for any request.
+    /// Returns the cached response to `request` if it is fresh or within its `stale-if-error` period. Never contacts the origin.
     pub(super) async fn stored_for(self, mut request: ProxyRequest) -> Option<ProxyResponse> {
         let directives = format!("only-if-cached, max-stale={}", stale_seconds(request.policy()));
         request.headers.insert(CACHE_CONTROL, directives.try_into().ok()?);

@@ -1,4 +1,4 @@
-//! [`RecentAnswers`]: results that are made from records, and that many requests need.
+//! [`RecentAnswers`]: in-memory caches of the tag lists and package pages that are computed from artifact records.
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::sync::Arc;
@@ -21,6 +21,7 @@ use crate::bounded_table::BoundedTable;
 const SLOW: Duration = Duration::from_millis(50);
 /// After the cache changes, a slow result may still be reused up to the age `min(compute time * LAG_FACTOR, MAX_LAG)`.
 const LAG_FACTOR: u32 = 10;
+/// Maximum age up to which a result that was slow to compute may be reused after the cache's contents change.
 const MAX_LAG: Duration = Duration::from_secs(10);
 /// Maximum time for which a result is reused. The stored responses that it was computed from may become too stale to serve.
 const MAX_AGE: Duration = Duration::from_mins(1);
@@ -29,7 +30,7 @@ const MAX_AGE: Duration = Duration::from_mins(1);
 const MAX_AGE_ON_MEMBER: Duration = Duration::from_secs(1);
 /// Concurrency limit for computing results of one kind. Each computation may hold a long page in memory.
 const AT_ONCE: usize = 4;
-/// The memory for the results of one kind.
+/// The memory limit of each [`RecentResults`] cache.
 const MAX_BYTES: u64 = 32 << 20;
 /// The estimated fixed memory overhead of one cached result, in bytes, excluding its strings.
 const RESULT_BYTES: usize = 1024;
@@ -40,14 +41,14 @@ pub(super) struct RecentAnswers {
     /// Package index pages generated from artifact records. A `None` value means that the service's last page is sufficient, or that the
     /// package is unknown.
     pub(super) pages: RecentResults<Option<Response<Bytes>>>,
-    /// Remembers the index page versions that needed no kept files added. The value is `false` if a kept file was skipped because it was
-    /// not stored for the client.
+    /// The versions of package index pages to which no kept (eviction-protected) file was added, so that they are not parsed again. The
+    /// value is `false` if a kept file was skipped because it is not cached for the client.
     pub(super) whole_pages: BoundedTable<bool, 8192>,
 }
 
-/// A result that can be remembered.
+/// A computed value that can be cached in [`RecentResults`].
 pub(super) trait CacheableResult: Clone {
-    /// The memory of the result's texts, in bytes.
+    /// Returns the memory used by the value's strings, in bytes.
     fn text_bytes(&self) -> usize;
 }
 
@@ -59,12 +60,12 @@ pub(super) struct StoredRevision {
     pub(super) purges: u64,
 }
 
-/// When a result may be used again. By default, never.
+/// Decides how long a computed result may be reused. The default policy allows no reuse.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ReusePolicy {
     /// The cache revision from before the result was computed. If `None`, the result is not reused.
     revision: Option<StoredRevision>,
-    /// How long the result lasts while the revision stays the same.
+    /// How long the result may be reused while the cache's contents stay unchanged.
     max_age: Duration,
     /// Whether a result that was slow to compute may be reused for a few seconds after a cache write or eviction.
     may_lag: bool,

@@ -1,7 +1,7 @@
-//! [`RecordReader`]: the records of one repository, as one client may see them.
+//! [`RecordReader`]: reads one repository's artifact records on behalf of a client.
 //!
-//! A record grants no access. It is shown only to a client for whom one of its files is stored, so it vanishes for a
-//! login that is refused, and for everybody after a purge.
+//! A record grants no access by itself. It is visible only if one of its files is cached for that client. So a record disappears for a
+//! client whose credentials are refused, and for all clients after a purge.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -61,12 +61,13 @@ impl<'a> RecordReader<'a> {
         asked.eq_ignore_ascii_case(records.name.repository.as_bytes()).then_some(records)
     }
 
-    /// All records, also those that the client may not see.
+    /// Returns all of the repository's artifact records for this mirror, without checking the client's access.
     pub(super) fn all(&self) -> Vec<&StoredRecord> {
         self.records.at(&self.root).collect()
     }
 
-    /// A key for remembered results, which changes with each import, keep, purge and reload.
+    /// Returns a key for caching results computed from these records. It changes whenever artifacts are imported, kept or purged, or the
+    /// routes are reloaded.
     pub(super) fn state(&self) -> (&str, [u64; 3]) {
         let OwnReader { mirrors, client, .. } = self.reader;
         let purges = mirrors.bodies.in_flight.purges();
@@ -88,7 +89,7 @@ impl<'a> RecordReader<'a> {
         None
     }
 
-    /// Whether the client may see one of the versions that `is_wanted` chooses.
+    /// Whether the client may see any recorded version for which `is_wanted` returns true.
     pub(super) async fn shows_any(&self, is_wanted: impl Fn(&ArtifactRecord) -> bool) -> bool {
         for StoredRecord { artifact, .. } in self.all() {
             if is_wanted(artifact) && self.version(&artifact.version).await.is_some() {
@@ -98,7 +99,7 @@ impl<'a> RecordReader<'a> {
         false
     }
 
-    /// Resolves a path in a record to a cached resource, on any host.
+    /// Resolves a file path from an artifact record to a cacheable mirror resource, on any upstream host.
     pub(super) fn locate(&self, path: &str) -> Option<NodePath> {
         self.reader.locate_anywhere(&spelling::path(path))
     }
@@ -143,8 +144,8 @@ impl<'a> RecordReader<'a> {
         matches!(response.head.status().as_u16(), 200 | 206 | 304 | 412 | 416).then_some(response)
     }
 
-    /// The version that a recorded branch or tag resolves to without the service. `last` is the version that the
-    /// service last reported.
+    /// Resolves a branch or tag to a version without contacting the service. `last` is the version that the service last reported. Returns
+    /// `None` if no artifact record has the tag.
     pub(super) async fn target(&self, tag: &str, last: Option<&str>) -> Option<String> {
         let newest = self.newest(tag)?;
         if self.targets(tag).all(|target| target.version == newest)
@@ -161,7 +162,7 @@ impl<'a> RecordReader<'a> {
         Some(&self.targets(tag).max_by_key(|target| target.since_ms)?.version)
     }
 
-    /// When a command has last moved a branch or tag.
+    /// Returns when a command such as `import` or `warm` last assigned a version to the branch or tag, in Unix milliseconds.
     pub(super) fn since_ms(&self, tag: &str) -> Option<u64> {
         self.targets(tag).map(|target| target.since_ms).max()
     }
@@ -174,7 +175,8 @@ impl<'a> RecordReader<'a> {
         self.records.at(&self.root).filter_map(move |record| record.tags.get(tag))
     }
 
-    /// As [`RecordSource::tags`].
+    /// Maps each branch and tag of the repository to its newest completely stored version, or to its newest version if none is complete.
+    /// Returns `None` if a cache is unreadable. The result is cached briefly.
     pub(super) async fn tags(&self) -> Option<Arc<BTreeMap<String, String>>> {
         let spelled: Vec<_> =
             self.all().into_iter().map(|record| &record.artifact.repository).collect();

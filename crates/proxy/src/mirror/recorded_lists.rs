@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// The minimum length of a list that is remembered. A shorter document is cheap enough to make for each request.
 const MIN_DOCUMENT_BYTES: usize = 16 << 10;
-/// The memory for all lists, which is enough for the 200,000 files that a bundle can have.
+/// The memory limit for all cached file lists. It is enough for the 200,000 files that a bundle can have.
 const MAX_BYTES: u64 = 64 << 20;
 /// How long a list is reused. It must expire, because neither an eviction nor the end of an outage changes its key.
 const LIFETIME: Duration = Duration::from_mins(1);

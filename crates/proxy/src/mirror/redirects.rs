@@ -1,4 +1,4 @@
-//! [`BodyRedirects`]: the signed URLs of bodies, for clients that fetch one range after the other.
+//! [`BodyRedirects`]: caches the signed URLs to which a service redirects downloads, so that later range requests skip the redirect.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::upstream::LastRedirect;
 
 const MAX_BODIES: usize = 1024;
-/// How long a URL is used, if its server does not refuse it earlier.
+/// How long a cached redirect target is reused, unless its server rejects it earlier.
 const LIFETIME: Duration = Duration::from_mins(10);
 
 /// The last redirect for each body, path and set of credentials.

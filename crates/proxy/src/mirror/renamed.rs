@@ -1,4 +1,4 @@
-//! Redirects an alias of a recorded model, as its hub would. The client's next request then meets the rules and rights of the model's name.
+//! Redirects a model's alias to its real name, as the hub would. Access rules for the real name then apply to the client's next request.
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, LOCATION};
 use http::{HeaderValue, Response, StatusCode};
 use straightway_mirrors::record::ArtifactRecord;
@@ -13,8 +13,8 @@ const NO_REPOSITORY: &str =
     "this names a file or folder of a repository without an owner, and no stored repository";
 
 impl OwnReader<'_> {
-    /// Redirects a request for a model's alias to the model's name. `None`: the request names no alias of a model that
-    /// this client may read.
+    /// Redirects a request for a model's alias to the model's real name. Returns `None` if the name is not an alias, or if this client may
+    /// not read the model.
     pub(super) async fn redirect_of_alias(self, request: &HubRequest) -> Option<ProxyResponse> {
         let route = &self.client.route;
         let model = self.model_with_alias(request).await?;
@@ -36,8 +36,8 @@ impl OwnReader<'_> {
         Some(response)
     }
 
-    /// A 404 for a request that mistakes a file of an ownerless model for a repository. `HfFileSystem` first takes
-    /// `gpt2/config.json` for a repository, and tries `gpt2` only after this 404.
+    /// Returns a 404 if the requested `OWNER/NAME` is really a file or folder in a model without an owner. For example, `HfFileSystem`
+    /// first treats `gpt2/config.json` as a repository, and tries `gpt2` only after this 404.
     pub(super) async fn absence_of_entry(self, request: &HubRequest) -> Option<ProxyResponse> {
         let (shorter, entry) = request.without_owner()?;
         if !RecordReader::of_model(self, &request.repository).await?.all().is_empty() {

@@ -22,7 +22,7 @@ const SERVICE_STATUS: HeaderName = HeaderName::from_static("straightway-service-
 /// Maximum number of entries in each table of [`DeniedLogins`]. Losing an entry delays detecting a revocation until the denied user and
 /// another user have both sent new requests.
 const MAX_ENTRIES: usize = 16 * 1024;
-/// Maximum number of stored responses that are noted for one URL.
+/// Maximum number of cached responses per URL that are tracked as still being served after the service returned a 404 or 410.
 const MAX_KEYS: usize = 8;
 
 /// Tracks which credentials the service has recently denied or accepted, to detect revoked access. Results are tracked per kept URL and per

@@ -1,4 +1,4 @@
-//! [`ServiceCall`]: gets one response of a mirror's service, with as many logins, redirects and probes as that takes.
+//! [`ServiceCall`]: fetches one response from a mirror's service, handling logins, redirects and servers that reject `HEAD`.
 use std::sync::Arc;
 
 use http::header::HOST;
@@ -30,7 +30,7 @@ impl RequestDestination {
     }
 }
 
-/// Sends the requests to a mirror's service that one request from the cache needs: logins, redirects and probes.
+/// Fetches one response from a mirror's service on behalf of the cache. Handles logins, redirects and servers that reject `HEAD`.
 pub(super) struct ServiceCall<'a> {
     mirrors: &'a Arc<MirrorService>,
     client: &'a OriginClient,
@@ -74,8 +74,8 @@ impl<'a> ServiceCall<'a> {
         redirect.send(self.client, &request.route, (&Method::GET, sent), ask).await
     }
 
-    /// Fetches a resource's response headers without its body. If `HEAD` is refused, retries with `GET`, because the result is also cached
-    /// for clients that send `GET`.
+    /// Fetches a resource's response headers. Tries `HEAD` first, and falls back to `GET` if the server may not support `HEAD`. Without the
+    /// fallback, the error would be cached and served to clients whose `GET` would have succeeded.
     pub(super) async fn probe(
         &self,
         destination: &RequestDestination,
@@ -150,7 +150,7 @@ impl<'a> ServiceCall<'a> {
         Box::pin(self.follow(destination, None, method, sent)).await
     }
 
-    /// Logs in if the service wants that, and follows its redirects.
+    /// Sends the request, logs in if the service requires it, and follows redirects.
     async fn follow(
         &self,
         destination: &RequestDestination,
@@ -197,8 +197,8 @@ impl<'a> ServiceCall<'a> {
         self.client.follow(route, method, sent, response, RedirectRights::Login(&self.login)).await
     }
 
-    /// Reroutes a URL destination through the origin, if the origin is a centre (an upstream Straightway mirror). A URL on the origin
-    /// itself gets the configured address. Returns `None` if the destination stays unchanged.
+    /// Adjusts a destination that is an absolute URL. A URL on the route's origin gets the origin's configured address. Any other URL is
+    /// routed through the origin if that origin is itself a Straightway mirror. Returns `None` if no adjustment applies.
     async fn at_centre(&self, destination: &RequestDestination) -> Option<RequestDestination> {
         let RequestDestination::Url(url) = destination else { return None };
         let route = &*self.request.route;

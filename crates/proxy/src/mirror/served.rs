@@ -25,14 +25,14 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::parsed;
 use crate::route::IndexPage;
 
-/// Maximum number of families (groups of indexes that may list the same files). A forgotten index is noted again when
-/// the next client gets it.
+/// Maximum number of tracked families (groups of package indexes that may list the same files). An evicted index is tracked again the next
+/// time it is served.
 const MAX_FAMILIES: usize = 8192;
 const MAX_INDEXES: usize = 32;
 const MAX_VERSIONS: usize = 32 * 1024;
 /// Number of change counters. Each family (a group of indexes that may list the same files) is hashed to one counter.
 const FAMILY_COUNTERS: usize = 4096;
-/// Longest path of an index in bytes.
+/// Maximum path length of a tracked package index, in bytes.
 const MAX_TARGET_BYTES: usize = 256;
 /// How long after receiving an index a client is expected to request the files that belong to that index version.
 const BINDING: Duration = Duration::from_mins(1);
@@ -41,11 +41,11 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum time for which an index response is delayed while the other members are notified of its version.
 const NOTE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The versions of the indexes that clients have recently received. Each set of credentials has its own indexes,
-/// because the service may show each something else.
+/// Tracks which versions of package indexes clients have recently received. Versions are tracked per set of credentials, because the
+/// service may return a different index to each user.
 #[derive(Debug, Default)]
 pub(crate) struct VersionTables {
-    /// The results of searches, by the version of an index and the path of a file.
+    /// Caches whether an index lists a file, keyed by index version and file path.
     pub(super) findings: BoundedTable<IndexFinding, MAX_VERSIONS>,
     /// The signed links that were found in an index.
     pub(super) links: BoundedTable<(), MAX_FAMILIES>,
@@ -71,10 +71,10 @@ struct FamilyCounters(Box<[ChangeCounter]>);
 pub(super) struct NotedIndex {
     /// Whether the index's version is new to the clients of this member.
     pub(super) is_new: bool,
-    /// The index's entry, which is gone once the tables have dropped it.
+    /// The entry for the served index. The reference dies when [`VersionTables`] drops that entry.
     pub(super) index: Weak<ServedIndex>,
-    /// One change watch for each family (a group of indexes that may list the same files) that contains this index. While a watch is
-    /// unchanged, this index is the group's most recently served.
+    /// Watches that detect when a different index or index version is served for the same files. There is one per family (a group of
+    /// indexes that may list the same files) that contains this index.
     pub(super) watches: Vec<ChangeWatch>,
     /// The time until the other members must be notified again that this index is in use. `None` outside a cluster.
     pub(super) next_note: Option<Duration>,
@@ -92,7 +92,7 @@ pub(super) enum IndexFinding {
     Unsearchable,
 }
 
-/// One version of an index.
+/// One version of a package index that was served to a client.
 #[derive(Debug)]
 pub(super) struct ServedIndex {
     pub(super) page: IndexPage,
@@ -102,11 +102,12 @@ pub(super) struct ServedIndex {
     pub(super) since_ms: u64,
     /// Whether the index was served stale, because the origin had failed.
     pub(super) is_stale: bool,
-    /// The hash of the index's validator.
+    /// The hash of the index's `ETag` or `Last-Modified`, if it has either.
     tag: Option<u64>,
     served: Mutex<Instant>,
-    /// The hash of this index's key in `VersionTables::tags`. `family_entries` holds the same for `VersionTables::families`.
+    /// The hash of this index's key in `VersionTables::tags`, used to mark that entry as recently used.
     tag_entry: u64,
+    /// The hashes of this index's keys in `VersionTables::families`, used to mark those entries as recently used.
     family_entries: Box<[u64]>,
 }
 
@@ -196,8 +197,8 @@ impl VersionTables {
         Some(noted)
     }
 
-    /// Records that `index` was served again. It must still be the most recently served in each family (a group of indexes that may list
-    /// the same files).
+    /// Records that `index` was served again. Does not reorder the indexes, so the caller must ensure that no other index for the same
+    /// files has been served in between.
     pub(super) fn note_again(&self, index: &ServedIndex) {
         index.note_served();
         self.tags.touch(index.tag_entry);
@@ -215,14 +216,14 @@ impl VersionTables {
         &self.family_changes.0[usize::try_from(place).unwrap_or_default()]
     }
 
-    /// Answers [`ProxyCall::Index`]. `None`: its argument is no [`IndexNote`].
+    /// Handles another member's notification that it has served an index ([`ProxyCall::Index`]). Returns `None` if `note` cannot be parsed.
     pub(crate) fn answer_member(&self, note: Value) -> Option<Value> {
         self.apply(&serde_json::from_value(note).ok()?);
         Some(Value::Null)
     }
 
-    /// Enters a served index into this node's tables, and also returns its [`ServedIndex::id`]. `None` if the note is
-    /// invalid.
+    /// Records a served index in this node's tables, and returns its [`ServedIndex::id`] and tracking state. Returns `None` if the index
+    /// path is too long or the credentials are malformed.
     fn apply(&self, note: &IndexNote) -> Option<(u64, NotedIndex)> {
         let page = Some(&note.page).filter(|page| page.target.len() <= MAX_TARGET_BYTES)?;
         let login = note.login.as_deref().map(HeaderValue::from_bytes).transpose().ok()?;
@@ -324,7 +325,7 @@ fn validator(fields: &HeaderMap) -> Option<&HeaderValue> {
     fields.get(ETAG).or_else(|| fields.get(LAST_MODIFIED))
 }
 
-/// The mirror and the credentials of a client's request.
+/// Returns the request's route name and `Authorization` header. Served indexes are tracked separately for each such pair.
 pub(super) fn reader(client: &ProxyRequest) -> (&str, Option<&HeaderValue>) {
     (client.route.name(), client.headers.get(AUTHORIZATION))
 }

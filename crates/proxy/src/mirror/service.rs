@@ -1,4 +1,4 @@
-//! [`MirrorService`]: the top layer of the proxy, which turns a client's request into requests of the cache.
+//! [`MirrorService`]: the proxy layer that turns a client's request to a mirror into cache requests.
 use std::sync::Arc;
 
 use super::document_reader::DocumentReader;
@@ -18,7 +18,7 @@ use crate::origin::service::OriginService;
 use crate::store::responses::ResponseStore;
 use crate::upstream::TokenCache;
 
-/// The mirrors of a node.
+/// Handles the requests to all of a node's mirrors, and holds their shared state.
 #[derive(Debug)]
 pub(crate) struct MirrorService {
     pub(crate) cache: Arc<HttpCache>,
@@ -59,7 +59,7 @@ impl MirrorService {
         }
     }
 
-    /// The current revision of the stored responses. `None` if a disk does not answer.
+    /// Returns a version number that changes whenever this node's cached responses change, or `None` if a disk is unresponsive.
     pub(super) fn stored_revision(&self) -> Option<StoredRevision> {
         Some(StoredRevision {
             cache: self.store.revision()?,
@@ -75,8 +75,8 @@ impl MirrorService {
         revision.filter(|_| !members.is_some_and(Peers::is_purge_spreading))
     }
 
-    /// The rule for reusing a result that is about to be made. Call it before reading any stored response for that
-    /// result.
+    /// Returns the reuse policy for a result that is about to be computed from cached responses. Call it before reading them, so that
+    /// concurrent changes are detected. `may_lag` allows the result to be briefly outdated.
     pub(super) fn reuse(&self, may_lag: bool) -> ReusePolicy {
         ReusePolicy::new(self.settled_revision(), self.origins.members.is_some(), may_lag)
     }

@@ -13,14 +13,14 @@ use crate::request::mirrored::MirrorStep;
 
 type Answer = Result<ProxyResponse, ProxyError>;
 
-/// The source that answers a mirror's requests for one client. All of them must go through it, or `explain` would reach
-/// an origin.
+/// Where a mirror sends the internal requests that it makes for a client. Every such request must go through this type, so that a dry run
+/// (the `explain` command) never contacts an origin.
 #[derive(Clone)]
 pub(crate) enum StepSource {
     Cache,
     /// Fetch bodies from the origin, because the stored bodies are unreadable. Only the entries that point to bodies come from the cache.
     Origin,
-    /// No origin is asked, and nothing is counted or changed.
+    /// Only predict the responses, without contacting an origin or changing the cache or the statistics.
     DryRun(Arc<dyn DryRun>),
 }
 

@@ -1,7 +1,7 @@
-//! Keeps an index and its files at one version.
+//! Keeps a package index and the files that it lists consistent.
 //!
-//! The node notes each index that a client gets. A request for a file then carries a [`FileListing`], by which the cache tells a stored
-//! response of that version from an older one. So the files of an unchanged index cost no request to the origin.
+//! The node records each index version that it serves. A later request for a listed file carries a [`FileListing`], which lets the cache
+//! detect whether its copy belongs to that version. So the files of an unchanged index need no origin request.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ use crate::upstream::OriginError;
 
 /// Maximum time for which a client request waits while the node rereads an index, or refreshes the files that a new index lists.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
-/// Longest index that is read into memory, in bytes.
+/// Maximum size of an index that is read into memory, in bytes.
 const MAX_INDEX_BYTES: usize = 4 << 20;
 /// Concurrency limit for refreshing the files that a new index version lists.
 const MEMBER_FETCHES: usize = 4;
@@ -44,8 +44,8 @@ const MEMBER_FETCHES: usize = 4;
 type Answer = Result<ProxyResponse, ProxyError>;
 
 impl MirrorService {
-    /// Like [`Self::visit`], for an index or a file listed in an index. Keeps the two consistent by tracking which index version clients
-    /// have received.
+    /// Answers a request for a package index or for a file listed in an index. Tracks which index version clients have received, so that
+    /// they get the files that match that version.
     pub(super) fn visit_tied<'a>(
         self: &'a Arc<Self>,
         client: &'a Arc<ProxyRequest>,
@@ -213,7 +213,8 @@ impl MirrorService {
         holds
     }
 
-    /// Looks a file up in the indexes that clients with the same credentials have received.
+    /// Looks up the requested file in the package indexes that were recently served with this client's credentials. The result tells the
+    /// cache which version of the file the client expects.
     async fn listing(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -251,7 +252,8 @@ impl MirrorService {
         })
     }
 
-    /// Builds the listing of a file that was found in an index. `query` is the hash of the query in the index's link.
+    /// Builds the [`FileListing`] that tells the cache which version of the file `index` lists. `query` is the hash of the query string in
+    /// the index's link to the file.
     fn listed(
         &self,
         client: &ProxyRequest,
@@ -441,7 +443,7 @@ impl MirrorService {
         }
     }
 
-    /// Whether this node may have a response for a path that the client can read.
+    /// Whether this node may have `path` cached, either publicly or for the client's credentials.
     fn may_hold(&self, client: &ProxyRequest, path: &str) -> bool {
         let uri = format!("{}{path}", client.route.settings.path).parse().unwrap_or_default();
         let MirrorRouting::Cached(located) = client.route.locate(&uri, "") else { return false };
@@ -474,8 +476,8 @@ impl MirrorService {
 
 /// Whether cached files older than `index` should be revalidated.
 ///
-/// False during an outage, because each revalidation would wait for the origin in vain. But always true for a client with credentials,
-/// which must get its own copy rather than an older anonymous one.
+/// Returns `false` only if the client is anonymous and the index was served stale, because each revalidation would wait for a failing
+/// origin. A client with credentials must always get its own copy rather than an older anonymous one.
 fn may_doubt(client: &ProxyRequest, index: &ServedIndex) -> bool {
     !index.is_stale || reader(client).1.is_some()
 }
@@ -501,7 +503,7 @@ fn page_request(
     Some((request, located))
 }
 
-/// A `GET` that the node sends to its own mirror, on behalf of a client.
+/// Builds an internal `GET` for `target` on the client's mirror route.
 fn own_request(
     client: &ProxyRequest,
     credentials: Option<&HeaderValue>,
@@ -543,7 +545,7 @@ async fn collect(body: ProxyBody) -> Option<Vec<u8>> {
     Some(all)
 }
 
-/// A hash of 16 bytes of a text after percent-decoding.
+/// Returns the first 16 bytes of the SHA-256 of the percent-decoded `text`.
 fn fingerprint(text: &str) -> [u8; 16] {
     let digest = Sha256::digest(percent_decode_str(text).collect::<Vec<_>>());
     std::array::from_fn(|at| digest[at])

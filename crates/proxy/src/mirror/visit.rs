@@ -63,7 +63,8 @@ pub(super) struct MirrorVisit<'a> {
 }
 
 impl MirrorService {
-    /// Like [`Self::get`], but also remembers the response for [`Self::find_hot`]. Call it on the client's network thread.
+    /// Answers a client's `GET` or `HEAD` on a mirror route, and saves a reusable response for [`Self::find_hot`]. That table is per
+    /// thread, so call this on the client's network thread.
     pub(crate) async fn get_for_client(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
@@ -80,7 +81,7 @@ impl MirrorService {
         Ok(response)
     }
 
-    /// Rebuilds the cache request behind `hit`, so that the rest of its body can be fetched from the origin.
+    /// Rebuilds the cache request that produced `hit`, so that the rest of its body can be fetched from the origin.
     pub(crate) fn step_of_hit(
         self: &Arc<Self>,
         client: &ProxyRequest,
@@ -99,7 +100,8 @@ impl MirrorService {
         Some(visit.request(step, None))
     }
 
-    /// Answers a client's `GET` or `HEAD` behind a mirror. Boxed, so that other requests do not carry its state.
+    /// Answers a client's `GET` or `HEAD` on a mirror route. The future is boxed so that it does not enlarge the futures of non-mirror
+    /// requests.
     pub(crate) fn get<'a>(
         self: &'a Arc<Self>,
         request: &'a Arc<ProxyRequest>,
@@ -283,7 +285,8 @@ impl<'a> MirrorVisit<'a> {
         Ok(response)
     }
 
-    /// Returns the part of the resource to request first, and an optional anonymous request whose cached response may be used instead.
+    /// Returns which cache entry to request first: the headers alone or the whole response. May also return an anonymous request whose
+    /// cached response can be used instead.
     pub(super) fn first_steps(&self) -> (MirrorStep, Option<MirrorRequest>) {
         let is_personal = self.mirrored.credentials.is_some();
         let (first_step, for_all) = match self.mirrored.located.resource.form {
@@ -299,8 +302,8 @@ impl<'a> MirrorVisit<'a> {
         )
     }
 
-    /// Whether a fresh anonymous response may be served without first checking the client's own access. True for anonymous clients and
-    /// immutable resources.
+    /// Whether a fresh anonymous response may be served without first checking the client's own access. True if the client is anonymous or
+    /// the resource is immutable.
     pub(super) fn prefers_anonymous(&self) -> bool {
         self.mirrored.credentials.is_none()
             || self.mirrored.located.resource.class == Class::Immutable
@@ -423,8 +426,8 @@ impl<'a> MirrorVisit<'a> {
             || tags.any(|tag| [b"*", name.etag.as_bytes()].contains(&tag.trim_ascii()))
     }
 
-    /// Like [`Self::get`], but falls back to a stale response if the origin times out or fails. Tries the client's own cached response
-    /// first, then the response for `anonymous`. After a timeout, the origin request continues in the background.
+    /// Sends the cache request for `step`, and falls back to a stale response if the origin times out or fails. Tries the client's own
+    /// cached response first, then the response for `anonymous`. After a timeout, the origin request continues in the background.
     async fn get_in_time(
         &self,
         step: MirrorStep,
@@ -567,7 +570,8 @@ pub(super) fn locate(request: &ProxyRequest) -> MirrorRouting {
     request.route.locate(&request.uri, accept.unwrap_or_default())
 }
 
-/// Whether a response has content, or answers the client's range or condition.
+/// Whether the status is below 400, or blames the request itself (such as 412 or 416). False for a missing resource, denied access or an
+/// outage.
 fn is_found(response: &ProxyResponse) -> bool {
     matches!(StatusClass::of(response.head.status()), StatusClass::Found | StatusClass::BadRequest)
 }

@@ -1,4 +1,4 @@
-//! [`Membership`]: all that the proxy asks of a cluster. The model test answers it without Raft, a network or a real clock.
+//! [`Membership`]: the proxy's interface to its cluster. The model test implements it without Raft, a network or a real clock.
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -21,12 +21,12 @@ pub struct PeerMember {
     pub joined: u64,
 }
 
-/// Whether the text of a purge is a key or a prefix.
+/// Whether a purge applies to one key or to a key prefix.
 #[derive(Debug, Clone, Copy)]
 pub enum PurgeScope {
     /// One key.
     Key,
-    /// All keys that begin with the text.
+    /// All keys with the given prefix.
     Prefix,
 }
 
@@ -46,7 +46,7 @@ pub enum ProxyCall {
     XetLedger(Value),
     /// Reads or sets the commit to which a branch is pinned for one client.
     CommitPin(Value),
-    /// Tells the member the checksums of unverified ranges that clients have got.
+    /// Shares the checksums of byte ranges that were sent to clients before the whole file was verified.
     RangeSums(Value),
 }
 
@@ -57,7 +57,8 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     /// Whether this member may serve from its cache. True while it holds a serve lease, which guarantees that it has applied every
     /// acknowledged purge.
     fn may_serve(&self) -> bool;
-    /// Waits until [`Self::may_serve`] holds. `false`: the timeout has passed, or the member is known to be cut off.
+    /// Waits until this member may serve from its cache ([`Self::may_serve`]). Returns `false` on timeout, or if the member knows that it
+    /// cannot reach a majority.
     fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool>;
     /// Whether this member has lost contact with the majority but is configured to serve kept responses anyway, at the risk of missing
     /// purges.
@@ -74,11 +75,12 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn is_lasting(&self, _member: u64) -> bool {
         true
     }
-    /// Whether members have reserved space for the slices of the body with this cache key prefix, because the body is kept or leased.
+    /// Whether members have reserved space for the slices of the body with this cache key prefix. Space is reserved for bodies that are
+    /// protected from eviction, either permanently (kept) or temporarily (leased).
     fn has_room_for_slices(&self, _stem: &str) -> bool {
         false
     }
-    /// Whether a key belongs to a kept or imported artifact, whose files may lie on other members than their owners.
+    /// Whether the key belongs to a kept or imported artifact. Such a file may be stored on a member that does not own its key.
     fn is_in_ledger(&self, _key: &str) -> bool {
         false
     }
@@ -95,7 +97,7 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn ranking(&self, _key: &str) -> Vec<PeerMember> {
         Vec::new()
     }
-    /// Calls a member. `None`: the member does not answer, or does not know the call.
+    /// Sends an RPC to a member and returns the result. Returns `None` if the member does not respond in time or does not support the call.
     fn ask(
         &self,
         _member: u64,
@@ -108,10 +110,11 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn proof_for(&self, member: u64) -> Option<String>;
     /// Whether another member may have a response with this key.
     fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool>;
-    /// Purges on all members. Returns `false` if the purge failed and should be retried. A member that has stopped
-    /// returns `true`.
+    /// Purges a key or prefix on all members. Returns `false` if the purge failed and should be retried. Returns `true` if the local member
+    /// has stopped, so that the caller stops retrying.
     fn purge<'a>(&'a self, scope: PurgeScope, key: &'a str) -> BoxFuture<'a, bool>;
-    /// Makes the responses with a prefix stale on all members. `false`: the other members may not know of it.
+    /// Marks the responses under a key prefix as stale on all members. Returns `false` if the other members may not have applied the
+    /// change.
     fn purge_softly<'a>(&'a self, _prefix: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(std::future::ready(false))
     }

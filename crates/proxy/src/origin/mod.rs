@@ -1,4 +1,4 @@
-//! Where a request goes: to the servers of its route, to an origin of its own, or to another member.
+//! Sends requests upstream: to the route's origin servers, to a request-specific origin such as a mirror's, or to another member.
 pub(crate) mod membership;
 pub(crate) mod outages;
 pub(crate) mod peers;

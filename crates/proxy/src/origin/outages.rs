@@ -1,4 +1,4 @@
-//! Which failing servers matter to the present routes.
+//! Decides which server outages are still relevant to the current routes.
 use std::time::Duration;
 
 use crate::route::{OriginAddress, RouteSettings, Routes};
@@ -8,7 +8,8 @@ use crate::upstream::counters::OriginStats;
 /// origin.
 const ASIDE_OUTAGE: Duration = Duration::from_mins(5);
 
-/// Clears the outages of servers that no route uses any longer, and flags the outages that leave a route without a working origin.
+/// Clears the outages that no longer affect any route. Flags each remaining outage that affects a mirror, or that leaves a non-mirror route
+/// without a working origin.
 pub(crate) fn judge(routes: &Routes, servers: &mut [OriginStats]) {
     let failing = servers.iter().filter(|server| server.outage.is_some());
     let failing: Vec<String> = failing.map(|server| server.origin.clone()).collect();

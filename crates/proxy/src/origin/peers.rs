@@ -1,7 +1,8 @@
-//! Responses of origins in a cluster: one member asks the origin and keeps the response, the others ask that member.
+//! Shares origin responses in a cluster. The member that owns a key fetches and caches the response, and the others request it from that
+//! member.
 //!
-//! Nothing of this is in the log, except purges. A member applies a purge to its responses before it reports the purge as applied. A
-//! response from a member that has not applied it yet is not used, since it may be purged already.
+//! Only purges go through the Raft log. A member removes the purged responses before it reports a purge as applied. Responses from a member
+//! that has not applied the latest purge are discarded, because they may be purged content.
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -54,7 +55,8 @@ const REMOVAL_PAUSE: Duration = Duration::from_secs(5);
 /// How long a member may take to answer [`ProxyCall::Stripes`]. The origin's response is left unread meanwhile.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a member may take to answer [`ProxyCall::Certificate`]. Two calls fit into the time limit of one connection.
+/// Timeout for requesting a member's TLS certificate ([`ProxyCall::Certificate`]). It is short enough for two attempts within the connect
+/// timeout.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for a call that another member answers from memory while a client is waiting.
@@ -65,8 +67,8 @@ const MAX_FORMER_OWNERS: usize = 3;
 /// After this many consecutive cache misses that no previous owner of the key could serve, previous owners are no longer queried on every
 /// miss. By then, either the responses have migrated or the membership never changed.
 const MAX_ASKED_IN_VAIN: u64 = 256;
-/// After [`MAX_ASKED_IN_VAIN`] is reached, previous owners are still queried on one in this many misses. They may have taken over keys
-/// during a partition that this member did not notice.
+/// After [`MAX_ASKED_IN_VAIN`] unsuccessful lookups, a key's previous owners are queried on only one in this many cache misses. Queries
+/// never stop entirely, because other members may have cached responses during a partition that this member did not notice.
 const ASKED_ONE_IN: u64 = 64;
 
 /// The response to [`ProxyCall::Stripes`].
@@ -107,12 +109,13 @@ impl Peers {
         }
     }
 
-    /// Whether this member has applied all purges that were answered. If not, a stored response must be validated.
+    /// Whether this member has applied every acknowledged purge. Waits up to `MAJORITY_TIMEOUT` for confirmation. If `false`, cached
+    /// responses must be revalidated before use.
     pub(crate) async fn is_current(&self) -> bool {
         self.is_surely_current() || self.cluster.ready(MAJORITY_TIMEOUT).await
     }
 
-    /// Like [`Self::is_current`], without waiting for the other members.
+    /// Whether this member is known to have applied every acknowledged purge. Does not wait for the other members.
     pub(crate) fn is_surely_current(&self) -> bool {
         self.cluster.may_serve()
     }
@@ -122,12 +125,14 @@ impl Peers {
         self.cluster.ready(MAJORITY_TIMEOUT).now_or_never() == Some(false)
     }
 
-    /// See [`Membership::serves_without_majority`].
+    /// Whether this member has lost contact with the majority but is configured to serve kept responses anyway, at the risk of missing
+    /// purges.
     pub(crate) fn serves_without_majority(&self) -> bool {
         self.cluster.serves_without_majority()
     }
 
-    /// Returns the ID of the member that owns `key`, and a route to that member. Returns `None` if the local member owns the key.
+    /// Returns the ID of the member that owns `key`, and a route to that member. Returns `None` if the local member owns the key, or if the
+    /// owner has no usable address.
     pub(crate) fn owner(&self, key: &str, route: &RouteSettings) -> Option<(u64, Route)> {
         way_to(&self.cluster.keeper(key)?, route)
     }
@@ -159,7 +164,7 @@ impl Peers {
         self.cluster.others().iter().map(|member| member.id).collect()
     }
 
-    /// Calls a member. `None`: the member does not answer in time, or does not know the call.
+    /// Sends an RPC to a member and returns the result. Returns `None` if the member does not respond in time or does not support the call.
     pub(crate) async fn ask(&self, member: u64, call: ProxyCall) -> Option<Value> {
         self.meet(member).await;
         self.cluster.ask(member, call, QUESTION_TIMEOUT).await
@@ -182,7 +187,8 @@ impl Peers {
         members.iter().take(MAX_FORMER_OWNERS).filter_map(|member| way_to(member, route)).collect()
     }
 
-    /// The other members that may have a replica of a key or may have owned it, the most likely one first.
+    /// Returns the ID of, and a route to, each other member that may store `key` as a replica holder or previous owner. The most likely
+    /// member comes first.
     pub(crate) fn holders(&self, key: &str, route: &RouteSettings) -> Vec<(u64, Route)> {
         let ranked = self.cluster.ranking(key).into_iter().enumerate();
         let likely = ranked
@@ -190,7 +196,7 @@ impl Peers {
         likely.filter_map(|(_, member)| way_to(&member, route)).collect()
     }
 
-    /// Sends a call to the other members that may hold replicas, and waits a moment for them.
+    /// Sends `call` to the other members that may hold replicas, and waits up to `REMOVAL_TIMEOUT` for their replies.
     pub(crate) async fn tell_holders(&self, call: ProxyCall) {
         let mut others = self.cluster.others();
         others.retain(|member| self.cluster.is_lasting(member.id));
@@ -233,7 +239,7 @@ impl Peers {
         self.cluster.keeper(key).map(|owner| owner.name)
     }
 
-    /// Like [`Self::owner_name`], but returns the member's ID.
+    /// Returns the ID of the member that owns `key`, or `None` if the local member owns it.
     pub(crate) fn owner_id(&self, key: &str) -> Option<u64> {
         self.cluster.keeper(key).map(|owner| owner.id)
     }
@@ -245,12 +251,13 @@ impl Peers {
         Some((member.name, way))
     }
 
-    /// See [`Membership::has_room_for_slices`].
+    /// Whether members have reserved space for the slices of the body with this cache key prefix. Space is reserved for bodies that are
+    /// protected from eviction, either permanently (kept) or temporarily (leased).
     pub(crate) fn has_room_for_slices(&self, stem: &str) -> bool {
         self.cluster.has_room_for_slices(stem)
     }
 
-    /// See [`Membership::is_in_ledger`].
+    /// Whether the key belongs to a kept or imported artifact. Such a file may be stored on a member that does not own its key.
     pub(crate) fn is_in_ledger(&self, key: &str) -> bool {
         self.cluster.is_in_ledger(key)
     }
@@ -307,29 +314,30 @@ impl Peers {
         self.purged.load(Ordering::Acquire)
     }
 
-    /// Notes that this member has applied a purge.
+    /// Records that this member is applying the purge at the Raft log position `index`.
     pub(crate) fn note_purge(&self, index: u64) {
         if self.purged.fetch_max(index, Ordering::AcqRel) < index {
             self.purged_at_ms.store(now_ms(), Ordering::Release);
         }
     }
 
-    /// Whether the last purge is so recent that another member may not have applied it yet. This is needed for members' listings, which,
-    /// unlike their responses, carry no applied log index.
+    /// Whether the last purge is so recent that another member may not have applied it yet. Key listings from other members carry no
+    /// applied log index, so only the elapsed time shows whether they may include purged keys.
     pub(crate) fn is_purge_spreading(&self) -> bool {
         let elapsed_ms = now_ms().abs_diff(self.purged_at_ms.load(Ordering::Acquire));
         Duration::from_millis(elapsed_ms) < REMOVAL_TIMEOUT
     }
 
-    /// Purges `key` across the cluster if another member may have it cached. Otherwise this costs one query per member. Without a majority,
-    /// the purge continues in the background, and members revalidate responses before serving them.
+    /// Asks the other members whether they may have `key` cached, and if so purges it across the cluster. Without a majority, the purge is
+    /// retried in the background, and members revalidate responses before serving them.
     pub(crate) async fn invalidate(&self, key: &str) {
         if self.cluster.others_may_keep(key).await {
             self.remove(PurgeScope::Key, key).await;
         }
     }
 
-    /// Purges a key or a prefix on all members, and waits a moment for that.
+    /// Purges a key or prefix on all members. Waits up to `REMOVAL_TIMEOUT`, after which the purge continues in the background. If
+    /// `MAX_REMOVALS` purges are already pending, only logs a warning.
     pub(crate) async fn remove(&self, scope: PurgeScope, key: &str) {
         let Ok(place) = self.removals.clone().try_acquire_owned() else {
             tracing::warn!(
@@ -349,7 +357,8 @@ impl Peers {
         }
     }
 
-    /// Makes the responses with a prefix stale on all members. `false`: that has not happened in time.
+    /// Marks the responses under a key prefix as stale on all members. Returns `false` if the other members may not have applied the
+    /// change.
     pub(crate) async fn purge_softly(&self, prefix: &str) -> bool {
         timeout(REMOVAL_TIMEOUT, self.cluster.purge_softly(prefix)).await.unwrap_or(false)
     }
@@ -387,7 +396,8 @@ impl MemberIdentity for PeerIdentity {
     }
 }
 
-/// Sends a request with `only-if-cached` to a member. `None`: it has no such response, or one that may have been purged.
+/// Sends an `only-if-cached` request to a member. Returns `None` if the request fails, the member has no such response, or the member may
+/// have missed a purge.
 pub(crate) async fn ask_stored(
     members: &Peers,
     client: &OriginClient,
@@ -402,7 +412,7 @@ pub(crate) async fn ask_stored(
     (is_found && !members.may_be_purged(response.headers_mut())).then_some(response)
 }
 
-/// Purges a key, however long it takes until there is a leader.
+/// Purges a key or prefix on all members, retrying until the purge succeeds or this member stops.
 async fn remove(cluster: &dyn Membership, scope: PurgeScope, key: &str) {
     while !cluster.purge(scope, key).await {
         sleep(REMOVAL_PAUSE).await;

@@ -1,4 +1,4 @@
-//! [`OriginResponse`]: a response of an origin or of another member, as the layers above get it.
+//! [`OriginResponse`]: a response received from an origin or from another cluster member.
 use http::header::CONTENT_LENGTH;
 use http::response;
 use http_body::Body as _;
@@ -27,7 +27,8 @@ pub(crate) struct OriginResponse {
     pub(crate) head: response::Parts,
     pub(crate) body: OriginBody,
     pub(crate) times: Times,
-    /// The ID of the member that sent the response. `None` for an origin.
+    /// The ID of the member that sent the response as the owner of its key. `None` if it came from an origin, a replica holder or a
+    /// previous owner.
     pub(crate) owner: Option<u64>,
     /// Set if another member sent only the headers, because the body is split into slices across the cluster.
     pub(crate) stripes: Option<StripeLayout>,
@@ -36,8 +37,7 @@ pub(crate) struct OriginResponse {
 }
 
 impl OriginResponse {
-    /// Wraps a response, and takes out its hop-by-hop and internal fields. Every response of an origin or a member
-    /// passes here.
+    /// Wraps a response from an origin or another member, and removes its hop-by-hop and internal headers.
     pub(super) fn new(
         request: &ProxyRequest,
         response: http::Response<OriginBody>,
@@ -61,8 +61,8 @@ impl OriginResponse {
         Self { head, body, times: Times::new(requested, now()), owner, stripes, sums }
     }
 
-    /// Whether the response came over an authenticated connection. It is then for one client only, whatever its fields
-    /// say.
+    /// Whether the response came over a connection authenticated with NTLM or Negotiate. Such a response is private to one client,
+    /// regardless of its headers.
     pub(crate) fn is_signed_in(&self) -> bool {
         self.head.extensions.get::<SignedIn>().is_some()
     }

@@ -1,4 +1,4 @@
-//! [`OriginService`]: the one way by which a request reaches an origin, or the member that owns its response.
+//! [`OriginService`]: sends a request to its origin, or to the member that owns its cache key.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,9 +20,9 @@ use crate::upstream::{
     make_immutable, no_body,
 };
 
-/// Asks another member for a stored response of any age.
+/// The `Cache-Control` value that asks another member for a cached response of any age.
 const ANY_STORED: HeaderValue = HeaderValue::from_static("only-if-cached, max-stale=2147483647");
-/// Asks another member for a stored response that is fresh.
+/// The `Cache-Control` value that asks another member for a fresh cached response.
 const FRESH_STORED: HeaderValue = HeaderValue::from_static("only-if-cached");
 /// How long a member may take to answer a request for a stored response.
 const STORED_TIMEOUT: Duration = Duration::from_secs(3);
@@ -41,7 +41,7 @@ pub(crate) struct OriginService {
 pub(crate) enum FirstHop {
     /// To the cluster member that owns the cache key, unless that is the local member.
     Owner,
-    /// Like `Owner`, but the owner sends only the headers if the body is split across members.
+    /// To the cluster member that owns the cache key. That member returns only the headers if the body is split across members.
     OwnerOfHead,
     Origin,
 }
@@ -51,21 +51,21 @@ impl OriginService {
         Self { clients: clients.into(), members: cluster.map(Peers::new) }
     }
 
-    /// See [`OriginClient::prepare`].
+    /// Applies new routes and TLS settings to each thread's HTTP client, and drops outdated pooled connections.
     pub(crate) fn prepare(&self, routes: &[RouteSettings], tls: &Arc<rustls::ClientConfig>) {
         for client in &self.clients {
             client.prepare(routes, tls);
         }
     }
 
-    /// Adds the counters of each origin.
+    /// Adds each thread's per-origin statistics to `totals`.
     pub(crate) fn add_counts_to(&self, totals: &mut Vec<OriginStats>) {
         for client in &self.clients {
             client.counters().add_to(totals);
         }
     }
 
-    /// Sends `outgoing` on behalf of `request`.
+    /// Sends `outgoing` to the origin of `request`. Unless `via` is `Origin`, first tries the cluster member that owns the cache key.
     pub(crate) async fn send(
         &self,
         request: &ProxyRequest,
@@ -144,8 +144,8 @@ impl OriginService {
         }
     }
 
-    /// Asks the other members for a cached response to a request with the headers `fields`. A response of any age is accepted, unless those
-    /// headers limit the age.
+    /// Asks the other members for a cached response to a request with the headers `fields`. An `only-if-cached` request keeps its own age
+    /// limit. For any other request, a response of any age is accepted.
     pub(crate) async fn ask_holders(
         &self,
         request: &ProxyRequest,

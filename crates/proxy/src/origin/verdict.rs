@@ -1,4 +1,4 @@
-//! [`AnswerVerdict`]: the one place that says what an origin's answer does to the last good response.
+//! [`AnswerVerdict`]: decides whether an origin's response preserves or removes the cached response.
 use http::{Extensions, Method, StatusCode};
 use straightway_caching::Failure;
 
@@ -13,14 +13,15 @@ pub(crate) enum AnswerVerdict {
     Outage(Failure),
     /// Access to the content was withdrawn. The cached response is removed at once, so that it cannot be served during a later outage.
     Refusal,
-    /// The origin sends something else now. The stored response is removed even if the new one cannot be stored.
+    /// The origin's new response supersedes the cached response, which is removed even if the new response cannot be stored.
     Successor,
-    /// The answer is about this request or its credentials alone, and the stored response stays.
+    /// The origin's response only concerns this particular request or its credentials, so the cached response stays.
     Unrelated,
 }
 
 impl AnswerVerdict {
-    /// Judges an origin's answer to a request. `answer` has the status and the extensions of a response.
+    /// Decides how the origin's reply affects the cached response for `request`. `answer` is the reply's status and extensions, or the
+    /// error if the request failed.
     pub(crate) fn of(
         request: &ProxyRequest,
         answer: Result<(StatusCode, &Extensions), &OriginError>,
@@ -64,8 +65,8 @@ impl AnswerVerdict {
     }
 }
 
-/// Whether `status` means that the origin has deleted the content or blocked it for everyone. A kept response survives this like an outage.
-/// False if only this client's credentials or signature were rejected, which still ends that client's access.
+/// Whether `status` means that the origin has deleted the content or blocked it for everyone. Kept (eviction-protected) responses are still
+/// served in that case. Returns `false` if the origin may only have rejected this client's credentials or URL signature.
 pub(crate) fn is_withdrawal(request: &ProxyRequest, status: StatusCode) -> bool {
     match StatusClass::of(status) {
         StatusClass::Missing => true,

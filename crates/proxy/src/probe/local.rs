@@ -20,7 +20,7 @@ use crate::store::responses::{ResponseStore, now};
 
 /// Maximum number of keys in one answer. They take about 200 bytes each.
 const MAX_KEYS: usize = 4_000_000;
-/// Longest document that is read.
+/// Maximum size of a body that [`Probe::Document`] reads.
 const MAX_DOCUMENT_BYTES: u64 = 8 << 20;
 /// A query response is cut short once the documents in it total this many bytes.
 const MAX_ANSWER_BYTES: usize = 4 << 20;
@@ -66,7 +66,7 @@ impl LocalCache {
         &self.routes
     }
 
-    /// The length of the largest file that a mirror stores.
+    /// Returns the maximum size of a file that the mirror `route` can cache.
     pub fn max_len(&self, route: &Route) -> u64 {
         self.mirrors.bodies.max_object_of(route, Some(0))
     }

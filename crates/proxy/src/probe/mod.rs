@@ -1,4 +1,4 @@
-//! Looks into this node's cache for the inventory of artifacts, which may run on another member. All of it blocks.
+//! Answers the artifact inventory's queries about this node's cache. The queries may come from another member, and use blocking I/O.
 mod local;
 mod question;
 

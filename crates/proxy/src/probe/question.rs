@@ -14,7 +14,7 @@ pub enum InventoryError {
     /// The disk fails.
     #[error("the cache file could not be read; try again, and look at the node's log")]
     Unreadable,
-    /// The answer would take too much memory.
+    /// The query matches more than this number of keys, so the response would use too much memory.
     #[error("more than {0} names and documents are stored below this name; give a longer one")]
     TooMany(usize),
     /// A member does not support the query, or no member responded.
@@ -28,13 +28,13 @@ pub enum InventoryError {
 pub enum CacheQuestion {
     /// Lists the cache keys of the matching repositories.
     Keys {
-        /// The name of the preset.
+        /// The kind of mirror, given as the name of its preset.
         kind: String,
         /// The repository, spelled as in an artifact's name.
         repository: String,
         /// Whether `repository` is only a prefix of the wanted names.
         is_beginning: bool,
-        /// The prefixes of the wanted keys. If empty, all keys are read.
+        /// The key prefixes to scan. If empty, scans all keys that may belong to this kind of mirror.
         #[serde(default)]
         prefixes: Vec<String>,
         /// Whether the caller only needs the per-URL entries of files that are not kept (protected from eviction). This is a hint, so the
@@ -103,7 +103,8 @@ pub enum Probe {
         etag: Option<String>,
         /// The body's expected length in bytes.
         len: Option<u64>,
-        /// Whether a separate cache entry points to this body. If so, a missing body in a cache that has been full counts as evicted.
+        /// Whether a separate cache entry points to this body, which suggests that the body was once stored. If the body is missing and the
+        /// cache has been full, it is reported as evicted.
         is_named: bool,
     },
 }
@@ -118,12 +119,12 @@ pub struct ProbeResult {
     pub len: Option<u64>,
     /// The number of the body's bytes that this cache has.
     pub stored_bytes: u64,
-    /// Whether the response, or a part of it, is missing because of an eviction.
+    /// Whether any missing data is attributed to eviction. May also be true for a complete response.
     pub was_evicted: bool,
-    /// The facts from the response's head, if the probe asked for them.
+    /// Metadata from the response's headers. `None` for [`Probe::Body`], or if the response was not found.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub head: Option<Box<ProbedHead>>,
-    /// The slices in this cache. Set only for a striped body, of which other members have further slices.
+    /// The slices that this cache holds. Set only if the body is spread across cluster members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) slices: Option<Box<HeldSlices>>,
 }
@@ -149,7 +150,7 @@ pub struct ProbedHead {
 }
 
 impl Probe {
-    /// An upper estimate of the probe's length in JSON, unless its key needs many escapes.
+    /// Estimates the probe's size in JSON. The result is an upper bound unless the key needs many escapes.
     pub fn weight(&self) -> usize {
         80 + match self {
             Self::Head(key) | Self::Document(key) => key.len(),
@@ -188,17 +189,17 @@ impl ProbeResult {
         Self { was_evicted, ..best }
     }
 
-    /// When the response was stored, in Unix milliseconds. 0 without a head.
+    /// Returns when the response was stored, in Unix milliseconds, or 0 if the probe read no headers.
     pub fn stored_ms(&self) -> u64 {
         self.head.as_ref().map_or(0, |head| head.stored_ms)
     }
 
-    /// When the service sent the response, in Unix milliseconds. 0 without a head.
+    /// Returns when the service sent the response, in Unix milliseconds, or 0 if the probe read no headers.
     pub fn sent_ms(&self) -> u64 {
         self.head.as_ref().map_or(0, |head| head.sent_ms)
     }
 
-    /// The body of a document.
+    /// Returns the response body, if a [`Probe::Document`] has read it.
     pub fn text(&self) -> Option<&str> {
         self.head.as_ref()?.text.as_deref()
     }
@@ -220,7 +221,7 @@ impl StoredKey {
         self.url().get(..self.base).unwrap_or_default()
     }
 
-    /// The path and query that follow [`Self::root`] in the key.
+    /// Returns the path and query of the key's URL, relative to the service's base URL.
     pub fn target(&self) -> &str {
         self.url().get(self.base..).unwrap_or_default()
     }
@@ -230,7 +231,7 @@ impl StoredKey {
         place_of(self.url(), self.base, self.is_elsewhere)
     }
 
-    /// The kind of object that the key names.
+    /// Returns whether the key refers to a whole response, a shared body, or an entry that points to a shared body.
     pub fn form(&self) -> KeyForm {
         ResponseKey::parse(&self.key).form
     }

@@ -1,4 +1,4 @@
-//! The one place where a decision of the rules of caching, or of the proxy, becomes a [`Reason`].
+//! Converts the decisions of the caching rules and the proxy into a [`Reason`].
 use http::{Method, StatusCode};
 use straightway_caching::{
     DirectiveScope, Forward, LifetimeSource, NotStored, ResponseDirectives, ResponseHead, Stored,
@@ -10,7 +10,8 @@ use crate::route::OriginAddress;
 use crate::upstream::StatusClass;
 
 impl Reason {
-    /// Returns the miss reason for a response that was fetched because of `why` and then stored with `head`.
+    /// Returns the miss reason for a response that was fetched and then stored. `why` is the outcome of the cache lookup, and `head` holds
+    /// the stored status and headers.
     pub(crate) fn of_fetched(request: &ProxyRequest, why: Forward, head: &Stored) -> Self {
         if !head.is_never_fresh() || why == Forward::Method {
             return Self::of_forward(why);
@@ -21,7 +22,7 @@ impl Reason {
         )
     }
 
-    /// The reason that follows from the lookup alone, whatever the origin answers.
+    /// Converts the outcome of a cache lookup into a miss reason, without considering the origin's response.
     pub(crate) fn of_forward(why: Forward) -> Self {
         match why {
             Forward::UriMiss => Self::NotYetStored,

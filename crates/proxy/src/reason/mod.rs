@@ -1,4 +1,4 @@
-//! [`Reason`]: why a response behind a route was not a fresh hit.
+//! [`Reason`]: why a proxied request was not a fresh cache hit.
 mod diagnosis;
 pub(crate) mod refusals;
 pub(crate) mod served;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
-        /// Why a response behind a route was not a fresh hit.
+        /// Why a proxied request was not a fresh cache hit.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[repr(u8)]
         pub enum Reason {
@@ -32,13 +32,13 @@ macro_rules! reasons {
 reasons! {
     /// Nothing was stored for the URL.
     NotYetStored = "not-yet-stored",
-    /// Responses were stored for the URL, but for other values of the fields that `Vary` names.
+    /// The URL was cached, but only for different values of the request headers listed in `Vary`.
     NewVariant = "new-variant",
     /// The response was stored in slices, and a wanted one was not among them.
     MissingSlice = "missing-slice",
     /// The lifetime of the stored response was over.
     Expired = "expired",
-    /// The origin names no lifetime, and none can be guessed.
+    /// The origin states no freshness lifetime, and no heuristic lifetime applies.
     NoLifetime = "no-lifetime",
     /// The response has `no-cache`, so it is revalidated before each use.
     NoCache = "no-cache",
@@ -54,7 +54,7 @@ reasons! {
     TooLarge = "too-large",
     /// Storing the body would evict recently used objects.
     NoRoom = "no-room",
-    /// Responses with this status are not stored, or only with a lifetime.
+    /// The response's status is not cacheable, or is cacheable only with an explicit lifetime.
     Status = "status",
     /// The response has `Vary: *`.
     VaryAll = "vary-all",
@@ -62,11 +62,11 @@ reasons! {
     Stream = "stream",
     /// The response is a range that cannot be stored as a slice.
     Range = "range",
-    /// The origin has answered a condition of the client, without a body.
+    /// The origin answered the client's conditional request with a 304 or 412, so there is no body to store.
     Conditional = "conditional",
     /// The response to `HEAD` has no body to store.
     Head = "head",
-    /// The request has another method than `GET` and `HEAD`, or a body.
+    /// The request has a body, or a method other than `GET` or `HEAD`.
     Method = "method",
     /// The request has `no-store`.
     RequestNoStore = "request-no-store",
@@ -82,11 +82,11 @@ reasons! {
     Unverified = "unverified",
     /// Another member of the cluster keeps the response, and this one relays it.
     OtherMember = "other-member",
-    /// Something was purged while the origin answered, or another request is storing the same response.
+    /// A purge happened while the response was being fetched, or another request is storing the same response.
     Superseded = "superseded",
     /// The cache could not take the response: it lacks space or memory, or its disk fails.
     CannotStore = "cannot-store",
-    /// A stored response could not answer after all.
+    /// A cached response was found but could not be used, so the request went to the origin.
     Unusable = "unusable",
     /// The origin has failed.
     OriginError = "origin-error",

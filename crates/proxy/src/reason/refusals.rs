@@ -1,4 +1,5 @@
-//! Why the last response for a URL was not stored. The cache has no trace of such a response, and `explain` asks no origin.
+//! Remembers why the last response for a URL was not stored. The `explain` command needs this, because it never contacts the origin and the
+//! cache has no trace of such a response.
 use http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
 
@@ -21,13 +22,13 @@ pub struct UnstoredResponse {
     pub reason: Reason,
     /// The seconds since the response arrived.
     pub ago_s: u64,
-    /// The response's status code. `None`: no whole response came.
+    /// The response's status code, or `None` if no complete response arrived.
     pub status: Option<u16>,
-    /// The length of the body. For one without a stated length that outgrew the limit, a lower bound.
+    /// The body length in bytes. It is only a lower bound if a body of unknown length exceeded the size limit.
     pub len: Option<u64>,
     /// The response headers that prevented caching, or the error message.
     pub evidence: String,
-    /// The names of the request's fields with credentials.
+    /// The names of the request headers that carried credentials.
     pub credentials: Vec<String>,
     /// Whether the routes were reloaded since the response arrived.
     pub is_outdated: bool,
@@ -72,8 +73,8 @@ impl RefusalTable {
         self.insert(request, Reason::OriginError, None, None, &error.to_string());
     }
 
-    /// Removes the entry for a key whose response is now stored. Returns why the last one was not, unless the routes
-    /// have changed since.
+    /// Removes the request's entry, because its response is now stored. Returns why the previous response was not stored, or `None` if
+    /// there is no entry or the routes have since been reloaded.
     pub(crate) fn forget(&self, request: &ProxyRequest) -> Option<Reason> {
         let (refusal, routes) = self.0.remove(request.key())?;
         (routes == request.route.routes).then_some(refusal.reason)

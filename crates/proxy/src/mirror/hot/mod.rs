@@ -1,18 +1,19 @@
-//! The answers that a network thread has given for mirrors, so that a repeated request is not decided again.
+//! A per-thread table of recent mirror responses, so that a repeated request skips the mirror's lookups.
 //!
-//! An answer is repeated for requests with the same [selector], and so for the same login, until a part of its
-//! [basis] changes. Most are made from one or two fresh stored responses, which the rules of sharing have granted to the request:
+//! A response is reused for requests with the same [selector], which includes the credentials, until a part of its [basis] changes. Most
+//! responses are built from one or two fresh cache entries that the client may read:
 //!
-//! | it ends with | seen by |
+//! | reuse ends on | detected through |
 //! |---|---|
-//! | the lifetime of its name or its body | their heads |
-//! | a purge, an eviction, a newer response, a revoked login | the cache's index |
-//! | a soft purge, a reload, a change of the ledger | their counters |
-//! | another version of an index that may list the file | the counter of its family |
-//! | a member's loss of its lease | the cluster |
+//! | expiry of either cache entry | the stored headers |
+//! | a purge, an eviction, a newer response, revoked credentials | the cache's index |
+//! | a soft purge, a reload, a change of the artifact records | change counters |
+//! | a new version of a package index that may list the file | the change counter of that group of indexes |
+//! | loss of this member's lease to serve | the cluster |
 //!
-//! Others are *derived* from the records and from any number of stored responses: those of an offline mirror, those about an own model,
-//! and a page to which kept versions were added. They are repeated for a second, and also end with any purge or change of this node's cache.
+//! *Derived* responses are generated from artifact records and any number of cache entries. They are used for offline mirrors, models
+//! imported from a folder, and pages to which kept versions were added. They are reused for a second, unless a purge or any change to this
+//! node's cache comes first.
 mod basis;
 mod selector;
 
@@ -47,15 +48,16 @@ use crate::request::mirrored::MirrorStep;
 use crate::route::{RouteId, Routes};
 use crate::store::responses::now;
 
-/// The maximum length of a generated page that is remembered. A longer page would push many answers out of a thread's
-/// table, and sending it costs more than finding it.
+/// Maximum size of a generated page in a thread's table of recent responses. A larger page would evict many entries and save little time,
+/// because sending it costs more than looking it up.
 pub(super) const MAX_MADE_BYTES: usize = 256 << 10;
 
 thread_local! {
     static ANSWERS: RefCell<Option<HotTable<HotAnswer>>> = const { RefCell::new(None) };
 }
 
-/// The data that a mirror needs to count a [`HotHit`], and to resume its body.
+/// Accompanies a mirror response from a thread's table of recent responses ([`HotHit`]). Used to update the download statistics, and to
+/// fetch the rest of the body from the origin if necessary.
 #[derive(Debug)]
 pub struct MirrorHit {
     /// Whether the answer counts as a hit, and if not, why.
@@ -83,10 +85,10 @@ struct HotAnswer {
     index: Option<Weak<ServedIndex>>,
     source: AnswerSource,
     body: KnownBody,
-    /// When the answer expires at the latest, in Unix milliseconds. The head in `source` may expire earlier.
+    /// The time at which this entry expires, in Unix milliseconds. It expires earlier if the cached response in `source` becomes stale.
     until_ms: u64,
     status: StatusCode,
-    /// The response headers. They include `Age`, so they are only correct during `valid_ms`.
+    /// The response headers. Their `Age` must be updated when the current time leaves the interval `valid_ms`.
     fields: HeaderMap,
     valid_ms: Range<u64>,
     hit: Arc<MirrorHit>,
@@ -236,8 +238,8 @@ impl MirrorService {
 }
 
 impl HotAnswer {
-    /// Updates `Age` and `Cache-Status`, and does the bookkeeping that is due once in each second of use. Returns
-    /// `false` if the answer has expired.
+    /// Returns whether this entry is still unexpired at `now`. If it is based on a fresh cached response, also updates `Age` and
+    /// `Cache-Status` and marks that response as used, once per second.
     fn turn_to(&mut self, now: Timestamp, mirrors: &MirrorService) -> bool {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
@@ -267,8 +269,8 @@ impl HotAnswer {
     }
 }
 
-/// The source and the body to remember for an answer. `revision` must have been read before the answer was made. `None`
-/// if the answer cannot be reused.
+/// Returns the source and body of `answer` for this thread's table of recent responses, or `None` if `answer` cannot be reused. `revision`
+/// is the version of the cache's contents, which must have been read before `answer` was built.
 fn source_and_body(
     basis: &AnswerBasis,
     revision: Option<StoredRevision>,
@@ -299,7 +301,8 @@ fn source_and_body(
     Some((source, body))
 }
 
-/// When an answer expires at the latest, in Unix milliseconds, whatever the lifetime of its head.
+/// Returns the deadline for reusing a response, in Unix milliseconds: the earlier of its separately stored body's expiry and `now +
+/// basis.lifetime`. Returns `u64::MAX` if neither applies.
 fn end_of(basis: &AnswerBasis, now: Timestamp) -> u64 {
     let of_body = basis.body.as_ref().map(|body| body.time_to_live(now));
     let left = of_body.into_iter().chain(basis.lifetime).min();

@@ -9,8 +9,8 @@ use crate::cache::hot::url_hash;
 use crate::public_url::PublicUrl;
 use crate::request::ProxyRequest;
 
-/// The parts of a request that decide a mirror's answer. Two requests with equal selectors get the same answer from the
-/// same stored responses. `T` holds the value of a field.
+/// The parts of a request that determine a mirror's response, used as the key in a thread's table of recent responses. `T` is a borrowed or
+/// owned byte string.
 #[derive(Debug)]
 pub(super) struct RequestSelector<T> {
     is_head: bool,
@@ -39,7 +39,8 @@ impl<'a> RequestSelector<&'a [u8]> {
         Some(selector)
     }
 
-    /// Like [`Self::of_parts`], for a request from whose headers the server has already removed the node's access token.
+    /// Builds the selector for a routed request, including the node access token that the server has removed from its headers. Returns
+    /// `None` if another member sent the request, or if the response may depend on something outside the selector, such as `Range`.
     pub(super) fn of_request(request: &'a ProxyRequest) -> Option<Self> {
         let ProxyRequest { method, uri, original, headers, client, .. } = request;
         let selector = Self::new(method, uri, &original.host, headers, client.is_https)?;
@@ -105,7 +106,7 @@ impl<'a> RequestSelector<&'a [u8]> {
         Some(selector)
     }
 
-    /// The [`url_hash`] of the request.
+    /// Hashes the request's host, path and query.
     pub(super) fn url_hash(&self) -> u64 {
         url_hash(self.host, self.target)
     }
@@ -140,7 +141,7 @@ impl<'a> RequestSelector<&'a [u8]> {
         }
     }
 
-    /// The total length of the selector's texts in bytes.
+    /// Returns the total length of the selector's strings in bytes.
     pub(super) fn text_len(&self) -> usize {
         let optional =
             [self.accept, self.authorization, self.if_none_match, self.if_modified_since];
@@ -151,7 +152,7 @@ impl<'a> RequestSelector<&'a [u8]> {
     }
 }
 
-/// Compares two secrets in constant time, so that the time of an answer reveals nothing about another client's login.
+/// Compares two secrets in constant time, so that response timing does not reveal another client's credentials.
 fn is_same_secret(one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
     let (Some(one), Some(other)) = (one, other) else { return one.is_none() && other.is_none() };
     let difference = one.iter().zip(other).fold(0, |bits, (one, other)| bits | (one ^ other));

@@ -60,7 +60,8 @@ impl Lesson {
         })
     }
 
-    /// Repeats the request without the login, and returns whether the service gives the same kind of answer.
+    /// Repeats the request without credentials, and returns whether the service gives a cacheable response with the same status. An HTML
+    /// page must also have the same `ETag` or content, because it could be a login page.
     async fn ask_without_login(&self, path: &NodePath) -> bool {
         let everybody = self.reader().anonymous();
         let step = &self.mirrored.step;
@@ -104,7 +105,7 @@ impl Lesson {
     }
 }
 
-/// Reads a body and returns its SHA-256. `None` if it breaks off or is too long.
+/// Reads the response body and returns its SHA-256. Returns `None` on a read error, or if the body exceeds `MAX_OWN_BODY_BYTES`.
 async fn digest_of(response: ProxyResponse) -> Option<[u8; 32]> {
     let mut hasher = BackgroundHasher::new(Sha256::new(), |sha, bytes| sha.update(bytes));
     let mut body = response.body.into_delivery();

@@ -1,16 +1,17 @@
-//! [`PullCoverage`]: the times for which a node knows every pull, so that "unknown" is never taken for "unused". It does no I/O.
+//! [`PullCoverage`]: the periods for which a node's download statistics are complete, so that missing data does not make an artifact look
+//! unused. No I/O.
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of uptime periods that are remembered.
 const MAX_RUNS: usize = 512;
-/// Maximum number of members that are remembered one by one after they have left.
+/// Maximum number of former members whose departure times are tracked individually. Beyond this, only the latest time is retained.
 const MAX_FORMER_MEMBERS: usize = 256;
 /// If the wall clock drifts from the monotonic clock by more than this, it is treated as having jumped.
 const STEP_MS: u64 = 2000;
-/// Maximum gap between the last saved timestamp and a restart for the uptime to count as continuous. The gap must exceed an hour, because
-/// an idle node saves only hourly.
+/// Maximum gap between the last saved timestamp and a restart for the uptime to count as continuous. This limit must exceed an hour,
+/// because an idle node saves only hourly.
 const MAX_RESTART_MS: u64 = 2 * 3_600_000;
 
 /// The periods for which a node's pull statistics are complete. Times are Unix milliseconds on that node's clock. The default value has no
@@ -24,8 +25,8 @@ pub struct PullCoverage {
     pub(super) has_first_run: bool,
     /// The time of the latest pull that was dropped from the full table.
     forgotten_ms: Option<u64>,
-    /// Maps each known member's ID to the time when it left the cluster, which loses its pull counts. The time is `None` if the member was
-    /// present at the last check.
+    /// Maps each known member's ID to the time when it left the cluster, or to `None` if it was present at the last check. A member's pull
+    /// counts are lost when it leaves.
     members: BTreeMap<u64, Option<u64>>,
 }
 
@@ -87,7 +88,8 @@ impl PullCoverage {
         self.forgotten_ms = self.forgotten_ms.max(time_ms);
     }
 
-    /// Records the current members, and when others left. Returns whether anything has changed.
+    /// Records the IDs of the current cluster `members`, and marks members that are newly absent as having left at `time_ms`. Returns
+    /// whether anything changed.
     pub(super) fn note_members(&mut self, members: &[u64], time_ms: u64) -> bool {
         let mut is_changed = false;
         for (id, left_ms) in &mut self.members {

@@ -1,4 +1,4 @@
-//! How often clients have pulled each version, and who did lately.
+//! Download (pull) statistics: how often each artifact version was pulled, and by which recent clients.
 //!
 //! | file | job |
 //! |---|---|
@@ -28,7 +28,7 @@ const MAX_CLIENTS: usize = 10;
 /// Maximum combined length of a repository name and version, in bytes. Pulls with longer names are not counted.
 const MAX_NAME_BYTES: usize = 512;
 
-/// The pulls of one version.
+/// The download (pull) statistics of one artifact version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PullCount {
@@ -58,7 +58,7 @@ pub struct PullClient {
     pub last_ms: u64,
 }
 
-/// The kind of mirror, the repository and the version.
+/// Identifies an artifact version as `(mirror kind, repository, version)`.
 type VersionKey = (Cow<'static, str>, String, String);
 
 /// One response's contribution to the pull statistics of an artifact version.
@@ -92,7 +92,8 @@ impl PullCount {
         self.clients.truncate(MAX_CLIENTS);
     }
 
-    /// The latest client, from the `last_` fields. Earlier releases record no other client.
+    /// Builds the latest client from `last_address`, `last_token` and `last_ms`. Needed for statistics from earlier releases, which have no
+    /// `clients` list.
     fn last_client(&self) -> Option<PullClient> {
         let token = self.last_token.clone();
         Some(PullClient { address: self.last_address, token, last_ms: self.last_ms? })
@@ -134,7 +135,7 @@ impl PullCount {
     }
 }
 
-/// Replaces a token's name, and reuses the memory of the earlier one.
+/// Sets `stored` to the token name `token`, reusing the existing allocation.
 fn set_token(stored: &mut Option<String>, token: Option<&str>) {
     match token {
         Some(token) => token.clone_into(stored.get_or_insert_default()),
@@ -143,7 +144,8 @@ fn set_token(stored: &mut Option<String>, token: Option<&str>) {
 }
 
 impl Pull {
-    /// The pull that a response to a client counts as, if any. Requests of `warm` and `stat` do not count.
+    /// Returns the response's contribution to the download statistics, or `None` if it does not count. For example, errors and requests
+    /// from the `warm` and `stat` commands do not count.
     pub(super) fn of(
         request: &ProxyRequest,
         preset: &dyn Preset,

@@ -30,7 +30,7 @@ const IDLE_PERIOD: Duration = Duration::from_hours(1);
 
 type SavedCounts = Vec<(VersionKey, PullCount)>;
 
-/// The pulls through this node. Only one task may write its file.
+/// This node's download (pull) statistics per artifact version. Only one task may write the statistics file.
 #[derive(Debug)]
 pub struct PullTable {
     state: Mutex<TableState>,
@@ -46,7 +46,7 @@ struct TableState {
     appended: usize,
     coverage: PullCoverage,
     covered_until: Instant,
-    /// When the file was last replaced. `None` if this run has not written it, or has failed to.
+    /// When the statistics file was last rewritten. `None` if this process has not written it yet, or if the last rewrite failed.
     saved_at: Option<Instant>,
     is_changed: bool,
 }
@@ -126,7 +126,7 @@ impl PullTable {
         state.is_changed |= is_changed;
     }
 
-    /// Notes that the node has never run before, so it lacks no earlier pulls.
+    /// Records that this is the node's first start, so no earlier pulls can be missing from the statistics.
     pub fn note_first_run(&self) {
         self.state.lock().coverage.has_first_run = true;
     }
@@ -210,7 +210,7 @@ impl TableState {
         self.versions.entry(Arc::new(key)).or_default()
     }
 
-    /// Drops the least recently pulled eighth of the versions, so that the search for them is rare.
+    /// Drops the least recently pulled eighth of the versions. Dropping many at a time avoids scanning the table on every insertion.
     fn forget_oldest(&mut self) {
         let mut times: Vec<_> =
             self.versions.values().map(|version| version.pulls.last_ms).collect();
@@ -227,7 +227,7 @@ impl TableState {
         &self.coverage
     }
 
-    /// Takes the versions that wait to be appended. `None` if there is no file to append them to.
+    /// Drains the counts that are queued for appending to the statistics file. Returns `None` if the file must first be rewritten in full.
     fn take_news(&mut self) -> Option<SavedCounts> {
         self.saved_at?;
         let mut news = SavedCounts::new();

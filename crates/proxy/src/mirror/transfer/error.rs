@@ -8,7 +8,7 @@ use straightway_cache::CacheError;
 use straightway_mirrors::bundle::BundleError;
 use thiserror::Error;
 
-/// Bytes on their way into or out of a bundle.
+/// A stream of file content that is being imported or exported.
 pub type TransferStream<'a> = BoxStream<'a, Result<Bytes, TransferError>>;
 
 /// Why an import or an export fails.
@@ -17,7 +17,7 @@ pub enum TransferError {
     /// The bundle is refused.
     #[error(transparent)]
     Bundle(#[from] BundleError),
-    /// The node has no such mirror.
+    /// The node has no mirror of this kind for the requested host.
     #[error(
         "the node has no mirror of the kind {0} for this host; start it with --mirror {0}=URL, or choose one with --url or --route"
     )]
@@ -27,7 +27,8 @@ pub enum TransferError {
         "the bundle has artifacts of the kind {1}, but the node has no such mirror named {0:?}; check --route, and make a bundle for each kind"
     )]
     NoRoute(String, &'static str),
-    /// The package comes from an additional index for which this node has no mirror. Importing it would publish it through the main index.
+    /// The package comes from an additional package index that this node does not mirror. It is refused, because it would otherwise be
+    /// served as if it came from the main index.
     #[error(
         "{0} comes from a further index at {1:?}, and the node has no mirror there; add that route, or choose another one with --route"
     )]
@@ -51,24 +52,24 @@ pub enum TransferError {
     /// The cache refuses a response.
     #[error("the cache cannot store {0:?}: {1}")]
     Cache(String, CacheError),
-    /// A stored file cannot be read back, for this reason.
+    /// A stored file cannot be read for verification. Holds the file's name and the cause.
     #[error("the stored copy of {0:?} cannot be checked: {1}")]
     Unchecked(String, String),
-    /// An imported response is gone.
+    /// An imported file was evicted or purged before the import finished.
     #[error("{0:?} was evicted or purged during the import; import again, or raise --size")]
     Lost(String),
-    /// The node lacks files of these artifacts, which an incremental bundle has left out.
+    /// An incremental bundle omits files that the node should already have, but does not. Holds the names of the affected artifacts.
     #[error(
         "the bundle was made with --since, and needs files of {0}, which the node lacks; import the earlier bundles first, or export again without --since. If you have removed them on purpose, import the rest with --skip-missing"
     )]
     NoEarlierFiles(String),
-    /// A response cannot be exported.
+    /// A file cannot be exported, because it is not stored or cannot be read.
     #[error("{0:?} is not stored or cannot be read; warm it, or export the rest with --partial")]
     Unreadable(String),
     /// Another cluster member failed. Holds the member's name, the HTTP status and the error message.
     #[error("member {0}: {2}")]
     Member(String, StatusCode, String),
-    /// The node is stopping, or the other side has left.
+    /// The transfer was aborted, for example because the node is stopping or the peer has disconnected.
     #[error("the transfer was interrupted")]
     Interrupted,
 }

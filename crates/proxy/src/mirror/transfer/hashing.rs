@@ -9,7 +9,7 @@ use super::error::TransferError;
 /// Computes several digests of one body.
 pub struct BodyHasher {
     hashing: BackgroundHasher<Vec<Hasher>>,
-    /// The bytes that are yet to come.
+    /// The number of body bytes that are still expected.
     left: u64,
 }
 

@@ -1,6 +1,6 @@
-//! Stores, checks and reads one response for an import or an export, here or at the member that owns it.
+//! Stores, checks and reads one response for an import or export, on this node or on another member.
 //!
-//! The owner makes the key itself, because only it knows under which secret it has stored a response.
+//! That member computes the cache key itself, because keys include a keyed hash and only that member knows which secret it used.
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ pub enum HolderCall {
         /// The digests that the body must have, as `ALGORITHM:HEX`.
         digests: Vec<String>,
     },
-    /// Store one slice of a body that is spread across members. If `index` is `None`, store the response head instead, which makes this
+    /// Store one slice of a body that is spread across members. If `index` is `None`, store the response headers instead, which makes this
     /// member's slices readable.
     StoreStriped {
         /// The header fields of the response.
@@ -70,7 +70,7 @@ pub enum HolderCall {
         len: u64,
         /// The body's ID, which is part of each slice key, and the slice length in bytes.
         slices: (u64, u64),
-        /// The index of the slice to store. `None` stores the head.
+        /// The index of the slice to store, or `None` to store the response headers.
         index: Option<u64>,
     },
     /// Check whether the whole response is stored.
@@ -82,12 +82,12 @@ pub enum HolderCall {
     },
     /// Read the response's body.
     Read,
-    /// Read any stored response for the request's URL, regardless of the credentials that fetched it. Selects the response that matches
-    /// `file`, or skips the first `skip` responses if `file` is `None`.
+    /// Read a stored response for the request's URL, regardless of the credentials that fetched it. Considers only responses that match
+    /// `file`, if it is set, and skips the first `skip` of them.
     ReadAny {
-        /// The file to read. `None` for a document.
+        /// The digest and length that the response must have. If `None`, any complete 200 response matches.
         file: Option<WantedFile>,
-        /// The number of documents that were read already.
+        /// The number of matching responses to skip, so that the caller can read each variant in turn.
         skip: usize,
     },
     /// Check whether the response is kept (protected from eviction). Only members running the previous release send this call.
@@ -108,7 +108,7 @@ pub struct WantedFile {
     pub digest: Option<String>,
     /// The expected length in bytes. `None`: any length will do.
     pub len: Option<u64>,
-    /// The key under which the file's body was last seen. If that is still right, no keys are searched.
+    /// The cache key under which the body was last found. It is tried before scanning the URL's other keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen_at: Option<String>,
 }
@@ -120,7 +120,7 @@ pub type FoundBody = (u64, TransferStream<'static>);
 #[derive(Debug)]
 pub struct ResponseHolders {
     pub(super) mirrors: Arc<MirrorService>,
-    /// Chooses the members for imported files. `None`: all responses go to their owners.
+    /// Chooses the members that store imported files. If `None`, each file goes to the member that owns its cache key.
     pub placement: Option<Box<dyn ImportPlacement>>,
     /// A separate HTTP client for calls to other members. Connections are tied to the event loop that opened them, and transfers do not run
     /// on the network threads.
@@ -149,12 +149,13 @@ impl ResponseHolders {
         owner.map_or(Holder::Here, Holder::Member)
     }
 
-    /// Makes the branches, tags and 404s of a service stale on all members.
+    /// Marks the mutable responses (such as branches and tags) and 404s under the key prefix `root` as stale on all members.
     pub async fn outdate_pointers(&self, root: &str) {
         self.mirrors.cache.outdate_pointers(root).await;
     }
 
-    /// Sends a call to the response's owner. A read also tries other members. `None`: the response is not stored.
+    /// Runs `call` on the member that owns the request's cache key. A read may also try other members. For a read or check, returns `None`
+    /// if the response is not stored.
     pub async fn ask(
         &self,
         request: &ProxyRequest,
@@ -182,7 +183,7 @@ impl ResponseHolders {
         found
     }
 
-    /// This node, and the other members that answer.
+    /// Returns this node and all other reachable members.
     pub fn all(&self) -> Vec<Holder> {
         let members = self.mirrors.origins.members.iter();
         members.flat_map(Peers::other_ids).map(Holder::Member).chain([Holder::Here]).collect()
@@ -207,7 +208,8 @@ impl ResponseHolders {
         self.send(self.holder_of(request, 0..len), request, &call, Some(body)).await.map(drop)
     }
 
-    /// Sends a call to one node. `None`: the response is not stored there.
+    /// Runs `call` on the node `holder`. For a read or check, returns `None` if the response is not stored there. Calls that store data or
+    /// check for room always return `None` on success.
     pub async fn send(
         &self,
         holder: Holder,
@@ -296,7 +298,7 @@ impl ResponseHolders {
     }
 }
 
-/// Answers a request with [`BUNDLE_CALL`].
+/// Handles another member's import or export request, whose operation is in the [`BUNDLE_CALL`] header.
 pub(crate) async fn answer_member(
     mirrors: &Arc<MirrorService>,
     request: &ProxyRequest,
@@ -347,7 +349,7 @@ fn step_of_member(
     Some((request, serde_json::from_slice(call.as_bytes()).ok()?))
 }
 
-/// Carries a call out on this node.
+/// Runs an import or export operation on this node's cache.
 async fn run(
     mirrors: &MirrorService,
     request: &ProxyRequest,

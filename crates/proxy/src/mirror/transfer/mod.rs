@@ -1,7 +1,7 @@
-//! Stores and reads the files of a mirror without an origin, for imports and exports.
+//! Stores and reads a mirror's files for imports and exports, without contacting an origin.
 //!
-//! They lie under the keys that a client without a login would cause. Each is stored or read by the member that owns it, unless
-//! an [`ImportPlacement`] names others.
+//! Imported files use the same cache keys as anonymous requests. Each file is handled by the member that owns its key, unless an
+//! [`ImportPlacement`] chooses other members.
 mod error;
 mod hashing;
 mod holder;

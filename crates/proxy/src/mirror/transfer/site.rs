@@ -17,7 +17,7 @@ use crate::route::{HostPattern, MirrorRouting, Route, Routes, spelling};
 /// The host, route and credentials of the user who runs an import or export.
 #[derive(Debug, Clone, Default)]
 pub struct BundleOperator {
-    /// The host by which the operator reaches the data listener. It chooses among routes with a `host`.
+    /// The host name through which the user reaches the node. It is matched against the `host` setting of the routes.
     pub host: String,
     /// The name of the only route to use. If `None`, the route is chosen by the artifact's kind.
     pub route: Option<String>,
@@ -30,7 +30,7 @@ pub struct BundleOperator {
 pub struct MirrorSite {
     mirrors: Arc<MirrorService>,
     routes: Arc<Routes>,
-    /// A request without a login, from which the requests for files are derived.
+    /// An anonymous request that serves as the template for each file's cache request.
     client: ProxyRequest,
 }
 
@@ -39,7 +39,7 @@ pub struct MirrorSite {
 pub enum ResponseForm {
     /// The public name entry (a bodiless response that points to a shared body), which gives all clients access to the file.
     Name,
-    /// Any response that has a body, whichever login has fetched it.
+    /// Any response with a body, regardless of the credentials that fetched it.
     Any,
     /// The file with this digest and length.
     Bytes(Digest, u64),

@@ -1,4 +1,4 @@
-//! Spreads the slices of a large imported file over the members, so that it may be larger than any of them.
+//! Spreads the slices of a large imported file across the cluster, so that the file may exceed any single member's capacity.
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -14,8 +14,7 @@ use super::placement::Holder;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
 
-/// An imported file larger than `cache capacity / CACHE_PART` is striped (spread across members). So is a file that is not assigned to any
-/// single member in full.
+/// In a cluster, an imported file is spread across members if it exceeds both `largest storable object / CACHE_PART` and four slices.
 const CACHE_PART: u64 = 4;
 /// Maximum number of slices sampled to estimate how much of a file each member would store. This bounds the work, because a bundle may
 /// claim any file length.

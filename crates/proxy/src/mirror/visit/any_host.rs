@@ -23,7 +23,8 @@ impl MirrorVisit<'_> {
             && self.client.headers.get(WARMING).is_some_and(|value| value == FOR_ANY_HOST)
     }
 
-    /// Stores the service's unchanged text for `warm`, and answers with its links rewritten.
+    /// Caches the document with its original links, so that it can later be served under any host name. Returns it with the links rewritten
+    /// for this client. Used by the `warm` command.
     pub(super) async fn fetch_for_any_host(&self) -> Answer {
         let Some(path) = self.unchanged_path() else { return self.answer().await };
         let request =

@@ -41,8 +41,8 @@ impl MirrorVisit<'_> {
         }
     }
 
-    /// Like [`Self::known`], but resolves the revision from the artifact records. `last` holds the headers of the service's last response.
-    /// Returns `None` if that response is already from the resolved commit.
+    /// Answers a model request from cached data, resolving its revision from the artifact records. `last` holds the headers of the
+    /// service's last response. Returns `None` if data is missing, or if that response is already from the resolved commit.
     pub(super) async fn recorded_model(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let hub = self.hub_request()?;
         let reader = self.reader();

@@ -90,13 +90,13 @@ impl MirrorVisit<'_> {
     }
 }
 
-/// The length of the body that a `HEAD` has asked for.
+/// Returns the response's `Content-Length`.
 fn length(response: &ProxyResponse) -> Option<u64> {
     parsed(response.head.headers(), &CONTENT_LENGTH)
 }
 
-/// Whether two lengths are equal, or one is unknown. Lengths are compared because some services give one `ETag` to all
-/// forms of a file.
+/// Whether two lengths are equal, or either is unknown. Matching `ETag`s are not enough, because some services use one `ETag` for all
+/// representations of a file.
 fn may_be_equal(len: Option<u64>, other: Option<u64>) -> bool {
     len.zip(other).is_none_or(|(len, other)| len == other)
 }

@@ -1,10 +1,10 @@
-//! The page of a package, from the service's last one and the records.
+//! Builds a package's index page from the service's last page and the artifact records.
 //!
-//! | while the service | the page has |
+//! | state of the service | versions listed |
 //! |---|---|
-//! | answers | its versions, and the kept ones |
-//! | fails | those of its last page, and the recorded ones |
-//! | is not asked (`--offline`) | those of both whose files are stored |
+//! | working | the service's versions, plus kept versions |
+//! | failing | the versions on the cached page, plus recorded versions |
+//! | not contacted (`--offline`) | cached and recorded versions whose files are stored |
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
@@ -236,7 +236,7 @@ impl MirrorVisit<'_> {
         stored.values().any(|is_stored| !is_stored)
     }
 
-    /// For each link that leads to a file of the mirror, whether that file is stored.
+    /// Maps each link to whether its file is stored. Omits links that do not point to a file on this mirror.
     async fn are_stored(
         &self,
         records: &RecordReader<'_>,

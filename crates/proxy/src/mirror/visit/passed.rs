@@ -72,8 +72,8 @@ impl PassedVisit<'_> {
         Ok(finish(self.client, self.preset, passed))
     }
 
-    /// Like [`Self::pass`], but falls back to `substitute` if the service is unreachable or times out, or if `is_useless` returns true for
-    /// its response.
+    /// Forwards the request to the service. Falls back to `substitute` if the service is unreachable or times out, or if `is_useless`
+    /// returns true for its response.
     async fn pass_or(
         &self,
         substitute: BoxFuture<'_, Option<ProxyResponse>>,
@@ -161,8 +161,8 @@ impl PassedVisit<'_> {
         is_about_file(&response).then_some(response)
     }
 
-    /// Cuts a generated response to the client's range. The JavaScript client learns the length of a file only from
-    /// `Content-Range`.
+    /// Applies the client's `Range` header to a generated response. Needed because the hub's JavaScript client reads a file's length only
+    /// from `Content-Range`.
     fn in_range(&self, mut whole: Response<String>) -> Option<Response<String>> {
         let len = whole.body().len() as u64;
         if let Some(asked) = self.client.headers.get(RANGE)

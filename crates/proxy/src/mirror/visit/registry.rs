@@ -1,4 +1,4 @@
-//! The tags, lists of tags and referrers of an image, without its registry.
+//! Answers an image's tag, tag list and referrers requests without contacting its registry.
 use std::collections::BTreeSet;
 
 use http::{HeaderMap, Response};
@@ -12,7 +12,7 @@ use crate::mirror::lists::bytes_of;
 use crate::mirror::recorded::RecordReader;
 use crate::request::mirrored::{BodyName, DIGEST, MirrorStep, parsed};
 
-/// Longest stored list that is read.
+/// Maximum size of a cached tag list, referrers list or manifest that is read into memory.
 const MAX_LIST_BYTES: usize = 4 << 20;
 
 impl MirrorVisit<'_> {
@@ -52,7 +52,8 @@ impl MirrorVisit<'_> {
         Some(from_list(self.client, list))
     }
 
-    /// The tags in the registry's last list, and those whose manifests are stored for this client.
+    /// Returns the tags in the registry's cached tag list, plus the tags whose manifests are cached for this client. Returns `None` if
+    /// there are no tags or they cannot be read.
     async fn stored_tags(&self, records: &RecordReader<'_>) -> Option<BTreeSet<String>> {
         let mut tags = BTreeSet::from_iter(tags_in(&self.last_list().await.unwrap_or_default()));
         for (tag, digest) in records.tags().await?.iter() {

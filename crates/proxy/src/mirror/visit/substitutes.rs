@@ -45,11 +45,11 @@ const SUBSTITUTES: [Substitute; 8] = [
 
 #[derive(Clone, Copy)]
 enum Substitute {
-    /// An answer made from the recorded and stored artifacts.
+    /// A response built from artifact records and their cached files.
     Record,
     /// The same file from another revision, or a response generated from the commit's file list.
     OtherRevision,
-    /// The same document for another `Accept`, or for another host.
+    /// The requested document in another `Accept` format, or the host-independent copy that the `warm` command stored.
     OtherForm,
     /// The response that an anonymous client would get. Needed because some clients, such as dockerd, send their Docker Hub credentials to
     /// every mirror.
@@ -60,7 +60,8 @@ enum Substitute {
     Alias,
     /// A 404 for a path such as `gpt2/config.json`, which the client has mistaken for an `OWNER/NAME` repository.
     NoRepository,
-    /// A 404 from an offline node for an optional document. Clients continue after a 404, but would give up after a 504.
+    /// A 404 for an uncached package page or image signature on an offline node, or for a missing signature in a cluster during an outage.
+    /// Clients continue after a 404, but would give up after a 504.
     Absent,
 }
 
@@ -70,7 +71,7 @@ enum Shortfall {
     Outage,
     /// The service is failing or the node is offline, but a cached response exists. Holds its status and headers.
     Stale(StatusCode, HeaderMap),
-    /// The service has removed or restricted content that the node keeps. Holds the service's status.
+    /// The service has removed or restricted the content, of which the node may keep a copy. Holds the service's status.
     Withdrawn(StatusCode),
     /// The service does not offer the format in the client's `Accept` header (406).
     NotAcceptable,
@@ -145,7 +146,7 @@ impl MirrorVisit<'_> {
         answer
     }
 
-    /// Returns the reasons why `answer` may need a fallback, most likely first. Empty if it can be sent as it is.
+    /// Returns the reasons why `answer` may need a fallback, in the order in which to handle them. Empty if it can be sent as it is.
     fn shortfalls(&self, answer: &Answer) -> Vec<Shortfall> {
         let Ok(response) = answer else {
             return vec![if is_refusal(answer) { Shortfall::Refused } else { Shortfall::Outage }];
@@ -317,8 +318,7 @@ impl MirrorVisit<'_> {
         self.absent("the registry fails, and the stored image has no such signature").await
     }
 
-    /// Whether the requested URL, or the hub commit that it belongs to, is kept (protected from eviction). The commit is checked here
-    /// because the cache's own fallback only covers the exact key.
+    /// Whether the requested URL, or the hub commit that it belongs to, is kept (protected from eviction).
     async fn is_kept(&self) -> bool {
         match self.hub_request() {
             _ if self.mirrors.store.is_kept_anywhere(&self.mirrored.located.target.key) => true,

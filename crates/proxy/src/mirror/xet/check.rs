@@ -1,12 +1,12 @@
-//! [`FileCheck`]: proves that the terms which clients have got are together the file with the digest.
+//! [`FileCheck`]: verifies that the byte ranges (*terms*) of a Xet download add up to a file with the expected digest.
 //!
-//! Clients check no hash, and a term is only a range, which the mirror sends unverified. So one task reads the whole file beside them, as a
-//! client that is cut off if the digest is wrong, and notes a checksum for each term. A term ends only if it has that checksum, and the
-//! last one gets its checksum only after the end of the file. That holds wherever the bytes come from, and even if they are not stored.
+//! Clients check no hash, and a single range cannot be checked against the digest. So a background task reads the whole file with digest
+//! verification, and records a checksum for each term. A term's last bytes are sent only if it matches its checksum. The final term's
+//! checksum is recorded only after the whole file is verified. This works for any source of the bytes, even if they are not stored.
 //!
-//! In a cluster, one member reads, and another one takes over if it fails. Before a term ends, its member merges its [`TermLedger`] with
-//! those of all members that answer. So the checksum outlives that member, and a reading with other bytes cannot complete the download.
-//! The ledger is also saved before a term ends, so the same holds for the reading after a restart.
+//! In a cluster, one member reads the file, and another takes over if that member fails. Before completing a term, a member saves its
+//! checksums ([`TermLedger`]) and merges them with those of all reachable members. The checksums thus survive a failure or restart, so a
+//! later read that returns different bytes cannot complete the download.
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,9 +42,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 const READER_PATIENCE: Duration = Duration::from_secs(1);
 /// Maximum number of calls to one member while synchronizing a file's checksums. The checksums of the largest file need 33 messages.
 const MAX_CALLS: usize = 40;
-/// How long a member retries looking up a download's checksums on other members, which may not respond right after a start. `SEARCH_PAUSE`
-/// is the delay between attempts.
+/// How long a member retries looking up a download's checksums on other members, which may not respond right after a start.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// The delay between attempts to look up a download's checksums on other members.
 const SEARCH_PAUSE: Duration = Duration::from_millis(200);
 
 /// Verifies one version of a file for Xet downloads, and holds a checksum for each term (a byte range of the file). Once verified, the
@@ -125,7 +125,8 @@ impl FileCheck {
         self.state.borrow().ledger.numbers.contains(&number)
     }
 
-    /// Like [`Self::has`], but also asks the other members. Returns `None` if the result is unknown because a member does not respond.
+    /// Checks whether `number` is a valid ID of the file's checksum list, asking the other members if necessary. Returns `None` if the
+    /// result is unknown because a member does not respond.
     pub(super) async fn find(self: &Arc<Self>, number: u64) -> Option<bool> {
         let began = Instant::now();
         while !self.has(number) && !self.exchange().await && !self.has(number) {
@@ -212,8 +213,8 @@ impl FileCheck {
         sum.filter(|_| self.has(number))
     }
 
-    /// Makes verification continue to the end of the file, after a byte range did not match its checksum. The checksum itself may be wrong,
-    /// and would otherwise fail every download before the file's digest is ever checked.
+    /// Makes verification read to the end of the file. Call it when a byte range does not match its checksum. The checksum itself may come
+    /// from corrupt data, which only the final digest check can reveal. Without that check, every later download would fail too.
     pub(super) fn doubt(&self) {
         self.state.send_modify(|state| state.ledger.wanted = self.layout.count() - 1);
     }
@@ -262,8 +263,8 @@ impl FileCheck {
         self.bodies.origins.members.as_ref().map(Peers::other_ids).unwrap_or_default()
     }
 
-    /// Ensures that the checksums of the first `terms` byte ranges are saved, as [`SaveState::step`] directs. Waits for at most two writes,
-    /// which all callers share.
+    /// Saves the checksums of the first `terms` byte ranges to disk under the ledger ID `number`, if saving is possible. Waits for at most
+    /// two writes, which all callers share.
     async fn save(self: &Arc<Self>, number: u64, terms: u64) {
         let mut states = self.state.subscribe();
         loop {

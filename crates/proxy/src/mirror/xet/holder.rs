@@ -30,7 +30,7 @@ const OF_REFUSAL: [&str; 3] = ["www-authenticate", "x-error-code", "x-error-mess
 pub(super) enum XetRefusal {
     /// The node refuses the request, with this status and reason.
     Own(StatusCode, &'static str),
-    /// The hub refuses the request, with this status and these fields.
+    /// The hub refused the request. Holds its status and the headers to pass to the client.
     OfHub(StatusCode, HeaderMap),
     Failed(ProxyError),
 }
@@ -119,7 +119,7 @@ impl TicketHolder<'_> {
         Ok(FilePart { body, start: part.map_or(0, |part| part.bytes().start), result })
     }
 
-    /// Sends a request to the mirror with the ticket's login. Fails unless the response is a success.
+    /// Sends a request to the mirror with the credentials from the client's Xet token. Fails unless the status is 2xx.
     async fn ask(
         &self,
         method: Method,

@@ -1,11 +1,11 @@
-//! [`TermLedger`]: the checksums of the terms that clients may have got of one file, and how members merge theirs. No I/O.
+//! [`TermLedger`]: the checksums of a file's byte ranges (*terms*) in Xet downloads, and how members merge them. No I/O.
 //!
-//! The URL of a term names a ledger by a random number. A ledger takes on the numbers of another one only with all of its checksums, so a
-//! client cannot finish under a ledger that is unaware of its earlier terms. Two checksums for one term, or a wrong digest, begin a new
-//! round without any numbers. The later round wins, so a member that was away cannot bring them back.
+//! Each download URL contains a random ledger ID. A ledger adopts another ledger's IDs only together with all of its checksums, so a client
+//! cannot finish under a ledger that is unaware of its earlier terms. Conflicting checksums or a wrong digest start a new round, which
+//! discards all IDs. The later round wins a merge, so a returning member cannot restore discarded IDs.
 //!
-//! A saved ledger may lack the checksums of terms that other members have sent. So after a restart its numbers are *dormant*, until a
-//! member still has them in use, or all members have merged their saved ledgers.
+//! A saved ledger may lack the checksums of terms that other members have sent. So after a restart its IDs are inactive (*dormant*) until
+//! another member reports them as active, or all members have merged their saved ledgers.
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -23,8 +23,10 @@ pub(super) struct TermLedger {
     pub(super) round: u64,
     pub(super) numbers: BTreeSet<u64>,
     pub(super) tokens: CoveredTokens,
-    /// The ledger IDs restored from disk. They stay inactive until the other members confirm them, as do `dormant_tokens`.
+    /// The ledger IDs restored from disk. Downloads cannot use them until the other members confirm them, because the saved ledger may lack
+    /// the checksums of ranges that those members sent.
     dormant: BTreeSet<u64>,
+    /// The download tokens restored from disk. They are accepted once an ID in `dormant` is active again.
     dormant_tokens: CoveredTokens,
     /// The IDs of the other members when the restored ledger was saved.
     former_members: Vec<u64>,
@@ -107,8 +109,8 @@ impl TermLedger {
         }
     }
 
-    /// Reactivates the ledger IDs restored from disk that all other `members` have restored too. `answers` holds each member's final
-    /// synchronization message. Returns whether any ID was reactivated.
+    /// Reactivates each ledger ID restored from disk if all other `members` have restored it too. Does nothing if a member from before the
+    /// restart is missing. `answers` holds each member's final synchronization message. Returns whether any ID was reactivated.
     pub(super) fn wake(&mut self, members: &[u64], answers: &[LedgerPage]) -> bool {
         if !self.former_members.iter().all(|member| members.contains(member)) {
             return false;

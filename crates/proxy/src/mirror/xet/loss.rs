@@ -5,8 +5,8 @@
 use super::ledger::TermLedger;
 use super::tokens::CoveredTokens;
 
-/// Tokens issued within this time after a failed verification may not continue a download in mid-file. A client that received wrong bytes
-/// may just have refreshed its token.
+/// Tokens issued within this time after a failed verification may not continue a download in mid-file. Otherwise a client that received
+/// wrong bytes could renew its token and complete a corrupt file.
 const RENEWAL_MS: u64 = 120_000;
 /// The number of slots in [`SeenFiles`], of one byte each.
 const FILE_SLOTS: usize = 1 << 18;
@@ -29,8 +29,8 @@ impl LedgerLoss {
         Self { lost_ms, round: ledger.round }
     }
 
-    /// Updates which tokens may continue their downloads. A restarted verification counts as a loss of checksums. Call this after every
-    /// change to `ledger`.
+    /// Updates the set of Xet tokens that may continue a download in mid-file. If verification has restarted, earlier tokens are excluded,
+    /// because their checksums were discarded. Call this after every change to `ledger`.
     pub(super) fn observe(&mut self, ledger: &mut TermLedger, now_ms: u64) {
         if self.round != ledger.round {
             *self = Self::new(now_ms + RENEWAL_MS, ledger);

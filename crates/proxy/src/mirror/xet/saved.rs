@@ -12,12 +12,12 @@ use crate::store::ledger_files::WriteOutcome;
 
 /// How often a checksum file that is in use is rewritten, so that the cleanup of old files does not remove it.
 const REWRITE_AFTER: Duration = Duration::from_mins(10);
-/// The pause after a failed write.
+/// The delay before retrying a failed write of the checksum file.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct SaveState {
-    /// The content of the file.
+    /// The state that was last written to, or loaded from, the checksum file.
     saved: SavedLedger,
     /// When the file was last written. `None` if this run has not written it.
     written: Option<Instant>,
@@ -31,7 +31,7 @@ pub(super) enum WriterState {
     #[default]
     Idle,
     Writing,
-    /// The file can be neither replaced nor removed.
+    /// A write timed out, or the checksum file could be neither replaced nor removed, so the disk may hold outdated checksums.
     Stuck,
     /// Responses do not wait for writes, because no saved state could be used to resume a current download.
     Off,
@@ -84,7 +84,7 @@ impl SaveState {
             || self.written.is_none_or(|then| now.duration_since(then) >= REWRITE_AFTER)
     }
 
-    /// Begins a write, and returns the content to write. `None` if a write is running.
+    /// Starts a write of the checksum file, and returns the content to write. Returns `None` if a write is running or saving is disabled.
     pub(super) fn begin(&mut self, ledger: &TermLedger, members: Vec<u64>) -> Option<SavedLedger> {
         let mut content = ledger.to_saved(members);
         if self.writer == WriterState::Idle {
@@ -104,7 +104,7 @@ impl SaveState {
         }
     }
 
-    /// Notes the end of a write.
+    /// Records the outcome of writing `content` to the checksum file.
     pub(super) fn finish(&mut self, content: SavedLedger, outcome: WriteOutcome, now: Instant) {
         self.failed = Some(now);
         match outcome {

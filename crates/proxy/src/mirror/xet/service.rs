@@ -95,7 +95,8 @@ impl XetService {
         ))
     }
 
-    /// Answers [`ProxyCall::XetLedger`](crate::ProxyCall::XetLedger). `None`: its argument cannot be read.
+    /// Merges the Xet checksums that another member sent in a [`ProxyCall::XetLedger`](crate::ProxyCall::XetLedger), and returns this
+    /// member's reply. Returns `None` if `sent` is malformed.
     pub(crate) fn answer_member(&self, sent: serde_json::Value) -> Option<serde_json::Value> {
         let (name, len, page) = serde_json::from_value(sent).ok()?;
         serde_json::to_value(self.check(name, TermLayout::of(len)?).answer(&page)).ok()
@@ -279,8 +280,9 @@ impl XetService {
         check
     }
 
-    /// Returns a predicate for whether a read error was a digest mismatch in the file whose `ETag` is `tag`. It also checks the recorded
-    /// mismatches, because readers that share a download do not receive the cause.
+    /// Returns a predicate that tells whether a read error was caused by a digest mismatch in the file whose `ETag` is `tag`. A reader that
+    /// joined another request's download gets an error without the cause, so the predicate also checks the node's record of recent
+    /// mismatches.
     fn blame(&self, tag: &str) -> impl FnOnce(&ProxyError) -> bool + Send + use<> {
         let bodies = self.mirrors.bodies.clone();
         let digest = format!("sha256:{}", tag.trim_matches('"'));

@@ -1,4 +1,4 @@
-//! The body of a term: a range of the file in Xet's chunks.
+//! Streams one byte range (*term*) of a file in Xet's chunk format.
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use super::tokens::TokenId;
 use crate::clock::now_ms;
 
-/// How long a ticket is valid, which is as long as the hub's own tokens. Clients renew both tokens and URLs.
+/// How long a Xet token or download URL is valid. This matches the lifetime of the hub's own tokens. Clients renew both on expiry.
 const LIFETIME_SECONDS: u64 = 3600;
 /// Maximum length of an encrypted ticket. It is limited because every download URL in a reconstruction response contains a copy.
 const MAX_BYTES: usize = 8 * 1024;
@@ -34,7 +34,8 @@ pub(super) enum TicketScope {
     File,
     /// Allows listing the terms (byte ranges) of any file in a revision. The ticket's `target` is that revision's token endpoint.
     Revision,
-    /// Allows downloading byte ranges of the file version with this `ETag` and length, while `check` is a valid ID of its checksum ledger.
+    /// Allows downloading byte ranges of the file version with the `ETag` `tag` and the length `len`. `check` identifies the checksum list
+    /// that verifies the ranges. The download fails if that list is discarded.
     Terms { tag: String, len: u64, check: u64 },
 }
 
@@ -71,7 +72,7 @@ impl TicketKey {
         UnboundKey::new(&CHACHA20_POLY1305, &key.finalize()).ok().map(LessSafeKey::new).map(Self)
     }
 
-    /// Encrypts a ticket into URL-safe text. `None`: the ticket is too long.
+    /// Encrypts a ticket into URL-safe text. Returns `None` if encryption fails or the text would exceed `MAX_BYTES`.
     pub(super) fn seal(&self, ticket: &XetTicket) -> Option<String> {
         let mut nonce = [0; NONCE_LEN];
         let mut bytes = serde_json::to_vec(ticket).ok()?;

@@ -19,7 +19,7 @@ pub(super) struct TokenId(u64);
 pub(super) struct CoveredTokens {
     /// The set contains all tokens issued after this time, in Unix milliseconds.
     after_ms: Option<u64>,
-    /// Older tokens that are in the set because they started a download at the first byte.
+    /// Tokens that `after_ms` does not cover, but that were added individually because they started a download at the first byte.
     earlier: BTreeSet<TokenId>,
 }
 
