@@ -1,4 +1,4 @@
-//! The digests that services promise for their files.
+//! Parses and verifies the file digests that upstream services publish.
 use std::fmt;
 use std::str::FromStr;
 
@@ -15,9 +15,9 @@ pub enum Algorithm {
     Sha512,
     /// SHA-1.
     Sha1,
-    /// SHA-1, as a publisher has uploaded it beside the file. It may be wrong, and clients accept the file all the same.
+    /// A SHA-1 from a checksum file uploaded by the publisher. It is only advisory, because clients accept a file whose checksum is wrong.
     UploadedSha1,
-    /// SHA-1 of `blob LENGTH\0` and the bytes, by which git names a file.
+    /// A Git object ID: the SHA-1 of `blob LENGTH\0` followed by the content.
     GitSha1,
     /// BLAKE2b with 256 bits.
     Blake2b256,
@@ -33,7 +33,7 @@ const ALGORITHMS: [(Algorithm, &str, usize); 6] = [
     (Algorithm::Blake2b256, "blake2b-256", 32),
 ];
 
-/// A digest. Its text is `sha256:HEX`.
+/// A hash value and its algorithm, formatted as `ALGORITHM:HEX`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Digest {
     algorithm: Algorithm,
@@ -81,7 +81,8 @@ impl Digest {
         HEXLOWER.encode(&self.bytes)
     }
 
-    /// Begins to check a body of `len` bytes. `None`: the algorithm needs the length, which is not known.
+    /// Creates a hasher that verifies a body of `len` bytes against this digest. Returns `None` if `len` is unknown and the algorithm is
+    /// [`Algorithm::GitSha1`], which hashes the length first.
     pub fn hasher(&self, len: Option<u64>) -> Option<Hasher> {
         let state = match self.algorithm {
             Algorithm::Sha256 => State::Sha2(Sha2(Context::new(&SHA256))),
@@ -128,7 +129,7 @@ enum State {
     Blake2b256(blake2::Blake2b256),
 }
 
-/// The SHA-2 state of `ring`, which is much faster than that of `sha2` wherever the processor has no instructions for the algorithm.
+/// A running SHA-2 hash. It uses `ring`, which is much faster than the `sha2` crate on processors without SHA instructions.
 #[derive(Clone)]
 struct Sha2(Context);
 
@@ -139,7 +140,7 @@ impl fmt::Debug for Sha2 {
 }
 
 impl Hasher {
-    /// Takes the next bytes.
+    /// Hashes the next chunk of input.
     pub fn update(&mut self, bytes: &[u8]) {
         self.hashed_bytes += bytes.len() as u64;
         match &mut self.state {
@@ -154,7 +155,7 @@ impl Hasher {
         self.hashed_bytes
     }
 
-    /// Whether the bytes so far have the promised digest.
+    /// Whether the bytes hashed so far match the expected digest.
     pub fn matches(&self) -> bool {
         self.actual() == self.promised
     }

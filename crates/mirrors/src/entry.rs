@@ -8,12 +8,12 @@ use serde_json::{Map, Value};
 
 /// Maximum size in bytes of a [`ServiceEntry`] when deserializing.
 const MAX_READ_BYTES: usize = 256 << 10;
-/// Maximum size in bytes of a new [`ServiceEntry`]. It is below [`MAX_READ_BYTES`] because earlier releases apply that limit to a package's
-/// whole record.
+/// Maximum size in bytes of a new [`ServiceEntry`]. Older releases limit a package's whole record to [`MAX_READ_BYTES`], so this lower
+/// limit leaves space for the record's other fields.
 pub(crate) const MAX_ENTRY_BYTES: usize = 240 << 10;
 /// Maximum size in bytes of the package-level metadata, which is copied into every version's record.
 pub(crate) const MAX_PAGE_FIELDS_BYTES: usize = 2 << 10;
-/// Maximum size in bytes of the entry of a file or a folder.
+/// Maximum size in bytes of the upstream JSON metadata recorded for one file or folder.
 pub(crate) const MAX_FILE_ENTRY_BYTES: usize = 16 << 10;
 
 /// JSON fields that are specific to the authenticated user. They are removed before an artifact's metadata is recorded.
@@ -77,7 +77,7 @@ impl ServiceEntry {
     }
 }
 
-/// The fields of an entry, or none if there is no entry.
+/// Parses `entry` into its JSON fields. Returns an empty map for `None`.
 pub(crate) fn fields_of(entry: Option<&ServiceEntry>) -> JsonFields {
     entry.map(ServiceEntry::fields).unwrap_or_default()
 }

@@ -1,6 +1,6 @@
 //! The paths of the Hugging Face hub, for its preset, Xet and Git LFS.
 
-/// The header with the commit of a file.
+/// The response header that reports which commit a file belongs to.
 pub(crate) const COMMIT: &str = "x-repo-commit";
 /// The query prefix that pins a download to the commit reported by the preceding `HEAD` response.
 pub(crate) const BOUND: &str = "?commit=";
@@ -34,7 +34,7 @@ pub(crate) fn below_kind(path: &str) -> Option<(&'static str, &str, bool)> {
     Some((kind, rest, true))
 }
 
-/// The revision in `[datasets/][OWNER/]NAME/resolve/REVISION/FILE`.
+/// Extracts the revision from a download path, `[datasets/][OWNER/]NAME/resolve/REVISION/FILE`.
 pub(crate) fn revision_of_file(path: &str) -> Option<&str> {
     let repository = KINDS.iter().find_map(|kind| path.strip_prefix(kind));
     match repository.unwrap_or(path).split('/').collect::<Vec<_>>()[..] {
@@ -45,7 +45,7 @@ pub(crate) fn revision_of_file(path: &str) -> Option<&str> {
     }
 }
 
-/// Whether this is `[datasets/][OWNER/]NAME`.
+/// Whether `path` is a valid repository name of the form `[datasets/][OWNER/]NAME`.
 pub(crate) fn is_repository(path: &str) -> bool {
     let name = KINDS.iter().find_map(|kind| path.strip_prefix(kind)).unwrap_or(path);
     let is_part = |part: &str| is_name(part) && !part.starts_with(['.', '-']);

@@ -1,4 +1,4 @@
-//! The kinds of artifacts and their shapes, which presets and records both follow.
+//! The artifact kinds, and whether each is structured as a model, an image or a package.
 use serde::{Deserialize, Serialize};
 
 /// The mirror kinds for which the node records artifact versions and their files.
@@ -18,7 +18,7 @@ pub enum RecordKind {
 /// The structure of an artifact version. Code shared between mirror kinds branches on the shape instead of the kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ArtifactShape {
-    /// A commit of a hub, with a list of its files and folders.
+    /// A commit of a Hugging Face repository, described by a listing of its files and folders.
     Model,
     /// OCI manifests that refer to blobs by digest. Bundles carry the manifests unchanged, and the artifact record is derived from them.
     Image,
@@ -26,13 +26,14 @@ pub enum ArtifactShape {
     Package,
 }
 
-/// Makes the list of all kinds from the arms of a `match`, so that the compiler notices a kind that the list would lack.
+/// Generates `ALL`, `of`, `name` and `shape` from one table. The generated `match` is exhaustive, so a kind missing from the table is a
+/// compile error.
 macro_rules! kinds {
     ($($kind:ident => ($name:literal, $shape:ident),)*) => {
         /// Every kind.
         pub const ALL: &[Self] = &[$(Self::$kind),*];
 
-        /// The kind of the mirror with this name.
+        /// Returns the kind for a preset name such as `"pypi"`, or `None` if the node records no versions for that preset.
         #[inline]
         pub fn of(preset: &str) -> Option<Self> {
             match preset {
@@ -48,7 +49,7 @@ macro_rules! kinds {
             }
         }
 
-        /// How the kind's versions are put together.
+        /// Returns whether artifacts of this kind are structured as models, images or packages.
         #[inline]
         pub fn shape(self) -> ArtifactShape {
             match self {

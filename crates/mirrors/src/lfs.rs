@@ -1,4 +1,4 @@
-//! Git LFS at the hub: the batch API names a path at the node for each object, and the node asks for the real link itself.
+//! Git LFS for the Hugging Face mirror. Batch responses point clients to the node, which requests the real download URLs from the hub.
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -46,7 +46,7 @@ pub struct LfsBatch {
     objects: Vec<LfsObject>,
 }
 
-/// The service's answer to a batch.
+/// The upstream response to a Git LFS batch request, with a download URL or an error for each object.
 #[derive(Debug, Deserialize)]
 pub struct LfsLinks {
     objects: Vec<Granted>,
@@ -79,7 +79,7 @@ struct ObjectError {
 }
 
 impl LfsObject {
-    /// Reads the path of an object at the node, `REPOSITORY/info/lfs/objects/OID/SIZE`. Also returns the path of the repository.
+    /// Parses the node's LFS download path, `REPOSITORY/info/lfs/objects/OID/SIZE`, into the repository and the object.
     pub fn of(path: &str) -> Option<(&str, Self)> {
         let (repository, rest) = path.split_once(OBJECTS)?;
         let (oid, size) = rest.split_once('/')?;
@@ -174,7 +174,7 @@ impl LfsBatch {
 }
 
 impl LfsLinks {
-    /// Parses the body of a response. `None`: this is no answer to a batch.
+    /// Parses a Git LFS batch response. Returns `None` if `body` is malformed.
     pub fn of(body: &[u8]) -> Option<Self> {
         serde_json::from_slice(body).ok()
     }

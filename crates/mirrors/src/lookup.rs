@@ -3,12 +3,12 @@ use crate::digest::Digest;
 use crate::document::DocumentFilter;
 use crate::resource::Resource;
 
-/// Maximum length of a document or line that is parsed as a whole, in bytes. Nothing is found in a longer one.
+/// Maximum size in bytes of a document or line that a search buffers for parsing. Longer input is skipped.
 const MAX_RECORD_BYTES: usize = 4 << 20;
 /// The number of bytes that [`around`] retains on each side of a match.
 const CONTEXT_BYTES: usize = 8 * 1024;
 const MAX_ATTEMPTS: usize = 8;
-/// Decoded bytes that [`in_beginning`] searches.
+/// Maximum number of decompressed bytes that [`in_beginning`] searches at the start of an index.
 const MAX_BEGINNING_BYTES: usize = 16 << 20;
 
 /// An index document to fetch and search for a file's URL or digest.
@@ -21,7 +21,7 @@ pub struct Lookup {
     pub search: Box<dyn Search>,
 }
 
-/// What an index says about a file.
+/// A file's download link and digest, as found in a package index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Entry {
     /// The link to the file, as the document has it.
@@ -34,21 +34,21 @@ pub struct Entry {
 
 /// A search in a document of any length, in bounded memory.
 pub trait Search: Send {
-    /// Takes the next bytes.
+    /// Searches the next chunk of the document.
     fn feed(&mut self, bytes: &[u8]);
 
     /// Ends the search and merges its result into `entry`. Returns `false` if the document does not describe the file.
     fn finish(self: Box<Self>, entry: &mut Entry) -> bool;
 }
 
-/// Parses a short document as a whole.
+/// Creates a search that buffers the whole document, then calls `parse` with the document and the result of earlier lookups.
 pub(crate) fn in_document(
     parse: impl FnOnce(&[u8], &Entry) -> Option<Entry> + Send + 'static,
 ) -> Box<dyn Search> {
     Box::new(InDocument { parse, bytes: Record::default() })
 }
 
-/// Parses each line of a document, until one describes the file.
+/// Creates a search that calls `parse` on each line, until `parse` returns an entry.
 pub(crate) fn in_lines(
     parse: impl FnMut(&[u8]) -> Option<Entry> + Send + 'static,
 ) -> Box<dyn Search> {
@@ -148,7 +148,7 @@ struct Around<P> {
     /// The parser. It receives the bytes around a match, and the match's offset within them.
     parse: P,
     window: Vec<u8>,
-    /// The offset in the window at which the search goes on.
+    /// The offset in `window` at which the search resumes.
     searched: usize,
     attempts: usize,
     found: Option<Entry>,
@@ -186,7 +186,7 @@ impl<P: Fn(&[u8], usize) -> Option<Entry> + Send> Search for Around<P> {
 }
 
 struct InBeginning {
-    /// Decodes the file. `None`: the search has ended.
+    /// The decompressor. `None` after a decoding error, or once the search has reached its size limit.
     filter: Option<DocumentFilter>,
     search: Box<dyn Search>,
     left: usize,

@@ -3,17 +3,17 @@ use std::collections::HashMap;
 
 use serde::Deserialize;
 
-/// The annotation by which an attestation names its image.
+/// The annotation that holds the digest of the image to which an attestation belongs.
 const ATTESTS: &str = "vnd.docker.reference.digest";
 
-/// An index, or the manifest of one platform, in the format of OCI or of Docker's schema 2.
+/// A multi-platform image index or a single-platform image manifest, in OCI or Docker schema 2 format.
 #[derive(Debug, Deserialize)]
 pub struct ImageManifest {
-    /// The manifests of an index.
+    /// The child manifests, if this is an image index.
     pub manifests: Option<Vec<ImagePart>>,
-    /// The manifest that this manifest says something about.
+    /// The manifest to which this one is attached, such as the image that a signature signs.
     pub subject: Option<ImagePart>,
-    /// The configuration of one platform.
+    /// The image's config blob, if this is a single-platform manifest.
     pub config: Option<ImagePart>,
     layers: Option<Vec<ImagePart>>,
 }
@@ -33,7 +33,7 @@ pub struct ImagePart {
     urls: Option<Vec<String>>,
 }
 
-/// The machines on which an image runs.
+/// The operating system and processor architecture that an image is built for.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct ImagePlatform {

@@ -24,10 +24,9 @@ const MAX_NAME_BYTES: usize = 1024;
 pub struct ArtifactName {
     /// The kind of mirror.
     pub kind: &'static dyn Preset,
-    /// The repository, as in [`Subject::repository`](crate::Subject::repository), but in the case in which it was typed if the service
-    /// ignores case.
+    /// The name of the model, image or package. It keeps the user's capitalization if the service is case-insensitive.
     pub repository: String,
-    /// The version, as in [`Subject::version`](crate::Subject::version).
+    /// The commit, branch, tag, manifest digest or package version, if the name specifies one.
     pub version: Option<String>,
     /// True if `repository` is a name prefix rather than a full name.
     pub is_beginning: bool,
@@ -41,7 +40,7 @@ pub enum NameError {
         "this is no name; write huggingface:ORG/MODEL, docker:IMAGE, pypi:PROJECT or npm:PACKAGE"
     )]
     NoKind,
-    /// What follows the colon does not fit the kind.
+    /// The text after `KIND:` is not a valid name for that mirror kind.
     #[error("{typed:?} is no name; write {form}")]
     Malformed {
         /// The invalid input, truncated for the error message.
@@ -52,7 +51,7 @@ pub enum NameError {
 }
 
 impl ArtifactName {
-    /// All artifacts of one kind.
+    /// Creates an empty name prefix, which matches all artifacts of `kind`.
     pub fn all(kind: &'static dyn Preset) -> Self {
         Self { kind, repository: String::new(), version: None, is_beginning: true }
     }
@@ -77,7 +76,7 @@ impl ArtifactName {
             .ok_or_else(|| malformed(text, kind))
     }
 
-    /// Whether the name stands for this [`Subject::repository`](crate::Subject::repository).
+    /// Whether this name or prefix matches `repository`, either in full or in its short form (`alpine` for `library/alpine`).
     pub fn selects(&self, repository: &str) -> bool {
         let wanted = self.repository.as_bytes();
         let is_short = self.is_beginning;

@@ -20,7 +20,7 @@ pub struct About {
     pub path: &'static str,
     /// True if clients work only with the default path.
     pub has_fixed_path: bool,
-    /// Where the service is.
+    /// The default upstream URL, or a hint on how the operator can find the URL.
     pub service: Service,
     /// Whether files of several GiB are usual.
     pub has_large_files: bool,
@@ -31,14 +31,14 @@ pub struct About {
 /// How a preset's upstream URL is determined.
 #[derive(Debug)]
 pub enum Service {
-    /// There is one public service.
+    /// The preset defaults to a well-known public service.
     Public {
         /// The service's URL.
         origin: &'static str,
-        /// Further hosts that clients may name, unless the operator has given an origin.
+        /// Additional upstream hosts that clients may reach through the mirror. Ignored if the operator has configured an origin.
         hosts: &'static [&'static str],
     },
-    /// The operator gives the URL.
+    /// There is no default, so the operator must configure the upstream URL.
     Given {
         /// Where the operator finds the URL that clients use today, such as a command that prints it.
         found_by: &'static str,
@@ -75,11 +75,11 @@ pub struct Origin<'a> {
 /// The upstream location that a mirror request refers to: host, path and query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// The host that the client names in place of the origin, in lower case.
+    /// The lowercase upstream host that the request selects, or `None` for the mirror's origin.
     pub host: Option<String>,
-    /// The path below [`Preset::base`], or below [`Preset::base_of_others`] on another host. It does not begin with a slash.
+    /// The path without a leading slash, relative to the upstream base path ([`Preset::base`] or [`Preset::base_of_others`]).
     pub path: String,
-    /// The query for the service.
+    /// The query string to send upstream.
     pub query: Option<String>,
 }
 
@@ -94,7 +94,7 @@ pub struct Client<'a> {
     pub target: &'a str,
     /// The request's `Authorization`, unless that is the node's own token.
     pub authorization: Option<&'a HeaderValue>,
-    /// Whether the client has shown a token of the node.
+    /// Whether the client authenticated with one of the node's access tokens.
     pub has_node_token: bool,
     /// The scheme and host by which the client reaches the node, such as `http://cache:8080`.
     pub node: &'a str,
@@ -125,12 +125,13 @@ pub trait Preset: fmt::Debug + Sync {
     /// Decides how to cache `path`, given the client's `Accept` header. Returns `None` if requests are forwarded without caching.
     fn classify(&self, path: &str, accept: &str) -> Option<Resource>;
 
-    /// For a document with two representations, maps one [`Resource::accept`] value to the other.
+    /// Given the `Accept` value for one format of a document (such as HTML), returns the value for its alternative format (such as JSON).
     fn other_form(&self, _form: &str) -> Option<&'static str> {
         None
     }
 
-    /// Whether a client with this `Accept` can read a document in its [other form](Self::other_form), which has this `Content-Type`.
+    /// Whether a client with this `Accept` header can read this `Content-Type`. Used for a document's [alternative
+    /// format](Self::other_form).
     fn is_readable(&self, _accept: &str, _content_type: &str) -> bool {
         true
     }
@@ -161,7 +162,7 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// The model, image or package that a request is about, whether it is cached or passed on. `None`: it names none.
+    /// Returns the model, image or package that a request refers to, if any. This also covers requests that are not cached.
     fn subject(&self, _place: &Place) -> Option<Subject> {
         None
     }
@@ -178,12 +179,12 @@ pub trait Preset: fmt::Debug + Sync {
         false
     }
 
-    /// The 403 for a path, in the form that the service's clients show to their users.
+    /// Builds a 403 response with the message `why`, in a format that the service's clients display to users.
     fn refusal(&self, _path: &str, why: &str) -> Response<String> {
         forbidden("text/plain; charset=utf-8", format!("{why}\n"))
     }
 
-    /// The 404 for a path, in the same form as [`Self::refusal`].
+    /// Builds a 404 response with the message `why`, in a format that the service's clients display to users.
     fn absence(&self, path: &str, why: &str) -> Response<String> {
         let mut response = self.refusal(path, why);
         *response.status_mut() = StatusCode::NOT_FOUND;
@@ -242,7 +243,7 @@ pub trait Preset: fmt::Debug + Sync {
         folder(origin_path)
     }
 
-    /// Like [`Self::base`], on another host.
+    /// Returns the upstream path prefix for requests to hosts other than the mirror's origin, such as `/v2/` for OCI registries.
     fn base_of_others(&self) -> &'static str {
         "/"
     }
@@ -275,13 +276,13 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// Whether the service ignores the case of the names of its repositories.
+    /// Whether the service's repository names are case-insensitive.
     fn ignores_case(&self) -> bool {
         false
     }
 
-    /// Whether a 404 for the path `typed` also applies to its other percent-encodings. By default, false if the file name contains `+`,
-    /// which buckets decode as a space.
+    /// Whether a 404 for the path `typed` also applies to equivalent spellings of that path. By default, false if the file name contains
+    /// `+`, because object stores read `+` as a space and may still find the file under `%2B`.
     fn is_unambiguous(&self, typed: &str) -> bool {
         !file_name(typed).contains('+')
     }
@@ -291,7 +292,8 @@ pub trait Preset: fmt::Debug + Sync {
         format!("-/{host}/{path}")
     }
 
-    /// Like [`Self::path_on`], but for a path with a query. The result cannot be mistaken for a name on the mirror's origin.
+    /// Returns the mirror-relative path and query that request `target` from the upstream `host`. Unlike with [`Self::path_on`], the host
+    /// can never be mistaken for part of a repository name.
     fn target_on(&self, host: &str, target: &str) -> String {
         self.path_on(host, target)
     }
@@ -307,7 +309,7 @@ pub trait Preset: fmt::Debug + Sync {
         ArtifactShape::of(self) == Some(ArtifactShape::Model)
     }
 
-    /// Whether its repositories share their large files, which the node stores as [blobs](crate::Form::Blob).
+    /// Whether files are stored by digest as [blobs](crate::Form::Blob), so that repositories share them. True for models and images.
     fn has_blobs(&self) -> bool {
         match ArtifactShape::of(self) {
             Some(ArtifactShape::Model | ArtifactShape::Image) => true,
@@ -315,7 +317,7 @@ pub trait Preset: fmt::Debug + Sync {
         }
     }
 
-    /// Whether clients find the files of a package through a page whose [subject](Self::subject) is that package.
+    /// Whether the service has one index page per package that links to its files. True for the `pypi` and `npm` presets.
     fn has_index_pages(&self) -> bool {
         ArtifactShape::of(self) == Some(ArtifactShape::Package)
     }
@@ -331,8 +333,8 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// Creates a search for a file in a related index. The other arguments are as in [`Self::lookups`]. Returns `None` if the index cannot
-    /// be searched, in which case any index update may mean that the file has changed.
+    /// Creates a search for the entry of the file at `path` in the document at `index`. `wanted` is the file's full path on the node.
+    /// Returns `None` if the index cannot be searched, in which case any index update may mean that the file has changed.
     fn search_in(&self, _index: &str, _path: &str, _wanted: &str) -> Option<Box<dyn Search>> {
         None
     }
@@ -363,7 +365,7 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// A path that leads to the blob with this digest even after `path` has changed.
+    /// Returns a path that addresses the content by digest, and so stays valid after the tag in `path` has moved.
     fn lasting_path(&self, _path: &str, _digest: &Digest) -> Option<String> {
         None
     }
@@ -373,7 +375,8 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// Like [`Self::versioned_path`], for the version that the client has learned from a `HEAD` and names in its query.
+    /// Converts a file's path on a branch to its path in the commit given by the request's `?commit=` query. Clients get that query from a
+    /// preceding `HEAD` response.
     fn bound_path(&self, _client: &Client<'_>) -> Option<String> {
         None
     }
@@ -383,12 +386,12 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
-    /// The response to a request that names a host which the mirror does not serve. `None`: the node's usual error.
+    /// Builds the error response for a request to a host that the mirror does not serve. Returns `None` to use the node's default error.
     fn unknown_host(&self, _host: &str) -> Option<Response<String>> {
         None
     }
 
-    /// The client's `Authorization` for the origin.
+    /// Returns the `Authorization` header to send to the origin on the client's behalf.
     fn credentials(&self, client: &Client<'_>) -> Option<HeaderValue> {
         client.authorization.cloned()
     }
@@ -399,7 +402,7 @@ pub trait Preset: fmt::Debug + Sync {
     }
 }
 
-/// Presets are equal if they are the same one.
+/// Compares presets by name.
 impl PartialEq for dyn Preset {
     fn eq(&self, other: &Self) -> bool {
         self.about().name == other.about().name
@@ -417,14 +420,14 @@ impl Place {
     }
 }
 
-/// A 403 that no cache keeps.
+/// Builds a 403 response with `Cache-Control: no-store`.
 pub(crate) fn forbidden(content_type: &'static str, body: String) -> Response<String> {
     let mut response = uncached(content_type, body);
     *response.status_mut() = StatusCode::FORBIDDEN;
     response
 }
 
-/// A 200 that no cache keeps.
+/// Builds a 200 response with `Cache-Control: no-store`.
 pub(crate) fn uncached(content_type: &'static str, body: String) -> Response<String> {
     let mut response = Response::new(body);
     for (name, value) in [("content-type", content_type), ("cache-control", "no-store")] {
@@ -441,7 +444,7 @@ pub(crate) fn host_in(segment: &str) -> Option<String> {
     (host.contains(['.', ':']) || host == "localhost").then_some(host)
 }
 
-/// A path with one slash at its end.
+/// Returns `path` with exactly one trailing slash.
 pub(crate) fn folder(path: &str) -> String {
     format!("{}/", path.trim_end_matches('/'))
 }

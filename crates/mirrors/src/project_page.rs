@@ -13,18 +13,18 @@ pub struct ProjectFile {
     pub name: String,
     /// The link, as the page has it.
     pub link: String,
-    /// The length in bytes, which only JSON states.
+    /// The file's size in bytes. Only JSON pages provide it.
     pub len: Option<u64>,
     /// The SHA-256 that the page states.
     pub digest: Option<Digest>,
-    /// Whether installers take the file only if its version is named (PEP 592).
+    /// Whether the file is yanked (PEP 592), so that installers use it only if its exact version is pinned.
     pub is_yanked: bool,
-    /// Whether installers read `LINK.metadata` first (PEP 658).
+    /// Whether the page advertises a separate metadata file at `LINK.metadata` (PEP 658).
     pub has_metadata: bool,
 }
 
 impl ProjectFile {
-    /// The files on a page.
+    /// Parses the file links of an HTML or JSON project page.
     ///
     /// ```
     /// use straightway_mirrors::ProjectFile;

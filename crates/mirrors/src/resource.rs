@@ -1,8 +1,8 @@
-//! [`Resource`]: what a path of a service stands for.
+//! [`Resource`]: the caching policy for a path on an upstream service.
 use crate::digest::Digest;
 use crate::document::Rewrite;
 
-/// How long a response is used. It overrules `Cache-Control` of the origin and of the client.
+/// The freshness policy for a mirrored response. It overrides the origin's and the client's `Cache-Control`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
     /// The response never changes, so it is never revalidated.
@@ -14,23 +14,23 @@ pub enum Class {
 /// How a body is fetched and stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// Unchanged, under its URL.
+    /// The body is stored unchanged, keyed by its URL.
     File,
-    /// Stored unchanged under its SHA-256, if the service provides one, so that all URLs with this content share one copy. Use this only if
-    /// the service computes digests itself, or a publisher could claim the digest of private content.
+    /// The body is stored unchanged, keyed by its SHA-256 if the service provides one, so that identical files share one copy. Use this
+    /// only if the service computes digests itself. Otherwise, a publisher could read private content by claiming its digest.
     Blob,
-    /// The body may travel compressed, and is stored decoded and rewritten. Ranges are ignored.
+    /// The body may be fetched compressed. It is decompressed and optionally rewritten before it is stored. `Range` headers are ignored.
     Document(Option<Rewrite>),
 }
 
-/// Something that a mirror caches.
+/// Describes how a mirror fetches, verifies and caches the response for a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resource {
-    /// How long the response is used.
+    /// Whether the response is immutable or needs revalidation.
     pub class: Class,
     /// How the body is fetched.
     pub form: Form,
-    /// The `Accept` for the origin: one of a few values, so that all clients share a response.
+    /// The `Accept` header to send upstream. It is normalized to a few fixed values, so that different clients share a cached response.
     pub accept: &'static str,
     /// The expected digest of the body, if the path contains one.
     pub digest: Option<Digest>,
@@ -59,17 +59,17 @@ impl Resource {
         }
     }
 
-    /// A file that never changes.
+    /// Returns the caching policy for an immutable file.
     pub(crate) fn package() -> Self {
         Self::new(Class::Immutable, Form::File)
     }
 
-    /// A file that may change, and is signed, hashed or compressed already.
+    /// Returns the caching policy for a mutable file that is stored byte for byte, because it is signed, hashed or already compressed.
     pub(crate) fn changing_file() -> Self {
         Self::new(Class::Revalidate, Form::File)
     }
 
-    /// A document that may change.
+    /// Returns the caching policy for a mutable index document, which is stored decompressed and optionally rewritten.
     pub(crate) fn index(rewrite: Option<Rewrite>) -> Self {
         Self::new(Class::Revalidate, Form::Document(rewrite))
     }

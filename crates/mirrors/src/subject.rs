@@ -4,7 +4,8 @@
 /// based on it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Subject {
-    /// The model, image or package, as it follows `KIND:` in a name. It is decoded, and in lower case if the service ignores case.
+    /// The percent-decoded name of the model, image or package, without a `KIND:` prefix. It is lowercase if the service is
+    /// case-insensitive.
     pub repository: String,
     /// A commit, a branch, a tag, the digest of a manifest, or the version of a package. It is decoded.
     pub version: Option<String>,

@@ -1,4 +1,4 @@
-//! [`PathTies`]: which responses of a service must come from one version.
+//! [`PathTies`]: relates indexes to the files that they list, so that their cached responses stay consistent.
 
 /// Links an index document to the files that it lists. Both declare the same *family*, an arbitrary group name such as the project name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -16,9 +16,11 @@ pub struct PathTies {
 pub enum NodeDuty {
     /// When this index changes, also refresh the cached [files that it lists](crate::Preset::members).
     RenewMembers,
-    /// The response is [computed](crate::Preset::checksum) from the index that the client has just got.
+    /// The path is a checksum file. The node [computes](crate::Preset::checksum) it from the index that the client received, so that the
+    /// two match.
     ComputeChecksum,
-    /// The response [tells clients](crate::Preset::with_login) whether to log in, which the node decides.
+    /// The node [rewrites the response](crate::Preset::with_login) to tell clients whether they must authenticate, as with Cargo's
+    /// `auth-required`.
     StateLogin,
 }
 

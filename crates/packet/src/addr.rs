@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use crate::error::PacketError;
 
-/// A 48-bit address of IEEE 802.
+/// A 48-bit IEEE 802 MAC address.
 ///
 /// ```
 /// # use straightway_packet::MacAddr;
@@ -20,7 +20,7 @@ impl MacAddr {
     /// The broadcast address: all hosts on the link.
     pub const BROADCAST: Self = Self([0xff; 6]);
 
-    /// Whether the address names a group, broadcast included.
+    /// Whether this is a multicast or broadcast address.
     pub fn is_multicast(self) -> bool {
         self.0[0] & 1 == 1
     }

@@ -25,7 +25,7 @@ pub struct Checksum {
 }
 
 impl Checksum {
-    /// The checksum of no bytes.
+    /// Creates an empty running checksum.
     pub const fn new() -> Self {
         Self { sum: 0, odd: false }
     }
@@ -57,7 +57,7 @@ impl Checksum {
         self.add(&[0, 0, 0, protocol]);
     }
 
-    /// The checksum for the header, in host order. 0 for bytes that contain their own correct checksum.
+    /// Returns the checksum in host byte order. The result is 0 if the input already included a correct checksum field.
     #[inline]
     pub fn finish(self) -> u16 {
         u16::from_be(!fold(self.sum))
@@ -109,8 +109,8 @@ fn add_words(block: &[u8; 64]) -> u64 {
     block.as_chunks::<4>().0.iter().map(|word| u64::from(u32::from_ne_bytes(*word))).sum()
 }
 
-/// Folds a 64-bit sum into 16 bits. It adds both halves at once: after the rotation, the carry of
-/// the lower sum goes into the upper one, which is the result.
+/// Folds a 64-bit sum into a 16-bit one's complement sum. Each step adds the value to itself with its halves swapped, which leaves the sum
+/// of both halves, including the end-around carry, in the upper half.
 #[inline]
 fn fold(sum: u64) -> u16 {
     let [a, b, c, d, ..] = sum.wrapping_add(sum.rotate_left(32)).to_be_bytes();

@@ -7,12 +7,12 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum PacketError {
-    /// The input ends within the layer.
+    /// The input is shorter than the protocol requires.
     #[error("{layer}: {have} bytes where at least {needed} are needed; the packet is truncated")]
     Truncated {
         /// The protocol whose header is cut off.
         layer: &'static str,
-        /// Bytes that the layer needs.
+        /// Minimum number of bytes required.
         needed: usize,
         /// Bytes that are available.
         have: usize,
@@ -41,14 +41,14 @@ pub enum PacketError {
         /// The checksum computed from the packet's bytes.
         expected: u16,
     },
-    /// More bytes than the layer can carry.
+    /// The data exceeds a protocol's size limit or the output buffer.
     #[error(
         "{layer}: {len} bytes, and it carries {max} at most; split them, or fragment the packet"
     )]
     TooLong {
         /// The protocol whose limit is exceeded.
         layer: &'static str,
-        /// Bytes to carry.
+        /// The data's length in bytes.
         len: usize,
         /// Maximum number of bytes that the layer can carry.
         max: usize,

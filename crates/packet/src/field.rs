@@ -1,7 +1,7 @@
 //! Fields of headers whose length has been checked.
 
-/// `N` bytes at an offset. The caller has checked the length; beyond the end, the field reads as zeros instead of panicking.
-/// For arrays of known size, the compiler removes the check.
+/// Reads `N` bytes at offset `at`. The caller must check the length first, because an out-of-bounds read returns zeros instead of
+/// panicking. For arrays of known size, the compiler removes the bounds check.
 #[inline(always)]
 #[expect(
     clippy::inline_always,

@@ -11,21 +11,21 @@ const OUT_OF_ORDER: &str = "is there twice, belongs to no artifact, or is out of
 /// The result of feeding bytes to a [`BundleReader`]: what comes next in the stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BundleStep {
-    /// More bytes for the reader.
+    /// The reader needs more input. Call [`BundleReader::feed`] again.
     More,
-    /// The bytes of this blob. The caller reads and verifies them itself.
+    /// This blob's content comes next in the stream. The caller must read and verify the content, instead of feeding it to the reader.
     Blob(BundleBlob),
-    /// The archive has ended. All blobs have come.
+    /// The archive has ended, and no blob is missing.
     End,
 }
 
-/// Reads `oci-layout`, `index.json` and the documents, and then announces each blob.
+/// A streaming bundle parser. It parses `oci-layout`, `index.json` and the manifests itself, and leaves each blob's content to the caller.
 #[derive(Debug)]
 pub struct BundleReader {
     mode: ImportMode,
     entries: EntryReader,
     phase: ReadPhase,
-    /// The document whose bytes come next.
+    /// The name and length of the metadata document that comes next in the stream, if any.
     document: Option<(EntryName, usize)>,
     contents: Option<BundleContents>,
 }
@@ -40,7 +40,7 @@ enum ReadPhase {
 }
 
 impl BundleReader {
-    /// A reader before the first byte.
+    /// Creates a reader positioned at the start of a bundle.
     pub fn new(mode: ImportMode) -> Self {
         let entries = EntryReader::default();
         Self { mode, entries, phase: ReadPhase::Marker, document: None, contents: None }

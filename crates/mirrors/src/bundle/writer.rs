@@ -24,10 +24,10 @@ const FILE_TYPE: &str = "application/octet-stream";
 /// Maximum number of files in one [`EarlierList`], which keeps the list below the document size limit.
 const FILES_IN_LIST: usize = 2000;
 
-/// Collects artifacts. The result does not depend on their order.
+/// Builds a bundle's OCI index and manifests from artifacts. The output does not depend on the order in which the artifacts are added.
 #[derive(Debug, Default)]
 pub struct LayoutWriter {
-    /// The entries of the bundle's index, by the name and the package index of their artifacts.
+    /// The entries of the bundle's `index.json`, sorted by artifact name, then by mirror and package index.
     roots: BTreeMap<String, Descriptor>,
     documents: BTreeMap<String, Vec<u8>>,
 }
@@ -101,13 +101,14 @@ impl LayoutWriter {
         self.roots.insert(name, descriptor(media_type, root, annotations));
     }
 
-    /// Makes the contents of the bundle. Reads its own result, so that no bundle is written which an import would refuse.
+    /// Builds the bundle's metadata. The result is validated with the import parser, so that an export never writes a bundle that an import
+    /// would reject.
     pub fn finish(mut self) -> Result<BundleContents, BundleError> {
         self.take_contents()
     }
 
-    /// Like [`Self::finish`], but builds an incremental bundle that omits the content of the `earlier` files. If none of them is needed,
-    /// the result is an ordinary bundle.
+    /// Builds the metadata of an incremental bundle, which omits the content of the `earlier` files from previous bundles. If no content
+    /// can be omitted, the result is an ordinary bundle.
     pub fn finish_since(
         mut self,
         mut earlier: BTreeSet<EarlierFile>,
@@ -130,7 +131,7 @@ impl LayoutWriter {
         self.take_contents()
     }
 
-    /// Moves the documents into the result.
+    /// Builds `index.json`, and moves the documents that it refers to into a validated [`BundleContents`].
     fn take_contents(&mut self) -> Result<BundleContents, BundleError> {
         let mut index = ImageIndex::default();
         index.set_media_type(Some(MediaType::ImageIndex));

@@ -1,4 +1,4 @@
-//! Finds the objects in the arrays of a JSON object, such as the files on a project's page, in a stream.
+//! Extracts array elements, such as the files of a Python project page, from a streamed JSON object.
 
 /// Maximum length of an object in bytes. A longer one is skipped.
 const MAX_ELEMENT_BYTES: usize = 32 * 1024;
@@ -8,7 +8,7 @@ const DEPTH: usize = 3;
 /// Finds the elements of arrays in a stream of JSON.
 #[derive(Debug, Default)]
 pub(crate) struct JsonElements {
-    /// The element so far.
+    /// The buffered bytes of the current array element.
     held: Vec<u8>,
     depth: usize,
     is_in_string: bool,

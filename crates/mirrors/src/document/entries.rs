@@ -1,4 +1,4 @@
-//! Spares the entries of large files when the members of a list of files are changed.
+//! Rewrites a JSON file listing, leaving the entries of large files unchanged.
 use serde::Deserialize;
 
 use super::json::JsonScanner;
@@ -6,16 +6,16 @@ use super::json::JsonScanner;
 /// Maximum size in bytes of a buffered list entry. A larger entry is rewritten without checking its `size` field.
 const MAX_ENTRY_BYTES: usize = 64 * 1024;
 
-/// Scans a stream of JSON that is a list of objects with a `size`.
+/// Rewrites a streamed JSON array of file entries, except for the entries whose `size` field exceeds a limit.
 #[derive(Debug)]
 pub(super) struct EntryScanner {
     pub(super) members: JsonScanner,
-    /// An entry with a larger `size` stays as it is.
+    /// Entries whose `size` field exceeds this limit are not rewritten.
     limit: u64,
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
-    /// The entry so far.
+    /// The buffered bytes of the current array entry.
     held: Vec<u8>,
 }
 

@@ -8,13 +8,14 @@ use super::rewrite::Rewriter;
 
 /// Maximum document size in bytes, both before and after decompression.
 const MAX_BYTES: u64 = 1 << 30;
-/// Maximum length of a document that is rewritten, in bytes. The longest known ones have 40 MB.
+/// Maximum size in bytes of a document that is rewritten. The largest known documents are 40 MB.
 const MAX_REWRITTEN_BYTES: u64 = 256 << 20;
-/// Documents up to this size are exempt from the compression ratio limit, [`MAX_GROWTH`]. Real documents reach a ratio of 30.
+/// Documents up to this size in bytes are exempt from the compression ratio limit, [`MAX_GROWTH`].
 const FREE_BYTES: u64 = 64 << 20;
+/// Maximum compression ratio, as protection against decompression bombs. Real documents reach a ratio of 30.
 const MAX_GROWTH: u64 = 200;
-/// Limits gzip overhead: `compressed <= 2 * decoded + MAX_PADDING_BYTES`. A gzip header has at most 192 KiB, so any more must be empty
-/// blocks or members.
+/// The allowance for gzip overhead, which stops an endless stream of empty blocks. A document is rejected once `compressed > 2 * decoded +
+/// MAX_PADDING_BYTES`. The allowance covers the largest gzip header (192 KiB).
 const MAX_PADDING_BYTES: u64 = 256 << 10;
 /// Maximum number of input bytes processed per call to `step`. The decoder's output per call is at most a few times as large.
 const STEP_BYTES: usize = 32 * 1024;

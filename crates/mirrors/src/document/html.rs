@@ -15,7 +15,7 @@ pub(crate) enum HtmlPiece<'a> {
 /// Splits a stream of HTML into tags and text.
 #[derive(Debug, Default)]
 pub(crate) struct HtmlScanner {
-    /// The tag so far. Empty between tags.
+    /// The buffered bytes of the current tag. Empty between tags.
     held: Vec<u8>,
     /// The quote that ends the current value.
     quote: Option<u8>,
@@ -67,7 +67,7 @@ impl HtmlScanner {
     }
 }
 
-/// The value of an attribute of a tag, without its escapes.
+/// Returns the value of the attribute `name` in `tag`, with HTML entities decoded.
 pub(crate) fn attribute<'a>(tag: &'a [u8], name: &str) -> Option<Cow<'a, str>> {
     value_of(&tag[find(tag, name)?])
 }

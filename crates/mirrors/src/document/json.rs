@@ -1,24 +1,24 @@
-//! Finds the members with one name in a stream of JSON. Text inside other strings is never taken for one.
+//! Edits the object members with a given name in streamed JSON. Text inside string values is never mistaken for a member name.
 
-/// Maximum length of a value that is changed, in bytes.
+/// Maximum length in bytes of a JSON string to rewrite. Longer strings pass through unchanged.
 const MAX_VALUE_BYTES: usize = 8 * 1024;
 
 /// How the JSON members with the wanted name are changed.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum MemberEdit {
-    /// A string value is mapped.
+    /// Replaces the member's string value with the result of the caller's mapping function.
     Value,
-    /// The members get this name.
+    /// Renames the member to this name.
     Name(&'static str),
 }
 
-/// Finds and changes the members with one name in a stream of JSON.
+/// Edits all object members with a given name in streamed JSON.
 #[derive(Debug)]
 pub(super) struct JsonScanner {
     name: &'static str,
     change: MemberEdit,
     state: State,
-    /// The string so far, with its quotes, while it may have to be changed.
+    /// The current JSON string, including quotes. It is buffered only while it may still need rewriting.
     held: Vec<u8>,
     /// Whether the last byte began an escape in a string.
     is_escaped: bool,
@@ -33,7 +33,7 @@ enum State {
     BeforeColon,
     BeforeValue,
     InValue,
-    /// In a string that stays as it is.
+    /// Inside a string that is copied to the output unchanged.
     InOther,
 }
 

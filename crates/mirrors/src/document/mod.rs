@@ -1,6 +1,6 @@
-//! Index documents on their way into the cache: decoded and rewritten as a stream, in bounded memory.
+//! Decompresses and rewrites index documents as they stream into the cache, in bounded memory.
 //!
-//! They are not parsed, because some have 40 MB. [`json`] and [`html`] only find the places of links.
+//! Documents can be 40 MB, so they are not fully parsed. [`json`] and [`html`] only locate the links.
 pub(crate) mod elements;
 mod entries;
 mod filter;

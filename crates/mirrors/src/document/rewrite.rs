@@ -1,4 +1,4 @@
-//! [`Rewriter`]: makes the links of a document lead to the node.
+//! [`Rewriter`]: rewrites a document's links to point to the node.
 use std::fmt;
 
 use super::entries::EntryScanner;
@@ -85,7 +85,7 @@ impl Rewriter {
         }
     }
 
-    /// Appends the bytes that were held back.
+    /// Ends the document, and appends any buffered bytes to `out`.
     pub fn finish(self, out: &mut Vec<u8>) {
         let held = match self.syntax {
             Syntax::Json(members) => members.into_held(),

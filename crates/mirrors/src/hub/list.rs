@@ -24,10 +24,10 @@ const MAX_LIST_BYTES: usize = 8 << 20;
 /// The reason why a commit's file listing cannot be used to answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ListError {
-    /// The list is beyond a limit.
+    /// The listing has too many pages or bytes, or the response would be too large.
     #[error("the list of files is too long")]
     TooLong,
-    /// A page is no array of entries.
+    /// A page of the listing is not a JSON array of file and folder entries.
     #[error("the list of files is malformed")]
     Malformed,
 }
@@ -61,7 +61,8 @@ pub(crate) struct ListEntry {
     pub(crate) path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     lfs: Option<LargeFile>,
-    /// The file's Xet hash. Only a file that needs Xet has it, and `HfFileSystem` cannot download such a file without it.
+    /// The file's hash in Xet, the hub's protocol for large files. It is exposed only for files too large for a plain download, which
+    /// Python's `HfFileSystem` cannot fetch without the hash.
     #[serde(rename = "xetHash", skip_serializing_if = "Option::is_none")]
     xet_hash: Option<String>,
     #[serde(flatten)]
@@ -78,22 +79,22 @@ struct LargeFile {
     others: JsonFields,
 }
 
-/// A file in the list of a commit.
+/// A file in a commit's file listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedFile {
     /// The file's path in the repository.
     pub path: String,
     /// The file's length in bytes.
     pub len: u64,
-    /// The file's digest. `None`: the hub hides it, as it does in the public list of a gated model.
+    /// The file's digest, or `None` if the hub hides it, as in the public listing of a gated model.
     pub digest: Option<Digest>,
 }
 
 impl ListedFile {
-    /// The files on one page of a list.
+    /// Parses one page of a file listing, skipping folders.
     ///
     /// # Errors
-    /// The page is no array of entries.
+    /// Fails if `page` is not a JSON array of entries.
     pub fn all_in(page: &[u8]) -> Result<Vec<Self>, ListError> {
         let entries: Vec<ListEntry> =
             serde_json::from_slice(page).map_err(|_| ListError::Malformed)?;
@@ -104,7 +105,7 @@ impl ListedFile {
 }
 
 impl<'a> ListSearch<'a> {
-    /// The longest page that is read. The hub puts 1,000 entries of about 300 bytes on one.
+    /// Maximum size in bytes of one listing page. The hub sends 1,000 entries of about 300 bytes per page.
     pub const MAX_PAGE_BYTES: usize = 4 << 20;
 
     /// Starts a search that answers `request`. `commit` is the commit that the request's revision resolves to.
@@ -148,10 +149,11 @@ impl<'a> ListSearch<'a> {
         if self.pages < MAX_PAGES { left.min(Self::MAX_PAGE_BYTES) } else { 0 }
     }
 
-    /// Reads the next page.
+    /// Scans the next page of the file listing.
     ///
     /// # Errors
-    /// The page is malformed or has no [room](Self::room). The search must then not be finished, because it may have missed a file.
+    /// Fails if the page is malformed or larger than [`Self::room`], or if the response grows too large. Do not call [`Self::finish`] after
+    /// an error, because files may have been missed.
     pub fn feed(&mut self, page: &[u8]) -> Result<(), ListError> {
         if page.len() > self.room() {
             return Err(ListError::TooLong);
@@ -236,7 +238,7 @@ impl<'a> ListSearch<'a> {
     }
 }
 
-/// Takes one entry at a time, so that a page of tiny entries needs no more memory than its text.
+/// Deserializes one listing entry at a time, so that a whole page of parsed entries is never in memory.
 impl<'de> Visitor<'de> for &mut ListSearch<'_> {
     type Value = ();
 

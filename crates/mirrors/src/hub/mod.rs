@@ -1,4 +1,4 @@
-//! What the list of a commit's files says about a repository of a model hub.
+//! Answers Hugging Face API requests from a commit's file listing.
 mod list;
 mod raw;
 mod request;

@@ -1,4 +1,4 @@
-//! The hub's `raw/`, which has a file as git holds it: a small one itself, and the pointer of Git LFS for a large one.
+//! The hub's `raw/` endpoint, which serves files as Git stores them: the content of a small file, or the LFS pointer of a large file.
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, Response};
 use sha1::{Digest as _, Sha1};

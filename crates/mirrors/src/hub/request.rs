@@ -1,4 +1,4 @@
-//! [`HubRequest`]: what a client asks about a repository, and the paths at which the answer may be stored.
+//! [`HubRequest`]: a parsed Hugging Face request, and the paths of the cached responses that can answer it.
 use std::collections::BTreeSet;
 
 use http::header::LINK;
@@ -9,7 +9,7 @@ use crate::hub_path::{COMMIT, is_repository};
 use crate::preset::{Place, Preset, decoded, header, is_hex, uncached};
 
 pub(super) const ERROR_CODE: &str = "x-error-code";
-/// The error for a file or folder that a visible repository lacks.
+/// The `x-error-code` value for a missing file or folder in an accessible repository.
 pub(super) const NO_ENTRY: &str = "EntryNotFound";
 const KINDS: [&str; 4] = ["models", "datasets", "spaces", "kernels"];
 
@@ -20,7 +20,7 @@ pub struct HubRepository {
     pub(super) name: String,
 }
 
-/// A request that the list of a commit's files can answer.
+/// A Hugging Face request that can be answered from a commit's file listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HubRequest {
     /// The repository that the request is about.
@@ -36,9 +36,9 @@ pub struct HubRequest {
 pub enum HubQuestion {
     /// The file with this percent-encoded path.
     File(String),
-    /// The description of the repository.
+    /// The repository's metadata.
     Info {
-        /// Whether the description has to state the sizes and digests of the files.
+        /// Whether the response must include each file's size and digests (`?blobs=true`).
         has_blobs: bool,
     },
     /// The branches.
@@ -47,7 +47,7 @@ pub enum HubQuestion {
     Tree {
         /// The folder's path, which is empty for the root.
         folder: String,
-        /// Whether the entries of subfolders count too.
+        /// Whether the contents of subfolders are listed too.
         is_recursive: bool,
     },
     /// The entries with these paths.
@@ -57,7 +57,7 @@ pub enum HubQuestion {
 impl HubRequest {
     /// The default branch.
     pub const MAIN: &str = "main";
-    /// Another name of the default branch, which [`Self::of`] replaces.
+    /// An alias of the default branch. Request parsing replaces it with [`Self::MAIN`].
     pub const HEAD: &str = "HEAD";
 
     /// Parses a request's path and query. The request must be cacheable or a read-only `POST` according to `preset`.
@@ -104,7 +104,8 @@ impl HubRequest {
         uncached("text/plain; charset=utf-8", "OK".to_owned())
     }
 
-    /// Reinterprets a metadata request for `A/B` as a request for the ownerless repository `A`. Returns that request and `B`.
+    /// Reinterprets a metadata request for `A/B` as a request for the repository `A`, because old repositories have no owner prefix.
+    /// Returns the new request and the leftover segment `B`.
     pub fn without_owner(&self) -> Option<(Self, &str)> {
         let HubQuestion::Info { .. } = self.question else { return None };
         let (name, entry) = self.repository.name.split_once('/')?;
@@ -151,7 +152,8 @@ impl HubRequest {
         status == StatusCode::NOT_FOUND && header(head, ERROR_CODE) == Some(NO_ENTRY)
     }
 
-    /// Whether the response means that the client may no longer list the repository. Gated repositories can be listed by all clients.
+    /// Whether the hub's response means that the client may no longer list the repository's files. A `GatedRepo` error for an anonymous
+    /// client does not count, because the listing of a gated repository is public.
     pub fn is_withdrawn(status: StatusCode, head: &HeaderMap, has_login: bool) -> bool {
         match (status, header(head, ERROR_CODE)) {
             (StatusCode::NOT_FOUND, code) => code == Some("RepoNotFound"),
@@ -187,12 +189,12 @@ fn parameters<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str
 }
 
 impl HubRepository {
-    /// The repository of a kind with this name. `None`: the hub has no such kind.
+    /// Creates a repository. Returns `None` unless `kind` is `models`, `datasets`, `spaces` or `kernels`.
     pub(crate) fn new(kind: &str, name: String) -> Option<Self> {
         KINDS.into_iter().find(|known| *known == kind).map(|kind| Self { kind, name })
     }
 
-    /// Reads `[datasets/][OWNER/]NAME`.
+    /// Parses a repository name of the form `[KIND/][OWNER/]NAME`. Without a kind such as `datasets`, the repository is a model.
     pub fn named(name: &str) -> Self {
         let mut others = KINDS[1..].iter();
         let typed =

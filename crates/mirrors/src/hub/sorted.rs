@@ -16,7 +16,7 @@ pub struct SortedFiles {
 }
 
 impl SortedFiles {
-    /// The position before the first file.
+    /// Sorts `files` by path, and creates a cursor at the first file.
     pub fn new(mut files: Vec<ListedFile>) -> Self {
         files.sort_by(|left, right| left.path.cmp(&right.path));
         let all = 0..files.len();

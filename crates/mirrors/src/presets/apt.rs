@@ -1,4 +1,4 @@
-//! Repositories of Debian packages. apt checks them against the signed index itself.
+//! The preset for Debian package repositories. apt itself verifies packages against the signed index.
 use crate::digest::{Algorithm, Digest};
 use crate::lookup::{Entry, Search, in_beginning, in_lines};
 use crate::preset::{About, Place, Preset, decoded, file_name, is_hex, parent};
@@ -159,7 +159,7 @@ fn is_release(name: &str) -> bool {
     matches!(name, "InRelease" | "Release")
 }
 
-/// The SHA-256 and the name in a line ` HASH SIZE NAME` of a release file.
+/// Parses a ` HASH SIZE NAME` line of a `Release` file into the SHA-256 and the file name.
 fn listed(line: &[u8]) -> Option<(Digest, &str)> {
     let mut words = std::str::from_utf8(line.strip_prefix(b" ")?).ok()?.split_ascii_whitespace();
     let digest = Digest::from_hex(Algorithm::Sha256, words.next()?)?;

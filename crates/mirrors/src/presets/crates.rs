@@ -1,6 +1,6 @@
-//! Sparse registries of cargo.
+//! The preset for Cargo's sparse registries.
 //!
-//! The node's `config.json` sends downloads to a path of its own. The origin's says where they really are.
+//! The node rewrites `config.json` so that downloads go to the node. It finds the real download URLs in the origin's `config.json`.
 use serde::Deserialize;
 
 use crate::digest::{Algorithm, Digest};
@@ -12,7 +12,7 @@ use crate::subject::Subject;
 use crate::ties::{NodeDuty, PathTies};
 
 const CONFIG: &str = "config.json";
-/// The path of downloads. cargo appends `/NAME/VERSION/download`.
+/// The mirror-relative path prefix for crate downloads. Cargo appends `/NAME/VERSION/download`.
 const DOWNLOADS: &str = "-/crates";
 /// Maximum length in bytes of a crate name or version. Together with the limit on the `dl` template, this bounds the length of a download
 /// URL.
@@ -147,7 +147,7 @@ fn in_index(version: String) -> Box<dyn Search> {
     })
 }
 
-/// The name and the version in the path of a download.
+/// Parses `-/crates/NAME/VERSION/download` into the crate name and version.
 fn download(path: &str) -> Option<(String, String)> {
     let rest = path.strip_prefix(DOWNLOADS)?.strip_prefix('/')?.strip_suffix("/download")?;
     let (name, version) = rest.split_once('/')?;

@@ -1,7 +1,7 @@
-//! OCI registries: container images, and the models of Ollama.
+//! The preset for OCI registries, which serve container images and Ollama models.
 //!
-//! Clients send credentials only after a challenge, so the node makes one itself. Its token is the client's `Basic` value in another
-//! encoding, which needs no state and no origin.
+//! Clients send credentials only after a 401 challenge, so the node issues its own. The bearer token that it hands out is the client's
+//! `Basic` header in base64url, so issuing a token needs neither state nor an origin request.
 use data_encoding::BASE64URL_NOPAD;
 use http::header::{CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
@@ -15,7 +15,7 @@ use crate::resource::{Class, Form, Resource};
 use crate::subject::Subject;
 
 const HUB: &str = "registry-1.docker.io";
-/// The names by which clients mean the default registry.
+/// The host names that refer to Docker Hub.
 const DEFAULT_NAMES: [&str; 3] = ["docker.io", "index.docker.io", HUB];
 /// The `Accept` header for upstream manifest requests. It lists all manifest types, whatever the client accepts, because registries vary
 /// their response by `Accept` without declaring that in `Vary`.
@@ -300,7 +300,7 @@ impl Preset for Docker {
     }
 }
 
-/// The repository, the action and the reference in `NAME/ACTION/REFERENCE`.
+/// Parses a registry API path into `(repository, action, reference)`, such as `("alpine", "manifests", "latest")`.
 fn endpoint(path: &str) -> Option<(&str, &str, &str)> {
     let (rest, reference) = path.rsplit_once('/')?;
     let (name, action) = rest.rsplit_once('/')?;
@@ -316,7 +316,7 @@ fn endpoint(path: &str) -> Option<(&str, &str, &str)> {
     (is_known && name.split('/').all(is_word)).then_some((name, action, reference))
 }
 
-/// Whether this may be a tag, or a part of the name of an image.
+/// Whether `text` is valid as a tag or as one segment of an image name.
 fn is_name_word(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_')
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
@@ -327,7 +327,7 @@ fn action_of(path: &str) -> &str {
     path.rsplit('/').nth(1).unwrap_or_default()
 }
 
-/// The value of `ns`, by which containerd names the registry.
+/// Returns the `ns` query parameter, in which containerd passes the upstream registry's host.
 fn namespace(query: Option<&str>) -> Option<&str> {
     query?.split('&').find_map(|parameter| parameter.strip_prefix("ns="))
 }
@@ -373,7 +373,7 @@ fn token(client: &Client<'_>) -> Response<String> {
     reply(StatusCode::OK, document.to_string())
 }
 
-/// An error with the code that the OCI distribution specification has for it.
+/// Builds a JSON error response, with the OCI error code that matches `status` and `action`.
 fn error(status: StatusCode, action: &str, message: &str) -> Response<String> {
     let code = match (status.as_u16(), action) {
         (401, _) => "UNAUTHORIZED",

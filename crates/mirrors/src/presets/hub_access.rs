@@ -1,4 +1,4 @@
-//! What the rules `allow` and `deny` have to know about the paths of the Hugging Face hub.
+//! Interprets Hugging Face paths for a mirror's `allow` and `deny` rules.
 use http::Response;
 use serde_json::json;
 
@@ -13,7 +13,8 @@ const ACTIONS: &str = "archive blame blob commit commits compare croissant git-r
 const OF_SERVICE: &str = "agent-harnesses collections daily_papers datasets-tags-by-type models-tags-by-type organizations papers \
                           quicksearch repos telemetry trending users validate-yaml whoami whoami-v2";
 
-/// See [`Preset::other_repositories`](crate::Preset::other_repositories).
+/// Returns the repositories that the hub might resolve `path` to, for checking against access rules. For example, `a/tree/main` may refer
+/// to `a` or to `a/tree`.
 pub(super) fn other_repositories(path: &str) -> Vec<String> {
     let Some((kind, rest, _)) = below_kind(path.strip_prefix("models/").unwrap_or(path)) else {
         return Vec::new();
@@ -25,7 +26,7 @@ pub(super) fn other_repositories(path: &str) -> Vec<String> {
     alone.into_iter().chain([format!("{kind}{first}/{second}")]).collect()
 }
 
-/// See [`Preset::is_of_service`](crate::Preset::is_of_service).
+/// Whether `path` is a general hub endpoint that serves no repository files, such as search or `whoami`.
 pub(super) fn is_of_service(path: &str) -> bool {
     let Some(rest) = path.strip_prefix("api/") else { return path.is_empty() };
     let first = rest.split('/').next().unwrap_or_default();
@@ -33,7 +34,7 @@ pub(super) fn is_of_service(path: &str) -> bool {
         || OF_SERVICE.split(' ').any(|known| known == first)
 }
 
-/// See [`Preset::refusal`](crate::Preset::refusal).
+/// Builds a 403 response with the message `why`, in a format that Git, Git LFS or the hub client displays.
 pub(super) fn refusal(path: &str, why: &str) -> Response<String> {
     // git shows only plain text, and Git LFS the member `message`.
     let mut response = if path.ends_with("/info/refs") {

@@ -1,10 +1,10 @@
-//! Which repository of the Hugging Face hub a request changes.
+//! Determines which Hugging Face repository a write request modifies.
 
 /// The repository endpoints that modify branches, tags or access rights. Other `POST` requests are read-only or only prepare an upload.
 const WRITES: [&str; 7] =
     ["branch", "commit", "discussions", "lfs-files", "settings", "super-squash", "tag"];
 
-/// See [`Preset::changed_by`](crate::Preset::changed_by).
+/// Returns the path prefixes whose cached responses a write to `path` may have made stale. An empty prefix covers the whole mirror.
 pub(super) fn changed_by(path: &str) -> Vec<String> {
     let segments: Vec<_> = path.split('/').collect();
     match segments[..] {

@@ -16,8 +16,8 @@ use crate::resource::{Class, Form, Resource};
 use crate::subject::Subject;
 use crate::xet::{HIDE_XET, XET_FOLDER};
 
-/// Repository endpoints that do not describe content. They need a list because, for an ownerless repository, `NAME/ENDPOINT` looks like
-/// `OWNER/NAME`.
+/// Repository API endpoints that must not be cached as repository metadata. Old repositories have no owner, so without this list
+/// `NAME/settings` would be mistaken for `OWNER/NAME`.
 const NOT_CONTENT: [&str; 9] = [
     "auth-check",
     "discussions",
@@ -264,7 +264,8 @@ fn at_commit(path: &str, commit: &str) -> Option<String> {
     (revision_of_file(&moved) == Some(commit)).then_some(moved)
 }
 
-/// Whether a path begins with an endpoint that describes no content. The hub's router may ignore case.
+/// Whether the first segment of `text` is an uncacheable API endpoint, such as `settings` or `xet-read-token`. The comparison ignores case,
+/// because the hub may do so too.
 fn is_endpoint(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     let first = text.split('/').next().unwrap_or_default();

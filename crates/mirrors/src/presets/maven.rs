@@ -10,7 +10,7 @@ use crate::resource::Resource;
 use crate::subject::Subject;
 use crate::ties::{NodeDuty, PathTies};
 
-/// Extensions of the files that accompany an artifact, and have no checksum of their own.
+/// The extensions of checksum and signature files, which have no checksum files of their own.
 const CHECKS: [&str; 5] = ["sha1", "md5", "sha256", "sha512", "asc"];
 const METADATA: &str = "maven-metadata.xml";
 
@@ -148,7 +148,8 @@ impl Preset for Maven {
     }
 }
 
-/// Whether a path is `GROUP/ARTIFACT/VERSION/ARTIFACT-VERSION…` of a version that is no snapshot, and no alias such as `[RELEASE]`.
+/// Whether `path` is a file of a fixed release (`GROUP/ARTIFACT/VERSION/ARTIFACT-VERSION…`). False for snapshots and for aliases such as
+/// `[RELEASE]`.
 fn is_released(path: &str) -> bool {
     let path = decoded(path).to_ascii_lowercase();
     let mut segments = path.rsplit('/');
@@ -160,7 +161,7 @@ fn is_released(path: &str) -> bool {
         && name.contains(&format!("-{version}"))
 }
 
-/// `GROUP:ARTIFACT` for the folder of an artifact.
+/// Converts an artifact's folder to Maven coordinates, such as `org/example/lib` to `org.example:lib`.
 fn coordinates(folder: &str) -> Option<String> {
     let (group, artifact) =
         folder.rsplit_once('/').filter(|_| !folder.split('/').any(str::is_empty))?;

@@ -29,7 +29,7 @@ pub static PRESETS: [&dyn Preset; 10] = [
     &apt::Apt,
 ];
 
-/// The preset with this name, in any case.
+/// Finds a preset by name, ignoring case.
 pub fn named(name: &str) -> Option<&'static dyn Preset> {
     PRESETS.into_iter().find(|preset| preset.about().name.eq_ignore_ascii_case(name))
 }

@@ -20,7 +20,7 @@ const SHORT: &str = "application/vnd.npm.install-v1+json; q=1.0, application/jso
 #[derive(Debug)]
 pub(super) struct Npm;
 
-/// The document of one version.
+/// The registry's JSON metadata for one package version.
 #[derive(Deserialize)]
 struct Version {
     dist: Dist,
@@ -176,7 +176,7 @@ impl Preset for Npm {
     }
 }
 
-/// The name of the package with which a decoded path begins.
+/// Returns the package name (`NAME` or `@SCOPE/NAME`) at the start of a percent-decoded path.
 fn package_of(path: &str) -> &str {
     let mut slashes = path.match_indices('/');
     slashes.nth(usize::from(path.starts_with('@'))).map_or(path, |(end, _)| &path[..end])
@@ -193,7 +193,7 @@ fn is_package(name: &str) -> bool {
     }
 }
 
-/// Finds a version in the document of its package.
+/// Creates a search for the tarball URL and digest of `version` in the package's metadata document.
 fn in_package(name: &str, version: &str) -> Box<dyn Search> {
     let file = format!("/{}-{version}.tgz", file_name(name));
     around(file.clone(), move |bytes, at| {
@@ -218,13 +218,13 @@ fn document(accept: &'static str) -> Resource {
     Resource { accept, ..Resource::index(Some(Rewrite::Urls("tarball"))) }
 }
 
-/// Whether this is `download/@SCOPE/NAME/VERSION/HASH`, as GitHub names its tarballs.
+/// Whether `path` is a GitHub Packages tarball path, `download/@SCOPE/NAME/VERSION/HASH`.
 fn is_named_by_hash(path: &str) -> bool {
     matches!(path.split('/').collect::<Vec<_>>()[..],
         ["download", scope, _, _, hash] if scope.starts_with('@') && (is_hex(hash, 40) || is_hex(hash, 64)))
 }
 
-/// The package and the version of `…/[@SCOPE/]NAME/-/NAME-VERSION.tgz`.
+/// Parses a tarball path, `…/[@SCOPE/]NAME/-/NAME-VERSION.tgz`, into the package name and version.
 fn tarball(path: &str) -> Option<(String, String)> {
     let (before, file) = path.rsplit_once("/-/")?;
     let mut segments = before.rsplit('/');

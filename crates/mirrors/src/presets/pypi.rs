@@ -14,10 +14,11 @@ use crate::ties::PathTies;
 const HTML: &str = "text/html";
 const JSON_TYPES: [&str; 2] =
     ["application/vnd.pypi.simple.v1+json", "application/vnd.pypi.simple.latest+json"];
-/// The `Accept` for a page in JSON. Clients that ask for JSON take HTML too, which is all that some indexes have.
+/// The `Accept` header for requesting a project page as JSON. It allows HTML as a fallback, because some indexes serve only HTML, and
+/// clients that request JSON can read both.
 const JSON: &str = "application/vnd.pypi.simple.v1+json, text/html; q=0.01";
 const ARCHIVES: [&str; 7] = [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".egg"];
-/// The ending of the file that has the metadata of an archive (PEP 658).
+/// The suffix appended to an archive's file name to get its metadata file (PEP 658).
 const METADATA: &str = ".metadata";
 /// The group name (see [`PathTies`]) for `--find-links` pages, which may link to files of any project.
 const ANY_PROJECT: &str = "";
@@ -261,7 +262,7 @@ fn normal_name(name: &str) -> Option<String> {
 /// Finds the link to a file in a rewritten page.
 struct InPage {
     wanted: WantedFile,
-    /// Whether the page is JSON or HTML, which its first character tells.
+    /// The JSON or HTML scanner, chosen by the page's first non-whitespace byte. `None` until that byte arrives.
     syntax: Option<Syntax>,
     found: Option<Entry>,
 }

@@ -24,7 +24,7 @@ pub struct ArtifactRecord {
     /// The branches and tags that point to this version.
     #[serde(default)]
     pub tags: BTreeSet<String>,
-    /// All of the artifact's files, also those whose bytes the bundle lacks.
+    /// All of the artifact's files, including files whose content is not in the bundle.
     pub files: Vec<RecordedFile>,
     /// For npm: this version's entry in the package's metadata document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,10 +32,10 @@ pub struct ArtifactRecord {
     /// The upstream JSON metadata of the model or package, without the lists of files and versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<ServiceEntry>,
-    /// For pypi: the contents of the `<meta>` tags of its page in HTML.
+    /// For PyPI: the `<meta>` tags of the project's HTML page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub meta: Option<ServiceEntry>,
-    /// For a model: the entries of its folders, by their paths.
+    /// For a model: each folder's metadata from the hub's file listing, keyed by path.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub folders: BTreeMap<String, ServiceEntry>,
     /// For a model: its other names at the hub, in lower case.
@@ -53,17 +53,17 @@ pub struct ArtifactRecord {
     /// True for a model imported from a local folder. Its name is never requested upstream.
     #[serde(default, rename = "own", skip_serializing_if = "std::ops::Not::not")]
     pub is_own: bool,
-    /// For pypi: the folder of the index that lists this version, unless that is `simple/`.
+    /// For PyPI: the path of the package index that lists this version. `None` for the default index, `simple/`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<String>,
-    /// For an image: the tags of its signatures and attestations, with their digests. Their manifests and layers are among `files`.
+    /// For an image: maps each signature or attestation tag to its manifest digest. These manifests and their layers are included in
+    /// `files`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub signatures: BTreeMap<String, String>,
     /// For an image: the OCI referrers (manifests with a `subject` field), keyed by digest.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub referrers: BTreeMap<String, Referrer>,
-    /// For a package in a bundle: the digests of the lock files that need it. On import, each lock file gets a separate hold on the
-    /// package.
+    /// For a package in a bundle: the digests of the lock files that need it. An import keeps the package separately for each lock file.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub locks: BTreeSet<String>,
 }
@@ -77,7 +77,7 @@ pub struct Referrer {
     pub descriptor: Value,
 }
 
-/// A file of a [`ArtifactRecord`].
+/// A file in an [`ArtifactRecord`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RecordedFile {
@@ -88,13 +88,13 @@ pub struct RecordedFile {
     /// The digest that the upstream service uses for the file.
     #[serde(with = "as_text")]
     pub digest: Digest,
-    /// For pypi: the percent-encoded folder below the mirror's path in which the file lies, with a slash at its end.
+    /// For PyPI: the file's folder relative to the mirror, percent-encoded and with a trailing slash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
     /// For pypi: the versions of Python that the file is for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requires_python: Option<String>,
-    /// For pypi: why the file was withdrawn, which may be empty.
+    /// For PyPI: the reason why the file was yanked, which may be empty. `None` if the file is not yanked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub yanked: Option<String>,
     /// For pypi: when the file was published.
@@ -147,7 +147,7 @@ impl RecordedFile {
 }
 
 impl ArtifactRecord {
-    /// An artifact without files.
+    /// Creates a record with no files or metadata.
     pub fn new(kind: RecordKind, repository: String, version: String) -> Self {
         Self {
             kind,
@@ -171,7 +171,7 @@ impl ArtifactRecord {
         }
     }
 
-    /// The artifact's name in commands, with its version.
+    /// Returns the name that commands use for this version: `KIND:REPOSITORY@VERSION`.
     pub fn name(&self) -> String {
         format!("{}:{}@{}", self.kind.name(), self.repository, self.version)
     }
@@ -181,7 +181,7 @@ impl ArtifactRecord {
         self.kind.rules().path_of(self, file)
     }
 
-    /// The paths at which a file may be stored.
+    /// Returns the mirror-relative paths at which `file` may be cached: its recorded download path, if any, then the path that imports use.
     pub fn places_of(&self, file: &RecordedFile) -> Vec<String> {
         file.path.iter().cloned().chain([self.path_of(file)]).collect()
     }
@@ -191,7 +191,8 @@ impl ArtifactRecord {
         self.files.iter().filter(|file| !file.is_omitted)
     }
 
-    /// Adds a file of a package that clients have asked for at `path`.
+    /// Adds a package file that clients download from `path`. The path is recorded only if it is valid and differs from the file's default
+    /// path.
     pub(super) fn add_at(&mut self, mut file: RecordedFile, path: &str) {
         if is_target(path) && path != self.path_of(&file) {
             file.path = Some(path.to_owned());

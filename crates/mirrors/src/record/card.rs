@@ -14,7 +14,7 @@ const MAX_BYTES: usize = 16 << 20;
 const VALUE_BYTES: usize = 128;
 /// The model card fields that are copied to the top level of the repository metadata.
 const REPEATED: [&str; 4] = ["library_name", "mask_token", "model-index", "pipeline_tag"];
-/// The fields that become tags, each with the prefix that it gets.
+/// The model card fields whose values become repository tags, as `(field name, tag prefix)`.
 const TAGGED: [(&str, &str); 8] = [
     ("library_name", ""),
     ("tags", ""),
@@ -36,7 +36,7 @@ pub enum CardError {
     /// The metadata is not a YAML mapping, or has a key of an unsupported type.
     #[error("its metadata does not consist of names and values")]
     Shape,
-    /// The card's metadata is beyond a limit.
+    /// The YAML is too large or nested too deeply.
     #[error("its metadata is too long, or nested too deeply")]
     TooLarge,
 }
@@ -123,7 +123,7 @@ struct YamlReader<'a> {
 }
 
 impl YamlReader<'_> {
-    /// Reads the next value. `None`: the list, mapping or document has ended.
+    /// Reads the next YAML value. Returns `None` at the end of the enclosing list, mapping or document.
     fn value(&mut self, depth: usize) -> Result<Option<Value>, CardError> {
         let (value, anchor) = loop {
             let Some(next) = self.parser.next() else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! Copies the stored descriptions and lists of a hub into the record of a commit.
+//! Copies cached Hugging Face metadata and file listings into a commit's artifact record.
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::Deserialize;

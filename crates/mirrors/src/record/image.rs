@@ -103,7 +103,7 @@ pub fn tag_list(name: &str, tags: &BTreeSet<String>, path: &str, query: &str) ->
     response
 }
 
-/// The tags in an answer to `tags/list`.
+/// Extracts the tags from a registry's `tags/list` response.
 pub fn tags_in(list: &[u8]) -> Vec<String> {
     members(list, "tags").iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }

@@ -1,4 +1,4 @@
-//! The record of an artifact, and the documents that a service with just these artifacts would send.
+//! Artifact records, and the index pages and API responses that the node generates from them.
 //!
 //! ```text
 //!   pages and lists of a service --> KindRules::describe --> ArtifactRecord --> a bundle

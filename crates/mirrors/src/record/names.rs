@@ -1,4 +1,4 @@
-//! Checks and spellings of the names in a record. A bundle may have any text there.
+//! Validates and percent-encodes the names in an artifact record. Names from a bundle are untrusted.
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::preset::decoded;
@@ -33,7 +33,7 @@ pub(crate) fn is_target(path: &str) -> bool {
     path.bytes().all(is_plain) && is_path(&decoded(path))
 }
 
-/// Whether a decoded path stays below the folder that it is appended to.
+/// Whether the percent-decoded `path` is a safe relative path: not too long, and without control characters or empty, `.` or `..` segments.
 pub fn is_path(path: &str) -> bool {
     path.len() <= MAX_NAME_BYTES
         && !path.contains(char::is_control)

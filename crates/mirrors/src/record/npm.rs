@@ -34,7 +34,7 @@ struct PackageDocument {
     /// The requested version or tag, if the client asked for a single version's metadata.
     #[serde(skip)]
     asked: Option<String>,
-    /// Whether the service's document was read.
+    /// Whether an upstream package document has been merged into this document.
     #[serde(skip)]
     is_read: bool,
     /// The highest recorded version and its package metadata, used as a fallback if no upstream document was read.
@@ -272,7 +272,8 @@ impl PackagePage for PackageDocument {
 }
 
 impl PackageDocument {
-    /// Moves a tag to a version. A tag only moves forward, so the order of two imports does not matter. Returns whether it has moved.
+    /// Points the dist-tag `tag` to `version` if the tag is unset or points to a lower version, and returns whether it changed. Tags never
+    /// move backwards, so the order of imports does not matter.
     fn advance(&mut self, tag: &str, version: &str) -> bool {
         let is_newer = self.tags.get(tag).and_then(Value::as_str).map(rank) < Some(rank(version));
         if is_newer {

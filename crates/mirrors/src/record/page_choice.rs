@@ -1,4 +1,5 @@
-//! Chooses the stored pages that go into a record. All readers of an artifact see its record, but a service may tell one login more.
+//! Chooses the cached pages from which an artifact record is built. Public pages are preferred, because all readers of the artifact see the
+//! record, and an authenticated response may contain private details.
 use std::collections::BTreeMap;
 
 use super::{ArtifactRecord, RecordKind, RecordedFile};
@@ -13,7 +14,7 @@ pub struct StoredPage {
     pub path: String,
     /// The page's body.
     pub bytes: Vec<u8>,
-    /// Whether a client without a login is known to get the page.
+    /// Whether the page is known to be readable without credentials.
     pub is_anonymous: bool,
 }
 
@@ -23,7 +24,7 @@ enum Topic {
     ModelDescription,
     ModelList,
     NpmVersion,
-    /// A Python index, with the path of its page.
+    /// A Python project page, identified by its path because each package index has its own page.
     PythonIndex(String),
 }
 
@@ -65,8 +66,8 @@ impl StoredPage {
     }
 }
 
-/// Selects the cached pages from which to build a version's record, as `(path, body)`. For each topic, takes the publicly readable pages
-/// that describe the version, or else a single page.
+/// Selects the cached pages from which to build a version's record, as `(path, body)`. Among alternatives, prefers pages that describe the
+/// version, then public pages. Of private alternatives, only one is used.
 pub fn choose_pages(
     record: &ArtifactRecord,
     files: &[(String, RecordedFile)],

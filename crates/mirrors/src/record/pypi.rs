@@ -29,7 +29,7 @@ struct ProjectPage {
     links: BTreeMap<String, PageLink>,
     head: PageHead,
     head_source: HeadSource,
-    /// The versions as the service lists them. `None`: they follow from the links.
+    /// The upstream page's `versions` list. If `None`, the list is derived from the linked file names.
     versions: Option<Vec<Value>>,
 }
 
@@ -37,7 +37,7 @@ struct ProjectPage {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum HeadSource {
     None,
-    /// A record with a file that was published at this time.
+    /// The metadata comes from an artifact record. Holds the file's upload time, so that the newest upload takes precedence.
     Record(Option<String>),
     Service,
 }

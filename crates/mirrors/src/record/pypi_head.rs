@@ -1,4 +1,4 @@
-//! [`PageHead`]: all that the page of a Python project has besides its files and versions.
+//! [`PageHead`]: the project-level metadata of a Python project page.
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ const IN_BOTH_FORMS: [(&str, &[&str], bool); 4] = [
 #[derive(Default)]
 pub(super) struct PageHead {
     pub(super) fields: JsonFields,
-    /// The list of contents for each name of a `<meta>` tag.
+    /// Maps each `<meta>` tag name to the list of its `content` values.
     tags: JsonFields,
 }
 
@@ -54,7 +54,7 @@ impl PageHead {
         }
     }
 
-    /// The head as a JSON object.
+    /// Returns the project-level metadata as a JSON object. Falls back to the HTML `<meta>` tags if there are no JSON fields.
     pub(super) fn json(&self) -> Value {
         let mut page = Value::Object(self.fields.clone());
         for (name, path, is_list) in IN_BOTH_FORMS {

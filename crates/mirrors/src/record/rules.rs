@@ -23,7 +23,7 @@ pub trait KindRules: Sync {
     /// Chooses the hash algorithm for a recorded file, given the algorithm `stated` by the upstream service.
     fn algorithm(&self, stated: Option<Algorithm>) -> Algorithm;
 
-    /// Where an import stores a file.
+    /// Returns the mirror-relative path at which an import stores `file`.
     fn path_of(&self, record: &ArtifactRecord, file: &RecordedFile) -> String;
 
     /// Returns the service-specific headers for the cache entry that maps a file's path to its blob. Returns `None` if this kind has no
@@ -37,7 +37,7 @@ pub trait KindRules: Sync {
     /// Returns the path of the upstream document that lists the version's files. `None` if that document is itself one of the files.
     fn list_path(&self, record: &ArtifactRecord) -> Option<String>;
 
-    /// The paths at which clients ask where a branch or a tag points.
+    /// Returns the API paths that clients request to resolve the branch or tag `tag` to a version.
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String>;
 
     /// Builds the records for a cached version, one per package index that lists any of its `files`. `files` and the cached `pages` are
@@ -54,7 +54,7 @@ pub trait KindRules: Sync {
     fn page(&self, repository: &str, path: &str) -> Option<Box<dyn PackagePage>>;
 }
 
-/// How a record changes a page.
+/// How an artifact record is merged into a package's index page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PageEdit {
     /// The page is fresh from upstream, so the record only adds missing entries.
@@ -63,16 +63,16 @@ pub enum PageEdit {
     Overrule,
 }
 
-/// The document by which clients choose among the versions of a package.
+/// A package's index page, which lists its versions and files: a PyPI project page or an npm package document.
 pub trait PackagePage: Send {
     /// Whether a record belongs on this page.
     fn lists(&self, record: &ArtifactRecord) -> bool;
 
-    /// Merges in an upstream `page` in any supported format, resolving relative links against `base`. Returns `false` if it is not a valid
-    /// package page.
+    /// Merges in an upstream `page` in any supported format. For npm, `base` is prepended to relative links. Returns `false` if the page
+    /// cannot be used.
     fn read(&mut self, page: &[u8], base: &str) -> bool;
 
-    /// Adds a file, and the tags of its version. Returns whether the page has changed.
+    /// Lists `file` on the page with the URL `link`. `tags` are the npm dist-tags of its version. Returns whether the page has changed.
     fn add(
         &mut self,
         record: &ArtifactRecord,
@@ -90,7 +90,7 @@ pub trait PackagePage: Send {
     fn write(&self, accept: &str) -> Option<Response<String>>;
 }
 
-/// A 200 with a body.
+/// Builds a 200 response with the given content type and body.
 pub(super) fn document(content_type: &'static str, body: String) -> Response<String> {
     let mut response = Response::new(body);
     response.headers_mut().insert("content-type", http::HeaderValue::from_static(content_type));

@@ -1,38 +1,40 @@
-//! [`StoredRecord`]: a record as a node holds it.
+//! [`StoredRecord`]: an artifact record, with the node's local state for it.
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::artifact::ArtifactRecord;
 
-/// The record of one version at one mirror. It does not say which files are present or who may read them: only the cache does.
+/// The node's metadata for one artifact version on one mirror. Whether the files are present, and who may read them, must be looked up in
+/// the cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredRecord {
-    /// The record, without its tags and signatures, which are in `tags`.
+    /// The version's metadata. Its tags and signature tags are stored separately, in [`Self::tags`].
     pub artifact: ArtifactRecord,
     /// The prefix of the mirror's cache keys.
     pub root: String,
     /// Why the node has this record. Later commands can only raise the reason, in the order `Kept < Chosen < Imported`.
     pub reason: RecordReason,
-    /// Whether its version is kept.
+    /// Whether the version is kept, which protects its files from eviction.
     pub is_kept: bool,
-    /// The branches and tags that have named the version or its signatures. They may have moved on.
+    /// The branches and tags that have pointed to this version or its signatures. They may point elsewhere by now.
     pub tags: BTreeMap<String, TagTarget>,
 }
 
-/// Why a node has a record.
+/// Why the node stores an artifact record. This determines the record's lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecordReason {
-    /// The version is kept. The record ends with the keep.
+    /// The version is kept (protected from eviction). The record is removed when the version is no longer kept.
     Kept,
-    /// Some files of the version were warmed. The record lasts as long as one of them does.
+    /// A selection of the version's files was prefetched by `warm`. The record remains while any of these files is cached.
     Chosen,
-    /// The version was imported. The record lasts as long as one of its files, and all readers of its mirror may see it.
+    /// The version was imported. The record remains while any of its files is cached, and is visible to all clients that may read the
+    /// mirror.
     Imported,
 }
 
-/// Where a branch or a tag has pointed.
+/// The version that a branch or tag was set to, and when.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TagTarget {
     /// The commit, digest or version.

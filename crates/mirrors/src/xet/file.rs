@@ -1,4 +1,4 @@
-//! [`XetFile`]: what the head of a file tells a client about Xet.
+//! [`XetFile`]: the response headers that tell a client to download a file over Xet.
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, ETAG, LINK};
 use http::{HeaderMap, Response};
 
@@ -11,7 +11,8 @@ use crate::preset::{Client, header, is_hex};
 
 /// The length in bytes above which a file needs Xet. The Python client refuses to fetch a longer file without Xet.
 pub const XET_FROM: u64 = 50_000_000_000;
-/// Hides the Xet hashes in a list. With a Xet hash in a list, a client skips the `HEAD` that would tell it to do without Xet.
+/// Renames the `xetHash` fields in a file listing, so that clients use plain HTTP downloads. A client that sees the field uses the Xet
+/// protocol without first sending the `HEAD` request through which the node could disable Xet.
 pub const HIDE_XET: Rewrite = Rewrite::Rename("xetHash", "unusedHash");
 const HASH: &str = "x-xet-hash";
 
@@ -29,8 +30,8 @@ pub struct XetFile {
 }
 
 impl XetFile {
-    /// Builds the value from the response headers of the file at `path`. Returns `None` if the headers have no hash, or the file's size is
-    /// unsupported.
+    /// Reads a file's size, hash and commit from its response headers. Returns `None` if the strong `ETag` or the hash is missing, or the
+    /// size is unknown or unsupported.
     pub fn of(path: &str, head: &HeaderMap) -> Option<Self> {
         let layout = TermLayout::of(length(head)?)?;
         let tag = header(head, ETAG.as_str()).filter(|tag| tag.starts_with('"'))?;

@@ -1,8 +1,8 @@
-//! [`TermLayout`]: how a plain file is cut into terms and chunks. It follows from the length alone.
+//! [`TermLayout`]: splits a file into Xet terms (separately downloaded ranges) and chunks, based only on its length.
 use std::iter::once;
 use std::ops::Range;
 
-/// The longest chunk that clients take.
+/// Maximum size in bytes of a Xet chunk that clients accept.
 pub const XET_CHUNK_BYTES: u64 = 128 << 10;
 const HEADER_BYTES: u64 = 8;
 /// Maximum size in bytes of a Xet term (a separately downloaded range). Clients hold a whole term in memory, and the hub uses the same
@@ -11,7 +11,7 @@ const MAX_TERM_BYTES: u64 = 64 << 20;
 const MIN_TERM_BYTES: u64 = 2 << 20;
 /// The target number of Xet terms (separately downloaded ranges) per file. The term size is scaled to approximate it.
 const WANTED_TERMS: u64 = 256;
-/// Maximum length of a file in bytes, which is eight times the hub's limit. It bounds the list of terms.
+/// Maximum size in bytes of a file served over Xet, eight times the hub's limit. This bounds the number of download ranges per file.
 const MAX_FILE_BYTES: u64 = 4 << 40;
 
 /// How a file is split into Xet terms, the ranges that a client downloads separately. Each term is served as one xorb (Xet's chunk
@@ -23,7 +23,7 @@ pub struct TermLayout {
 }
 
 impl TermLayout {
-    /// The layout for a file of this length. `None`: the file is empty, or longer than any real one.
+    /// Computes the layout for a file of `file_bytes` bytes. Returns `None` if the file is empty or larger than 4 TiB.
     pub fn of(file_bytes: u64) -> Option<Self> {
         let term_bytes =
             (file_bytes / WANTED_TERMS).next_power_of_two().clamp(MIN_TERM_BYTES, MAX_TERM_BYTES);
@@ -35,7 +35,7 @@ impl TermLayout {
         self.file_bytes
     }
 
-    /// The number of terms.
+    /// Returns the number of Xet terms (separately downloaded ranges) in the file.
     pub fn count(self) -> u64 {
         self.file_bytes.div_ceil(self.term_bytes)
     }
@@ -46,15 +46,16 @@ impl TermLayout {
         at(term)..at(term.saturating_add(1))
     }
 
-    /// The length of a term with the headers of its chunks.
+    /// Returns the encoded size in bytes of a Xet term (a separately downloaded range), including its chunk headers.
     pub fn framed_bytes(self, term: u64) -> u64 {
         let (len, chunks) = self.extent(term);
         len + chunks * HEADER_BYTES
     }
 
-    /// Generates, piece by piece, the Xet reconstruction JSON, which lists the terms that cover the range `bytes`.
+    /// Streams the Xet reconstruction JSON, which tells a client which terms (parts of the file) to download for the range `bytes`.
     ///
-    /// `series` is part of each term's hash, under which a client may cache it. `url` has to be safe in a JSON string.
+    /// Each term's hash, which clients may use as a cache key, is built from `series` and the term's number. `url` returns a term's URL,
+    /// which must not need JSON escaping.
     pub fn reconstruction(
         self,
         bytes: &Range<u64>,
@@ -87,14 +88,15 @@ impl TermLayout {
             .chain(once("}}".to_owned()))
     }
 
-    /// The length of a term, and the number of its chunks.
+    /// Returns `(length in bytes, number of chunks)` for a Xet term (a separately downloaded range).
     fn extent(self, term: u64) -> (u64, u64) {
         let Range { start, end } = self.bytes(term);
         (end - start, (end - start).div_ceil(XET_CHUNK_BYTES))
     }
 }
 
-/// The header of a chunk of `len` bytes: the version and the length as sent, then the compression and the length as stored.
+/// Builds the Xet header for an uncompressed chunk of `len` bytes. Its fields are the version, compressed length, compression scheme and
+/// uncompressed length.
 pub fn chunk_header(len: u64) -> [u8; 8] {
     let [low, middle, high, ..] = len.to_le_bytes();
     [0, low, middle, high, 0, low, middle, high]

@@ -1,4 +1,4 @@
-//! Xet, the protocol by which the hub's client downloads very large files, as the node speaks it for a plain file.
+//! Serves ordinary cached files over Xet, the protocol that the Hugging Face client uses for very large files.
 //!
 //! ```text
 //!   HEAD of the file --> token --> reconstruction (a list of terms) --> each term, in chunks

@@ -14,15 +14,15 @@ pub(super) const TOKEN_QUERY: &str = "xet-read-token=";
 const IN_PATH: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_').remove(b'~');
 
-/// A `GET` that the node answers itself.
+/// A Xet protocol `GET` request, which the node answers itself instead of forwarding it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum XetRequest<'a> {
     /// Requests a Xet token for the file with this mirror-relative path and query.
     FileToken(String),
     /// Requests a Xet token for all files of a revision. Sent by clients that got a Xet hash from the file listing.
     RevisionToken(XetRevision),
-    /// Requests the list of terms (download ranges) for the file with this hash. `None` for protocol version 2, from which clients fall
-    /// back after a 404.
+    /// Requests the list of terms (download ranges) for the file with this hash. `None` marks a request in the unsupported protocol version
+    /// 2, which gets a 404 so that the client retries with version 1.
     Reconstruction(Option<&'a str>),
     /// Requests one term (download range) of a file. Holds the term's number and the token from the URL.
     Term(u64, &'a str),
@@ -62,7 +62,7 @@ impl<'a> XetRequest<'a> {
     }
 }
 
-/// A revision whose files share one token.
+/// A repository revision for which a client requests a Xet token. The token covers all files of the revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct XetRevision {
     /// The repository that has the revision.

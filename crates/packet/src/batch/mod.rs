@@ -18,17 +18,18 @@ pub use pacer::Pacer;
 pub use receive::{BatchReceiver, Datagram, ReceiveOptions, ReceiveStats};
 pub use send::{BatchSender, Refused, SendOptions, SendStats, Sent};
 
-/// Which features of the kernel are used.
+/// Selects the kernel's UDP batching and offload features to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Offload {
-    /// Every feature that the kernel has. A route that refuses segmentation is remembered.
+    /// Uses batched system calls and segmentation offload (GSO and GRO) where available. The sender remembers the destinations for which
+    /// GSO fails.
     #[default]
     Auto,
-    /// Batches with one call, but without segmentation by the kernel.
+    /// Uses batched system calls (`sendmmsg` and `recvmmsg`), but no segmentation offload.
     NoSegmentation,
-    /// One call for each datagram, as on systems without batches.
+    /// Uses one system call per datagram, which works on every platform.
     Portable,
 }
 
-/// The longest payload of a UDP datagram over IPv4.
+/// Maximum UDP payload size over IPv4, in bytes.
 pub const MAX_PAYLOAD: usize = 65_507;

@@ -3,8 +3,8 @@ use std::net::UdpSocket;
 
 use crate::error::PacketError;
 
-/// Lets a socket send datagrams of any length, but never as fragments, regardless of the path MTU that the system remembers.
-/// A datagram that is too long is refused (`EMSGSIZE`) or lost. For probing (RFC 8899).
+/// Configures `socket` for path MTU probing (RFC 8899): datagrams are never fragmented, and the kernel's cached path MTU is ignored. An
+/// oversized datagram fails with `EMSGSIZE` or is lost.
 ///
 /// # Errors
 /// [`PacketError::Unsupported`] where the system cannot do that, [`PacketError::Io`] when it refuses.

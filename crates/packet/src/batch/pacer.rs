@@ -18,12 +18,12 @@ use std::time::Duration;
 /// ```
 #[derive(Debug, Clone, Copy)]
 pub struct Pacer {
-    /// The allowed units per second.
+    /// The refill rate, in tokens (packets or bytes) per second.
     rate: u64,
     burst: u64,
     /// The available tokens, scaled by 10^9 so that each nanosecond adds a whole number.
     credit: u128,
-    /// The time up to which credit was added; `None` before the first call.
+    /// When the bucket was last refilled. `None` before the first call to `take`.
     at: Option<Duration>,
 }
 
@@ -31,13 +31,13 @@ pub struct Pacer {
 const COST: u128 = 1_000_000_000;
 
 impl Pacer {
-    /// Allows `rate` units per second, and up to `burst` at once. Both are at least 1.
+    /// Creates a full bucket that holds `burst` tokens and refills at `rate` tokens per second. A zero argument is treated as 1.
     pub fn new(rate: u64, burst: u64) -> Self {
         let burst = burst.max(1);
         Self { rate: rate.max(1), burst, credit: u128::from(burst) * COST, at: None }
     }
 
-    /// Takes up to `wanted` units. Returns how many may be sent now.
+    /// Takes up to `wanted` tokens (packets or bytes) from the bucket, and returns the number taken.
     pub fn take(&mut self, now: Duration, wanted: u64) -> u64 {
         let since = now.saturating_sub(self.at.unwrap_or(now));
         self.at = Some(self.at.map_or(now, |at| at.max(now)));
@@ -48,7 +48,7 @@ impl Pacer {
         taken
     }
 
-    /// Time until the next unit may be sent.
+    /// Returns the time until at least one token is available.
     pub fn wait(&self, now: Duration) -> Duration {
         let since = now.saturating_sub(self.at.unwrap_or(now));
         let earned = since.as_nanos().saturating_mul(u128::from(self.rate));

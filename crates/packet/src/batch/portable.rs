@@ -1,4 +1,4 @@
-//! One call for each datagram, as on systems without batches.
+//! The portable fallback, which makes one system call per datagram.
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 
@@ -7,7 +7,7 @@ use straightway_buffer::PooledBuffer;
 use crate::sys::message::IncomingMessage;
 use crate::sys::udp::receive_from;
 
-/// Sends packets until the socket is full. Returns the number of sent packets and of calls.
+/// Sends packets one by one, stopping at the first error. Returns `(packets sent, system calls made, result)`.
 pub(super) fn send<'a, P: AsRef<[u8]> + 'a>(
     socket: &UdpSocket,
     packets: impl Iterator<Item = (&'a SocketAddr, &'a P)>,
@@ -24,7 +24,7 @@ pub(super) fn send<'a, P: AsRef<[u8]> + 'a>(
     (sent, calls, Ok(()))
 }
 
-/// Receives waiting datagrams, one into each buffer.
+/// Receives pending datagrams, one per buffer, and appends their metadata to `into`. Returns the number of system calls made.
 pub(super) fn receive(
     socket: &UdpSocket,
     buffers: &mut [PooledBuffer],

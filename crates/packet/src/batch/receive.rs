@@ -15,18 +15,17 @@ use crate::sys::udp::{HAS_BATCHES, enlarge, is_icmp_report, join_received, wait_
 /// Settings of a [`BatchReceiver`].
 #[derive(Debug, Clone)]
 pub struct ReceiveOptions {
-    /// The longest expected datagram, in bytes: the MTU of the path minus the headers. Longer ones are truncated, and marked
-    /// as such.
+    /// Maximum expected payload size in bytes: the path MTU minus the headers. Longer datagrams may be truncated, and are then flagged.
     pub mtu: usize,
     /// Maximum number of messages that one call receives.
     pub batch: usize,
-    /// The kernel features to use. With segmentation, all buffers have 64 KiB, because the kernel joins several datagrams in
-    /// one.
+    /// The kernel offloads to use. With receive offload (GRO), each buffer is 64 KiB, because the kernel coalesces several datagrams into
+    /// it.
     pub offload: Offload,
-    /// Size of the socket's receive buffer in bytes, or the system's default. The system limits it to `net.core.rmem_max`
-    /// unless the process may override that.
+    /// The socket's receive buffer size in bytes, or `None` to leave it unchanged. Linux caps it at `net.core.rmem_max` for unprivileged
+    /// processes.
     pub socket_buffer: Option<usize>,
-    /// The pool for buffers; a new one if not given.
+    /// The pool to take receive buffers from. If `None`, the receiver creates its own pool.
     pub pool: Option<BufferPool>,
 }
 
@@ -45,7 +44,7 @@ pub struct BatchReceiver {
     buffer_len: usize,
     buffers: Vec<PooledBuffer>,
     received: Vec<IncomingMessage>,
-    /// Whether the kernel may join several datagrams in one message.
+    /// Whether receive offload (GRO) is enabled, so that one message may contain several datagrams.
     joined: bool,
     /// Whether [`Self::share`] stopped partway through the last batch because the buffer pool was exhausted.
     sharing_stopped: bool,
@@ -73,7 +72,7 @@ pub struct ReceiveStats {
     pub datagrams: u64,
     /// Total bytes of the received datagrams.
     pub bytes: u64,
-    /// System calls that received something.
+    /// Number of receive system calls, not counting attempts to receive a batch that returned nothing.
     pub calls: u64,
     /// Messages received from the kernel. Each holds one or several datagrams.
     pub messages: u64,
@@ -81,8 +80,8 @@ pub struct ReceiveStats {
     pub truncated: u64,
     /// Datagrams that the socket dropped because the program did not receive them in time, if the kernel reports that.
     pub dropped: u64,
-    /// Messages that were dropped because the boundaries of their datagrams are unknown. This happens if the program has
-    /// enabled more control messages on the socket than there is room for.
+    /// Number of messages dropped because they could not be split into datagrams. This happens if other ancillary data enabled on the
+    /// socket fills the control buffer, so that the GRO segment length is lost.
     pub inseparable: u64,
 }
 
@@ -123,8 +122,8 @@ impl BatchReceiver {
         })
     }
 
-    /// Waits for datagrams, with a timeout, and receives all that are waiting. Returns their number, 0 after the timeout.
-    /// They are available until the next call; see [`Self::datagrams`] and [`Self::share`].
+    /// Waits up to `at_most` for datagrams, and receives one batch. Returns the number of datagrams, or 0 on timeout. Read them with
+    /// [`Self::datagrams`] or [`Self::share`] before receiving again.
     ///
     /// # Errors
     /// [`PacketError::Io`].
@@ -140,7 +139,7 @@ impl BatchReceiver {
         }
     }
 
-    /// Receives the datagrams that are waiting now, and returns their number.
+    /// Receives one batch of pending datagrams without blocking, and returns the number of datagrams.
     ///
     /// # Errors
     /// [`PacketError::Io`].
@@ -183,7 +182,7 @@ impl BatchReceiver {
         Ok(datagrams)
     }
 
-    /// The datagrams of the last call, borrowed from their buffers.
+    /// Iterates over the most recently received batch, borrowing from the receive buffers.
     pub fn datagrams(&self) -> impl Iterator<Item = Datagram<'_>> {
         self.buffers.iter().zip(&self.received).flat_map(|(buffer, message)| {
             pieces(message).filter_map(move |(from, range, truncated)| {
@@ -192,8 +191,8 @@ impl BatchReceiver {
         })
     }
 
-    /// Takes the datagrams of the last call as shared slices of their buffers, in the order of their arrival. The receiver gets new
-    /// buffers from its pool. Nothing is copied, and nothing is allocated once the pool is warm.
+    /// Passes each datagram of the latest batch to `take` as a reference-counted slice, in arrival order. The receiver replaces its buffers
+    /// from the pool. Nothing is copied, and nothing is allocated once the pool is warm.
     ///
     /// # Errors
     /// [`PacketError::Buffer`] if the pool is exhausted. The remaining datagrams stay available.
@@ -204,7 +203,7 @@ impl BatchReceiver {
         self.share_marked(|packet, from, _| take(packet, from))
     }
 
-    /// Like [`Self::share`], and also passes whether a datagram is truncated.
+    /// Passes each datagram of the latest batch to `take` without copying, along with its sender and whether it was truncated.
     pub(crate) fn share_marked(
         &mut self,
         mut take: impl FnMut(SharedPacket, SocketAddr, bool),
@@ -226,7 +225,7 @@ impl BatchReceiver {
         Ok(())
     }
 
-    /// Number of datagrams that could not be shared because the pool was exhausted.
+    /// Number of received datagrams that [`Self::share`] has not handed out because the buffer pool was exhausted.
     pub(crate) fn held_back(&self) -> usize {
         if self.sharing_stopped { self.received.iter().map(count).sum() } else { 0 }
     }
@@ -263,7 +262,7 @@ fn count(message: &IncomingMessage) -> usize {
     if message.from.is_some() { several } else { 0 }
 }
 
-/// Whether a message may contain several datagrams of unknown lengths.
+/// Whether `message` cannot safely be split into datagrams, because its truncated control data may have lost the GRO segment length.
 fn inseparable(message: &IncomingMessage) -> bool {
     message.control_truncated && message.segment.is_none()
 }

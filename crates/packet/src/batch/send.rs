@@ -64,7 +64,8 @@ pub struct BatchSender<P = Bytes> {
     packets: VecDeque<P>,
     groups: Vec<PacketGroup>,
     refused: Vec<Refused<P>>,
-    /// Destinations whose route rejected segmentation offload, each with the packet length from which offload is skipped.
+    /// Destinations for which segmentation offload failed, as `(address, length)`. Packets of at least that length are sent without
+    /// offload.
     apart: Vec<(IpAddr, usize)>,
     stats: SendStats,
     many: SendMany,
@@ -73,11 +74,11 @@ pub struct BatchSender<P = Bytes> {
 /// The result of a flush.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sent {
-    /// Datagrams that the kernel took.
+    /// Number of datagrams that the kernel accepted for sending.
     pub datagrams: usize,
     /// Datagrams that the kernel refused permanently; see [`BatchSender::take_refused`].
     pub refused: usize,
-    /// Datagrams that still wait, because the socket is full.
+    /// Number of datagrams still queued because the socket's send buffer is full.
     pub waiting: usize,
 }
 
@@ -96,17 +97,17 @@ pub struct Refused<P = Bytes> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct SendStats {
-    /// Datagrams that the kernel took.
+    /// Number of datagrams that the kernel accepted for sending.
     pub datagrams: u64,
     /// Total bytes of the sent datagrams.
     pub bytes: u64,
-    /// System calls.
+    /// Number of send system calls.
     pub calls: u64,
     /// Messages passed to the kernel. Each holds one or several datagrams.
     pub messages: u64,
-    /// Datagrams that were refused.
+    /// Number of datagrams that the kernel rejected permanently.
     pub refused: u64,
-    /// Messages for which the route refused segmentation offload.
+    /// Number of messages for which segmentation offload (GSO) failed, so that their packets had to be sent individually.
     pub apart: u64,
 }
 
@@ -178,7 +179,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         }
     }
 
-    /// Sends the packets that the socket accepts now.
+    /// Sends as many queued packets as possible without blocking.
     ///
     /// # Errors
     /// As [`Self::flush`].
@@ -214,7 +215,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         &self.socket
     }
 
-    /// Makes one system call, and handles its result. Returns errors of the socket itself.
+    /// Sends one batch from the front of the queue. Fails only if the socket would block or is broken, not if a packet is rejected.
     fn send_some(&mut self) -> io::Result<()> {
         self.plan();
         let sent = self.call();
@@ -254,8 +255,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         self.apart.iter().any(|(place, from)| *place == to.ip() && len >= *from)
     }
 
-    /// Sends the planned messages. Returns the number of accepted messages, or the error of the
-    /// first one.
+    /// Sends the messages in `self.groups`. Returns how many the kernel accepted, or an error if the first message failed.
     fn call(&mut self) -> io::Result<usize> {
         if HAS_BATCHES && self.options.offload != Offload::Portable {
             self.stats.calls += 1;
@@ -285,7 +285,8 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         self.to.drain(..packets);
     }
 
-    /// Handles the error with which the system refused the first message.
+    /// Handles a send error for the first queued message. Depending on the error, allows a retry, disables segmentation offload for the
+    /// destination, moves the packet to `refused`, or returns the error.
     fn judge(&mut self, error: io::Error) -> io::Result<()> {
         let joined = self.groups.first().is_some_and(|group| group.segment.is_some());
         match (error.kind(), refusal(&error, joined)) {

@@ -21,12 +21,12 @@ use crate::view::{Addresses, Echo, protocol};
 /// ```
 pub type IcmpPacketBuilder = PacketBuilder<EchoHeader>;
 
-/// The fields of an echo's header.
+/// The header fields of an ICMP echo request or reply.
 #[derive(Debug, Clone, Copy)]
 pub struct EchoHeader(Echo);
 
 impl PacketBuilder<EchoHeader> {
-    /// Creates a builder of echoes between two hosts, as ICMP or ICMPv6, according to their addresses.
+    /// Creates a builder for echo packets. It uses ICMP for IPv4 addresses, and ICMPv6 for IPv6 addresses.
     ///
     /// # Errors
     /// [`PacketError::BadField`] when one address is IPv4 and the other IPv6.

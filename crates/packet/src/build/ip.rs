@@ -52,7 +52,7 @@ impl OuterHeaders {
         self.link_len() + ip
     }
 
-    /// Writes the headers for `len` bytes of transport header and payload. Returns the length of the headers.
+    /// Writes the optional Ethernet header and the IP header, and returns their total length. `len` is the length of the IP payload.
     #[inline]
     pub(super) fn write(
         &self,
@@ -88,7 +88,8 @@ impl OuterHeaders {
         Ok(end)
     }
 
-    /// Writes the Ethernet header and its tags, without the last type field. Returns their length.
+    /// Writes the MAC addresses and VLAN tags, leaving the final `EtherType` field to the caller. Returns the header length including that
+    /// field, or 0 if there is no Ethernet header.
     #[inline]
     fn write_link(&self, out: &mut [u8; MAX_HEADERS]) -> usize {
         let Some((source, destination)) = self.ethernet else { return 0 };

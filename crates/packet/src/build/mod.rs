@@ -88,7 +88,8 @@ impl<T: TransportHeader> PacketBuilder<T> {
         self
     }
 
-    /// Adds a VLAN tag, inside of earlier ones. Only two are used, and only with an Ethernet header.
+    /// Adds a VLAN tag. The first tag added is the outer tag, and tags after the second are ignored. Has no effect without an Ethernet
+    /// header.
     #[must_use]
     pub fn vlan(mut self, tag: VlanTag) -> Self {
         if let Some(free) = self.envelope.tags.iter_mut().find(|slot| slot.is_none()) {
@@ -111,7 +112,7 @@ impl<T: TransportHeader> PacketBuilder<T> {
         self
     }
 
-    /// Sets the identification of IPv4. The default is 0.
+    /// Sets the IPv4 identification field. The default is 0.
     #[must_use]
     pub fn identification(mut self, id: u16) -> Self {
         self.envelope.identification = id;
@@ -219,7 +220,7 @@ impl<T: TransportHeader> PacketBuilder<T> {
     }
 }
 
-/// Options of a header, padded to a multiple of four bytes.
+/// Encoded IPv4 or TCP options, padded to a multiple of four bytes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HeaderOptions {
     bytes: [u8; 40],
@@ -240,7 +241,7 @@ impl HeaderOptions {
         self.push(layer, options)
     }
 
-    /// Appends an option. The padding (end of options) stays after all of them.
+    /// Appends `option`, and pads it with zeros to a multiple of four bytes. Fails if the options would exceed 40 bytes.
     fn push(&mut self, layer: &'static str, option: &[u8]) -> Result<(), PacketError> {
         let used = self.len;
         let len = used + option.len();
@@ -251,7 +252,7 @@ impl HeaderOptions {
     }
 }
 
-/// Two socket addresses' ports.
+/// Returns `(source port, destination port)`.
 fn ports(from: SocketAddr, to: SocketAddr) -> (u16, u16) {
     (from.port(), to.port())
 }

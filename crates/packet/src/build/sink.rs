@@ -19,7 +19,7 @@ pub trait PacketSink<Via>: Append<Via> {}
 impl<B: Append<Via> + ?Sized, Via> PacketSink<Via> for B {}
 
 pub trait Append<Via> {
-    /// Appends both parts, or neither.
+    /// Appends `headers` and `payload`. On error, the buffer is unchanged.
     fn append_packet(&mut self, headers: &[u8], payload: &[u8]) -> Result<(), BufferError>;
 }
 

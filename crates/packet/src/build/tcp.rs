@@ -42,14 +42,14 @@ impl PacketBuilder<TcpHeader> {
         Self::between(from.ip(), to.ip(), header)
     }
 
-    /// Sets the sequence number of the first byte of data.
+    /// Sets the segment's sequence number.
     #[must_use]
     pub fn sequence(mut self, sequence: u32) -> Self {
         self.transport.sequence = sequence;
         self
     }
 
-    /// Acknowledges up to this number; sets [`TcpFlags::ACK`].
+    /// Sets the acknowledgement number and the [`TcpFlags::ACK`] flag.
     #[must_use]
     pub fn acknowledge(mut self, number: u32) -> Self {
         self.transport.acknowledgement = number;
@@ -57,7 +57,7 @@ impl PacketBuilder<TcpHeader> {
         self
     }
 
-    /// Sets further flags.
+    /// Adds `flags` to the flags that are already set.
     #[must_use]
     pub fn flags(mut self, flags: TcpFlags) -> Self {
         self.transport.flags = self.transport.flags | flags;
@@ -79,7 +79,7 @@ impl PacketBuilder<TcpHeader> {
         self
     }
 
-    /// Adds the option for the largest segment that the sender accepts.
+    /// Adds the maximum segment size (MSS) option.
     ///
     /// # Errors
     /// [`PacketError::TooLong`] when the options exceed 40 bytes.
@@ -88,7 +88,7 @@ impl PacketBuilder<TcpHeader> {
         self.option(&[2, 4, high, low])
     }
 
-    /// Adds the option for the window's scale.
+    /// Adds the window scale option.
     ///
     /// # Errors
     /// [`PacketError::TooLong`] when the options exceed 40 bytes.
@@ -104,7 +104,7 @@ impl PacketBuilder<TcpHeader> {
         self.option(&[1, 1, 4, 2])
     }
 
-    /// Adds the timestamp option: the sender's clock, and the echo of the receiver's.
+    /// Adds the timestamps option. `value` is the sender's clock (`TSval`), and `echo` is the timestamp received from the peer (`TSecr`).
     ///
     /// # Errors
     /// [`PacketError::TooLong`] when the options exceed 40 bytes.
@@ -115,8 +115,8 @@ impl PacketBuilder<TcpHeader> {
         self.option(&option)
     }
 
-    /// Adds an encoded option: kind, length, data. If its length is not a multiple of four, it is padded, and has to be the
-    /// last one.
+    /// Adds a raw option (kind, length and data). An option whose length is not a multiple of four must be added last, because its zero
+    /// padding ends the option list.
     ///
     /// # Errors
     /// [`PacketError::TooLong`] when the options exceed 40 bytes.

@@ -9,7 +9,7 @@ use crate::field::field;
 pub const LINKTYPE_ETHERNET: u32 = 1;
 /// The link type of IP packets without a link header.
 pub const LINKTYPE_RAW: u32 = 101;
-/// Packets are truncated to this length, as by tcpdump.
+/// Maximum number of bytes stored per packet, as in tcpdump. Longer packets are truncated when written.
 pub const MAX_SNAPLEN: u32 = 262_144;
 
 const MICROSECONDS: u32 = 0xa1b2_c3d4;
@@ -38,7 +38,7 @@ pub struct Writer<W> {
     out: W,
 }
 
-/// A packet of a file.
+/// A packet read from a capture file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Packet<'a> {
     /// When the packet was captured, since the Unix epoch.
@@ -106,7 +106,7 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Writes out what is buffered.
+    /// Flushes the underlying writer.
     ///
     /// # Errors
     /// [`PacketError::Io`].
@@ -156,8 +156,7 @@ impl<R: Read> Reader<R> {
         Ok(reader)
     }
 
-    /// The link type, which says how packets begin: [`LINKTYPE_ETHERNET`], [`LINKTYPE_RAW`], or another number of the
-    /// registry.
+    /// Returns the file's link-layer header type, such as [`LINKTYPE_ETHERNET`] or [`LINKTYPE_RAW`].
     pub fn link_type(&self) -> u32 {
         self.link_type
     }
@@ -194,7 +193,8 @@ impl<R: Read> Reader<R> {
     }
 }
 
-/// Grows the buffer with the bytes that are read, because a damaged file can claim any length.
+/// Returns the first `len` bytes of `buffer`, growing it if needed. Fails if `len` exceeds [`MAX_SNAPLEN`], so that a corrupt file cannot
+/// force a huge allocation.
 pub(super) fn room<'a>(
     buffer: &'a mut Vec<u8>,
     len: u32,

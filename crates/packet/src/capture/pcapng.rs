@@ -40,8 +40,9 @@ pub struct Reader<R> {
     input: R,
     big_endian: bool,
     interfaces: Vec<Interface>,
-    /// Length of the block that is being read, and what is left of its body.
+    /// The total length in bytes of the current block.
     len: u32,
+    /// Number of unread bytes in the current block's body.
     left: u32,
 }
 
@@ -115,7 +116,7 @@ impl<R: Read> Reader<R> {
         Ok(None)
     }
 
-    /// Begins a block, and returns its type, or `None` at the end of the file.
+    /// Reads the next block's header, and returns the block type, or `None` at the end of the file.
     fn open(&mut self) -> Result<Option<u32>, PacketError> {
         let mut head = [0; 8];
         match fill(&mut self.input, &mut head)? {
@@ -148,7 +149,7 @@ impl<R: Read> Reader<R> {
         Ok(Some(kind))
     }
 
-    /// Skips the rest of a block.
+    /// Skips the rest of the current block, and verifies its trailing length field.
     fn close(&mut self) -> Result<(), PacketError> {
         self.skip(self.left)?;
         self.left = 4;

@@ -9,7 +9,7 @@ use crate::error::PacketError;
 use crate::sys::ring::PacketRing;
 use crate::view::{EtherType, VlanTag};
 
-/// Sizes of the ring.
+/// Settings of a [`CaptureRing`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RingOptions {
     /// Size of a block in bytes: a power of two, and at least 64 KiB. The default is 1 MiB.
@@ -67,7 +67,7 @@ pub struct Captured<'a> {
 }
 
 impl Captured<'_> {
-    /// Writes the packet to a file as it was on the link, with its VLAN tag.
+    /// Writes the packet to a pcap file, reinserting the VLAN tag that the kernel stripped.
     ///
     /// # Errors
     /// As [`Writer::write`].
@@ -81,7 +81,7 @@ impl Captured<'_> {
         }
     }
 
-    /// Copies the packet's bytes as they were on the link.
+    /// Copies the packet, reinserting the VLAN tag that the kernel stripped.
     fn copy(&self) -> Vec<u8> {
         match (self.vlan, self.bytes.split_first_chunk::<12>()) {
             (Some(tag), Some((addresses, rest))) => [&addresses[..], &tag.bytes(), rest].concat(),
@@ -94,7 +94,7 @@ impl Captured<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct CaptureStats {
-    /// Packets, dropped ones included.
+    /// Number of packets seen, including dropped packets.
     pub packets: u64,
     /// Packets that were dropped because the program read the blocks too slowly.
     pub drops: u64,
@@ -165,8 +165,10 @@ impl CaptureRing {
         Ok(Some(Block { ring: &mut self.ring, block }))
     }
 
-    /// Waits for the next packet, with a timeout, and returns a copy of it as it was on the link, with its VLAN tag. Returns `None`
-    /// after the timeout. [`Self::next_block`] copies and allocates nothing, but skips the rest of a block that this method has begun.
+    /// Waits up to `at_most` for the next packet, and returns a copy with its VLAN tag restored, or `None` on timeout.
+    ///
+    /// This method buffers a whole block of packets. The zero-copy alternative, [`Self::next_block`], does not return those buffered
+    /// packets.
     ///
     /// # Errors
     /// As [`Self::next_block`].
@@ -206,7 +208,7 @@ impl AsFd for CaptureRing {
     }
 }
 
-/// A block of packets, lent by the kernel.
+/// A block of packets borrowed from the capture ring. Dropping it returns the block to the kernel.
 #[derive(Debug)]
 pub struct Block<'a> {
     ring: &'a mut PacketRing,
@@ -226,7 +228,7 @@ impl Drop for Block<'_> {
     }
 }
 
-/// Iterates over the packets of a block. It stops at an offset or a length that leads out of the block.
+/// Iterates over the packets in a ring block. Stops early if an offset or length is out of bounds.
 #[derive(Debug)]
 struct Packets<'a> {
     block: &'a [u8],

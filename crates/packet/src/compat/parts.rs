@@ -1,12 +1,14 @@
-//! The flat form of a message's parts. Each is the end of the message that contains it, in one allocation.
+//! Encodes parts of an overlay message as a `Vec<u8>`, with one allocation. Each encoding is a suffix of the full message's encoding.
 use crate::addr::MacAddr;
 use crate::overlay::{
     Control, Data, Heartbeat, HeartbeatReply, Message, PacketType, ToDownstream, ToUpstream,
 };
 
-/// Offsets in a message; see [`crate::overlay`].
+/// Byte offset of the type field in an [overlay](crate::overlay) message.
 const TYPE: usize = 14;
+/// Byte offset of the subtype field in an overlay message.
 const SUBTYPE: usize = 15;
+/// Byte offset of the body in an overlay message.
 const BODY: usize = 16;
 
 fn flat_from(offset: usize, packet: PacketType<'_>) -> Vec<u8> {
@@ -15,49 +17,49 @@ fn flat_from(offset: usize, packet: PacketType<'_>) -> Vec<u8> {
     flat
 }
 
-/// Encodes type, subtype and body.
+/// Encodes an overlay message's type, subtype and body, without the Ethernet header.
 impl From<&PacketType<'_>> for Vec<u8> {
     fn from(packet: &PacketType<'_>) -> Self {
         flat_from(TYPE, *packet)
     }
 }
 
-/// Encodes subtype and body.
+/// Encodes the subtype byte and the body, without the Ethernet header and the type byte.
 impl From<&Control> for Vec<u8> {
     fn from(control: &Control) -> Self {
         flat_from(SUBTYPE, PacketType::Control(*control))
     }
 }
 
-/// Encodes subtype and body.
+/// Encodes the subtype byte and the body, without the Ethernet header and the type byte.
 impl From<&Data<'_>> for Vec<u8> {
     fn from(data: &Data<'_>) -> Self {
         flat_from(SUBTYPE, PacketType::Data(*data))
     }
 }
 
-/// Encodes only the body.
+/// Encodes the message body, without the 16-byte overlay header.
 impl From<&Heartbeat> for Vec<u8> {
     fn from(heartbeat: &Heartbeat) -> Self {
         flat_from(BODY, PacketType::Control(Control::Heartbeat(*heartbeat)))
     }
 }
 
-/// Encodes only the body.
+/// Encodes the message body, without the 16-byte overlay header.
 impl From<&HeartbeatReply> for Vec<u8> {
     fn from(reply: &HeartbeatReply) -> Self {
         flat_from(BODY, PacketType::Control(Control::HeartbeatReply(*reply)))
     }
 }
 
-/// Encodes only the body.
+/// Encodes the message body, without the 16-byte overlay header.
 impl From<&ToUpstream<'_>> for Vec<u8> {
     fn from(data: &ToUpstream<'_>) -> Self {
         flat_from(BODY, PacketType::Data(Data::ToUpstream(*data)))
     }
 }
 
-/// Encodes only the body.
+/// Encodes the message body, without the 16-byte overlay header.
 impl From<&ToDownstream<'_>> for Vec<u8> {
     fn from(data: &ToDownstream<'_>) -> Self {
         flat_from(BODY, PacketType::Data(Data::ToDownstream(*data)))

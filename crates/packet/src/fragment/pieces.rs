@@ -11,7 +11,7 @@ use crate::view::Ipv6;
 pub(super) struct PartialDatagram {
     /// The received fragments, ordered by offset. They never overlap.
     list: Vec<Piece>,
-    /// Length of the whole payload, once the last fragment is there.
+    /// The total payload length. `None` until the final fragment has arrived.
     end: Option<usize>,
     /// The first fragment's header, adapted for the reassembled packet.
     header: Bytes,
@@ -26,7 +26,7 @@ struct Piece {
 
 /// A received fragment of either IP version.
 pub(super) struct Fragment<'a> {
-    /// The header of the whole packet, except for its length.
+    /// The IP header to use for the reassembled packet. Its length field is corrected during reassembly.
     pub(super) header: &'a [u8],
     pub(super) offset: usize,
     pub(super) more: bool,
@@ -38,7 +38,7 @@ pub(super) enum AddOutcome {
     Kept,
     Duplicate,
     Overlap,
-    /// There are too many fragments, or they are longer together than any packet.
+    /// The datagram has too many fragments, or would exceed the maximum IP packet size.
     Oversized,
 }
 
@@ -48,7 +48,8 @@ impl PartialDatagram {
         self.bytes
     }
 
-    /// Adds a valid fragment, if there are fewer than `max_fragments`.
+    /// Stores an already validated fragment, unless it is a duplicate, overlaps another fragment, or exceeds `max_fragments` or the maximum
+    /// packet size.
     pub(super) fn add(&mut self, fragment: &Fragment<'_>, max_fragments: usize) -> AddOutcome {
         let start = fragment.offset;
         let end = fragment.offset + fragment.payload.len();
@@ -101,7 +102,7 @@ impl Piece {
     }
 }
 
-/// Bytes of a header that the packet's length field includes.
+/// Returns how many bytes of `header` count towards the IP length field: all for IPv4, but only the extension headers for IPv6.
 pub(super) fn counted(header: &[u8]) -> usize {
     match header.first() {
         Some(first) if first >> 4 == 6 => header.len() - Ipv6::HEADER_BYTES,

@@ -19,17 +19,17 @@ use crate::view::{ExtensionHeader, Ipv4, Ipv6};
 /// Bounds of a [`Reassembler`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum total bytes of all waiting fragments. The default is 4 MiB.
+    /// Maximum total payload bytes of all buffered fragments. The default is 4 MiB.
     pub bytes: usize,
     /// Maximum number of incomplete datagrams at a time. The default is 256.
     pub datagrams: usize,
-    /// Maximum number of waiting datagrams of one source. The default is 16.
+    /// Maximum number of incomplete datagrams per source address. The default is 16.
     pub datagrams_per_source: usize,
     /// Maximum number of fragments of one datagram. The default is 64.
     pub fragments: usize,
-    /// Longest time that an IPv4 datagram waits after its first fragment. The default is 30 s.
+    /// The IPv4 reassembly timeout, measured from the first fragment received. The default is 30 s.
     pub age_v4: Duration,
-    /// Longest time that an IPv6 datagram waits after its first fragment. The default is 60 s.
+    /// The IPv6 reassembly timeout, measured from the first fragment received. The default is 60 s.
     pub age_v6: Duration,
 }
 
@@ -63,8 +63,8 @@ pub enum Outcome {
     Complete(Bytes),
     /// The fragment was received before.
     Duplicate,
-    /// The fragment is dropped, with all earlier and later fragments of its datagram. The fragments
-    /// overlap, are too many or too long, or the datagram had to make room for others.
+    /// The fragment's whole datagram was dropped, because it was evicted, or its fragments overlap or exceed a limit. Except after an
+    /// eviction, later fragments of the datagram are dropped too.
     Discarded,
 }
 
@@ -72,9 +72,9 @@ pub enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct ReassemblyStats {
-    /// Datagrams put together.
+    /// Number of datagrams reassembled.
     pub completed: u64,
-    /// Datagrams that waited too long.
+    /// Number of incomplete datagrams dropped after the reassembly timeout.
     pub expired: u64,
     /// Datagrams discarded because fragments overlapped.
     pub overlapped: u64,
@@ -82,13 +82,13 @@ pub struct ReassemblyStats {
     pub oversized: u64,
     /// Datagrams that were dropped to make room for others.
     pub evicted: u64,
-    /// Fragments that came twice.
+    /// Number of duplicate fragments ignored.
     pub duplicates: u64,
     /// Invalid fragments, and fragments with a damaged header.
     pub refused: u64,
 }
 
-/// Puts fragments together.
+/// Reassembles IPv4 and IPv6 fragments into whole packets, in bounded memory.
 ///
 /// ```
 /// use std::time::Duration;
@@ -119,13 +119,13 @@ pub struct Reassembler {
     stats: ReassemblyStats,
 }
 
-/// Identifies the datagram of a fragment. The VLAN is part of the key, because addresses are only valid within one.
+/// Identifies the datagram that a fragment belongs to. It includes the VLAN, because different VLANs may use the same IP addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Key {
     from: IpAddr,
     to: IpAddr,
     identification: u32,
-    /// Protocol of IPv4. In IPv6, only the first fragment has it.
+    /// The IPv4 protocol number. Always 0 for IPv6, where only the first fragment identifies the protocol.
     protocol: u8,
     vlan: Option<u16>,
 }
@@ -183,8 +183,8 @@ impl Reassembler {
         Ok(self.add(key, &fragment, now))
     }
 
-    /// Adds an IPv6 packet. `now` can be any monotonic clock. A fragment that is the whole packet (RFC 6946) is complete at
-    /// once, regardless of others with its identification.
+    /// Adds an IPv6 packet. `now` can come from any monotonic clock. An atomic fragment (RFC 6946), which contains a whole packet,
+    /// completes immediately and is never combined with other fragments.
     ///
     /// # Errors
     /// Those of [`Ipv6::parse`] and [`Ipv6::upper`]; [`PacketError::BadField`] for an invalid fragment, and for a first one
@@ -239,12 +239,12 @@ impl Reassembler {
         self.stats
     }
 
-    /// Bytes of fragments that wait.
+    /// Returns the total payload bytes of the buffered fragments.
     pub fn bytes_held(&self) -> usize {
         self.bytes
     }
 
-    /// Number of datagrams that wait, or are remembered as discarded.
+    /// Returns the number of tracked datagrams, both incomplete and recently discarded.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
@@ -254,7 +254,7 @@ impl Reassembler {
         self.waiting.is_empty()
     }
 
-    /// Drops expired datagrams. Every new fragment does this as well.
+    /// Drops the datagrams whose reassembly timeout has passed. This also happens automatically before a fragment is buffered.
     pub fn expire(&mut self, now: Duration) {
         // Do not search all waiting datagrams for each fragment.
         if self.due.is_none_or(|due| now <= due) {
@@ -329,7 +329,7 @@ impl Reassembler {
         }
     }
 
-    /// Makes room for another datagram of a source.
+    /// Evicts datagrams until a new datagram from `source` fits within the per-source and total count limits.
     fn make_room(&mut self, source: IpAddr) {
         let Limits { datagrams, datagrams_per_source, .. } = self.limits;
         while self.waiting.keys().filter(|key| key.from == source).count()
@@ -387,7 +387,7 @@ impl Datagram {
     }
 }
 
-/// Checks a single fragment.
+/// Validates a fragment's offset and length.
 fn check(fragment: &Fragment<'_>) -> Result<(), PacketError> {
     let Fragment { header, offset, more, payload } = *fragment;
     check_extent(offset, payload.len(), more, counted(header))

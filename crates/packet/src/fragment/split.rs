@@ -75,7 +75,7 @@ pub fn fragment_v4(
     Ok(())
 }
 
-/// A header of up to 60 bytes.
+/// An IPv4 header with its options, at most 60 bytes.
 struct Header {
     bytes: [u8; 60],
     len: usize,

@@ -13,12 +13,12 @@ pub enum Control {
     HeartbeatReply(HeartbeatReply),
 }
 
-/// Announces a node, and lets its receivers measure the distance.
+/// A message that announces that a node is alive. Its timestamp and hop count serve to measure the distance between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The source's own clock, in milliseconds since it started.
     pub duration_ms: u128,
-    /// Counts the source's heartbeats; wraps around.
+    /// The heartbeat's sequence number at its source. It wraps around on overflow.
     pub id: u32,
     /// Number of times that the heartbeat was forwarded.
     pub hops: u32,
@@ -39,10 +39,10 @@ impl Heartbeat {
     /// Length in bytes of the body.
     pub const BODY_BYTES: usize = 30;
 
-    /// Returns the heartbeat with one more hop. Serialising does not count hops.
+    /// Returns a copy with `hops` incremented. Call this before forwarding, because serialization does not change the hop count.
     ///
     /// # Errors
-    /// [`PacketError::BadField`] if the counter is full, because the heartbeat is then going round in circles.
+    /// [`PacketError::BadField`] if `hops` would overflow, which indicates a forwarding loop.
     pub fn forwarded(self) -> Result<Self, PacketError> {
         let hops = self.hops.checked_add(1).ok_or(PacketError::BadField {
             layer: "overlay heartbeat",

@@ -7,13 +7,13 @@ use crate::field::field;
 /// A frame that is forwarded for another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Data<'a> {
-    /// A frame towards the root of the overlay.
+    /// A frame that is forwarded towards the overlay network's root node.
     ToUpstream(ToUpstream<'a>),
-    /// A frame away from the root of the overlay.
+    /// A frame that is forwarded away from the overlay network's root node, to a given destination.
     ToDownstream(ToDownstream<'a>),
 }
 
-/// A frame towards the root.
+/// A frame that is forwarded towards the overlay network's root node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ToUpstream<'a> {
     /// The original sender.
@@ -22,7 +22,7 @@ pub struct ToUpstream<'a> {
     pub payload: &'a [u8],
 }
 
-/// A frame away from the root.
+/// A frame that is forwarded away from the overlay network's root node, to a given destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ToDownstream<'a> {
     /// The original sender.

@@ -6,13 +6,13 @@ use crate::addr::MacAddr;
 use crate::error::PacketError;
 use crate::field::{be16, field};
 
-/// The value in the type field of the Ethernet header.
+/// The `EtherType` value that identifies an overlay message.
 pub const MARKER: [u8; 2] = [0x30, 0x30];
 
 const LAYER: &str = "overlay message";
 const HEADER_BYTES: usize = 16;
 
-/// A message between two neighbours.
+/// An overlay network message: an Ethernet frame sent between two neighbouring nodes.
 ///
 /// ```
 /// use bytes::BytesMut;
@@ -176,7 +176,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Creates a vector that holds the header, with room for exactly the body.
+    /// Creates a vector that contains the encoded header, with spare capacity for `body_bytes` more bytes.
     #[inline(always)]
     #[expect(
         clippy::inline_always,
@@ -191,8 +191,8 @@ impl<'a> Message<'a> {
         flat
     }
 
-    /// Builds the header as one number. If the addresses were written separately and then read as words, each read would
-    /// wait for the processor's store buffer.
+    /// Returns an `N`-byte array that starts with the encoded header. The header is written as one `u128`, because reading whole words
+    /// after several smaller writes would cause store-forwarding stalls.
     #[inline]
     fn begin<const N: usize>(&self) -> [u8; N] {
         let to = u128::from(self.to.number());
@@ -207,7 +207,7 @@ impl<'a> Message<'a> {
 }
 
 impl PacketType<'_> {
-    /// Type and subtype.
+    /// Returns the header's `[type, subtype]` bytes.
     pub(crate) fn tags(&self) -> [u8; 2] {
         match self {
             Self::Control(Control::Heartbeat(_)) => [0, 0],

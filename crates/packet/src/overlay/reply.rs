@@ -1,20 +1,20 @@
-//! Answers of a node: bytes for the link or for the TAP device.
+//! A node's outgoing packets, for the network link or the TAP device.
 use std::io::IoSlice;
 
 use bytes::Bytes;
 
-/// The destination of an answer.
+/// Where an outgoing packet is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Destination {
-    /// Out on the link.
+    /// The network link.
     Wire,
-    /// Into the TAP device.
+    /// The local TAP device.
     Tap,
 }
 
 /// One message or frame to send, in one or several pieces.
 ///
-/// Send each with one call of its own, because a packet socket and a TAP device take every call for a separate packet.
+/// Send each reply with exactly one system call, because packet sockets and TAP devices treat every write as a separate packet.
 ///
 /// ```
 /// use straightway_packet::overlay::{Destination, ReplyType};
@@ -26,21 +26,21 @@ pub enum Destination {
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplyType {
-    /// For the link, in pieces.
+    /// A packet for the network link, split across several buffers.
     Wire(Vec<Vec<u8>>),
-    /// For the TAP device, in pieces.
+    /// A packet for the TAP device, split across several buffers.
     Tap(Vec<Vec<u8>>),
-    /// For the link, in one piece.
+    /// A packet for the network link, in one contiguous buffer.
     WireFlat(Vec<u8>),
-    /// For the TAP device, in one piece.
+    /// A packet for the TAP device, in one contiguous buffer.
     TapFlat(Vec<u8>),
-    /// For the link, in one shared, usually pooled, piece.
+    /// A packet for the network link, in a reference-counted buffer that usually comes from a pool.
     WireShared(Bytes),
-    /// For the TAP device, in one shared, usually pooled, piece.
+    /// A packet for the TAP device, in a reference-counted buffer that usually comes from a pool.
     TapShared(Bytes),
 }
 
-/// Up to this number of pieces are sent without an allocation. No message has more.
+/// Maximum number of slices that a vectored write can use without a heap allocation. This is enough for every overlay message.
 const ON_STACK: usize = 16;
 
 impl ReplyType {

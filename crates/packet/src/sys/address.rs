@@ -1,9 +1,9 @@
-//! Socket addresses as the kernel has them.
+//! Converts socket addresses to and from the kernel's `sockaddr` format.
 use std::mem::{self, MaybeUninit};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::ptr;
 
-/// Room for an address of any family.
+/// A socket address of any family, in the kernel's format.
 #[derive(Clone, Copy)]
 pub(crate) struct RawAddress {
     pub(super) storage: libc::sockaddr_storage,

@@ -1,4 +1,5 @@
-//! The one program that AF_XDP needs to receive: hand every frame of a queue to the socket in the map, pass the others on.
+//! The XDP program that AF_XDP needs for receiving. It redirects each frame to the socket registered for its queue, or else passes the
+//! frame to the network stack.
 use std::ffi::c_long;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -22,7 +23,7 @@ fn word(fd: BorrowedFd<'_>) -> u32 {
     u32::from_ne_bytes(fd.as_raw_fd().to_ne_bytes())
 }
 
-/// Splits a pointer into the two 32-bit words that the attribute block holds.
+/// Splits a pointer into two 32-bit words in native order, for a 64-bit field of `bpf_attr`.
 fn pointer<T>(to: *const T) -> [u32; 2] {
     let address = to as u64;
     let half = |bits: u64| u32::try_from(bits & u64::from(u32::MAX)).unwrap_or(0);
@@ -41,7 +42,7 @@ pub(super) fn socket_map(queues: u32) -> io::Result<OwnedFd> {
     owned(bpf(MAP_CREATE, &mut attributes)?)
 }
 
-/// Puts a socket into the map.
+/// Registers `socket` in the BPF `map` as the receiver for `queue`.
 pub(super) fn put(map: BorrowedFd<'_>, queue: u32, socket: BorrowedFd<'_>) -> io::Result<()> {
     const MAP_UPDATE: c_long = 2;
     let key = queue;
@@ -86,7 +87,8 @@ pub(super) fn load(map: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     owned(bpf(PROG_LOAD, &mut attributes)?)
 }
 
-/// Attaches the program to an interface, in the generic mode that every driver has; it is detached when the link closes.
+/// Attaches an XDP program to `interface` in generic mode, which works with every driver. Closing the returned descriptor detaches the
+/// program.
 pub(super) fn attach(program: BorrowedFd<'_>, interface: u32) -> io::Result<OwnedFd> {
     const LINK_CREATE: c_long = 28;
     const ATTACH_XDP: u32 = 37;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 pub(crate) struct OutgoingMessage<'a, P> {
     pub(crate) to: &'a SocketAddr,
     pub(crate) packets: &'a [P],
-    /// Length of each packet but the last.
+    /// The segment size for segmentation offload (GSO). Only the last packet may be shorter. `None` for a single packet.
     pub(crate) segment: Option<u16>,
 }
 
@@ -18,19 +18,18 @@ pub(crate) struct IncomingMessage {
     pub(crate) len: usize,
     /// Whether the message was longer than the buffer.
     pub(crate) truncated: bool,
-    /// Length of each of the message's datagrams but the last, if the kernel put several together.
+    /// The length of each datagram, if the kernel coalesced several into this message (GRO). The last datagram may be shorter.
     pub(crate) segment: Option<usize>,
-    /// There was no room for all control messages, so `segment` and `dropped` may be missing.
+    /// True if the ancillary data was truncated (`MSG_CTRUNC`), so that `segment` and `dropped` may be missing.
     pub(crate) control_truncated: bool,
-    /// Datagrams that the socket has dropped since it was made, if the kernel said so.
+    /// The total number of datagrams that the socket has dropped, if the kernel reported it (`SO_RXQ_OVFL`).
     pub(crate) dropped: Option<u32>,
 }
 
 /// Why the system refused to send a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SendRefusal {
-    /// The route refuses segmentation offload for this message. If `by_length` is set, it may still
-    /// accept it for shorter packets.
+    /// Segmentation offload (GSO) failed for this message. If `by_length` is true, offload may still work for shorter packets.
     #[cfg_attr(windows, expect(dead_code, reason = "no message is joined on Windows"))]
     Joining { by_length: bool },
     /// The socket itself has failed.

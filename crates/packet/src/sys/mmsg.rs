@@ -11,7 +11,7 @@ use super::check;
 use super::message::{IncomingMessage, OutgoingMessage};
 use super::sockopt::{SOL_UDP, UDP_GRO, UDP_SEGMENT};
 
-/// Room for the control messages of one datagram, aligned as the kernel wants them.
+/// An aligned buffer for one datagram's control messages (cmsg).
 #[derive(Clone, Copy)]
 #[repr(C, align(8))]
 struct Control<const BYTES: usize>([u8; BYTES]);
@@ -21,13 +21,12 @@ struct Control<const BYTES: usize>([u8; BYTES]);
 const CONTROL_BYTES: usize = 1024;
 /// Size of the header of a control message: length, level, type.
 const CMSG_HEADER: usize = size_of::<libc::cmsghdr>();
-/// Offsets of level and type in the header of a control message. They follow a pointer-sized
-/// length.
+/// Byte offset of `cmsg_level` in a control message header. It follows the pointer-sized length field.
 const CMSG_LEVEL: usize = size_of::<usize>();
+/// Byte offset of `cmsg_type` in a control message header.
 const CMSG_TYPE: usize = CMSG_LEVEL + 4;
 
-/// The structures that sendmmsg reads. Kept from call to call, so that sending allocates nothing; the pointers in them
-/// mean something during a call only.
+/// Reusable argument buffers for `sendmmsg`, so that sending does not allocate. The pointers in them are valid only during a call.
 pub(crate) struct SendMany {
     headers: Vec<libc::mmsghdr>,
     slices: Vec<libc::iovec>,
@@ -108,7 +107,7 @@ impl SendMany {
 
 const SEGMENT_SPACE: usize = (CMSG_HEADER + size_of::<u16>()).next_multiple_of(align_of::<usize>());
 
-/// Builds a control message with the segment length, or zeros if there is none.
+/// Builds the `UDP_SEGMENT` control message that sets the GSO segment size. Returns a zeroed buffer if `segment` is `None`.
 fn segment_control(segment: Option<u16>) -> Control<SEGMENT_SPACE> {
     let mut control = Control([0; SEGMENT_SPACE]);
     if let Some(segment) = segment {
@@ -126,7 +125,7 @@ fn empty_header() -> libc::mmsghdr {
     unsafe { std::mem::zeroed() }
 }
 
-/// The structures that recvmmsg writes; kept from call to call.
+/// Reusable argument buffers for `recvmmsg`.
 pub(crate) struct ReceiveMany {
     headers: Vec<libc::mmsghdr>,
     slices: Vec<libc::iovec>,

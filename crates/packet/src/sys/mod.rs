@@ -35,7 +35,8 @@ fn check(answer: c_int) -> io::Result<usize> {
     usize::try_from(answer).map_err(|_| io::Error::last_os_error())
 }
 
-/// A timeout as `poll` takes it, where -1 waits for ever. Rounded up, so that the last millisecond is not spent in a busy loop.
+/// Converts a timeout to milliseconds for `poll`, with -1 (no timeout) for `None`. Rounds up, because a timeout rounded down to 0 would
+/// make the caller spin.
 fn timeout_ms(at_most: Option<Duration>) -> c_int {
     at_most
         .map_or(-1, |left| c_int::try_from(left.as_micros().div_ceil(1000)).unwrap_or(c_int::MAX))

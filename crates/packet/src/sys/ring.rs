@@ -24,9 +24,9 @@ pub(crate) struct PacketRing {
 unsafe impl Send for PacketRing {}
 
 const TPACKET_V3: libc::c_int = 2;
-/// The unit in which the kernel checks the ring's size; packets of any length share a block.
+/// The nominal frame size (`tp_frame_size`), which the kernel uses to validate the ring's size. It does not limit packet length.
 const FRAME_BYTES: usize = 2048;
-/// Offset of `block_status` in a block's header: after version and offset to private data.
+/// Byte offset of `block_status` in the kernel's `tpacket_block_desc`.
 const STATUS_AT: usize = 8;
 const STATUS_USER: u32 = 1;
 const STATUS_KERNEL: u32 = 0;
@@ -41,8 +41,8 @@ pub(crate) struct RingStats {
 }
 
 impl PacketRing {
-    /// Opens a socket for every protocol on an interface. A block is handed over when it is full, or after
-    /// `retire_ms`.
+    /// Opens a packet socket that captures all protocols on `interface`, and maps its ring. The kernel makes a block readable when it is
+    /// full, or after `retire_ms` milliseconds.
     pub(crate) fn open(
         interface: &str,
         block_bytes: usize,
@@ -136,7 +136,7 @@ impl PacketRing {
         sockopt::poll(self.socket.as_fd(), false, Some(at_most))
     }
 
-    /// The error that occurred since the last call, if any.
+    /// Returns and clears the socket's pending error (`SO_ERROR`), if any.
     pub(crate) fn take_error(&self) -> io::Result<()> {
         sockopt::take_error(self.socket.as_fd())
     }

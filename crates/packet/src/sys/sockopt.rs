@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use super::{check, timeout_ms};
 
-/// `SOL_UDP`, `UDP_SEGMENT` and `UDP_GRO` of `linux/udp.h`.
+/// The socket option level for UDP.
 #[cfg(target_os = "linux")]
 pub(crate) const SOL_UDP: libc::c_int = 17;
+/// The option for UDP segmentation offload (GSO), from `linux/udp.h`.
 #[cfg(target_os = "linux")]
 pub(crate) const UDP_SEGMENT: libc::c_int = 103;
+/// The option for UDP receive coalescing (GRO), from `linux/udp.h`.
 #[cfg(target_os = "linux")]
 pub(crate) const UDP_GRO: libc::c_int = 104;
 
@@ -53,7 +55,7 @@ pub(super) fn get<T: Copy>(
     check(answer).map(drop)
 }
 
-/// The pending error of a socket. Reading it clears it.
+/// Returns and clears the socket's pending error (`SO_ERROR`), if any.
 #[cfg(target_os = "linux")]
 pub(crate) fn take_error(fd: BorrowedFd<'_>) -> io::Result<()> {
     let mut error: libc::c_int = 0;
@@ -61,8 +63,8 @@ pub(crate) fn take_error(fd: BorrowedFd<'_>) -> io::Result<()> {
     if error == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(error)) }
 }
 
-/// Waits until a descriptor can be read (or written) or has an error, with a timeout. `None` waits for ever. Returns `false`
-/// after the timeout or a signal.
+/// Waits until `fd` is readable (writable, if `write` is set) or has an error. `at_most` is an optional timeout. Returns `false` on timeout
+/// or if a signal interrupts the wait.
 pub(crate) fn poll(fd: BorrowedFd<'_>, write: bool, at_most: Option<Duration>) -> io::Result<bool> {
     let events = if write { libc::POLLOUT } else { libc::POLLIN };
     let mut entry = libc::pollfd { fd: fd.as_raw_fd(), events, revents: 0 };

@@ -5,7 +5,8 @@ use std::os::fd::AsRawFd;
 
 use super::check;
 
-/// Makes an open `/dev/net/tun` a TAP device without packet information; gives the name that the kernel chose.
+/// Attaches an open `/dev/net/tun` file to the TAP device `name`, with `IFF_NO_PI` so that frames have no extra header. Returns the device
+/// name that the kernel assigned.
 pub(crate) fn attach(file: &File, name: &str) -> io::Result<String> {
     // SAFETY: the structure holds integers and a union of them, for which zeros are values.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
@@ -28,8 +29,8 @@ pub(crate) fn attach(file: &File, name: &str) -> io::Result<String> {
     Ok(name.map(|byte| char::from(byte.to_ne_bytes()[0])).collect())
 }
 
-/// Disables all offloads, so that every frame is as it would be on the wire. The setting belongs to the
-/// device and would outlive a process that had set it otherwise.
+/// Disables all offloads on the TAP device, so that frames look as they would on the wire. Offload settings persist on the device, so an
+/// earlier process may have left them enabled.
 pub(crate) fn no_offload(file: &File) -> io::Result<()> {
     const NONE: libc::c_ulong = 0;
     // SAFETY: TUNSETOFFLOAD takes its argument by value.
@@ -37,7 +38,7 @@ pub(crate) fn no_offload(file: &File) -> io::Result<()> {
     check(answer).map(drop)
 }
 
-/// Sets how many bytes of frames may wait for the device; the default drops bursts.
+/// Sets the TAP device's send buffer size in bytes (`TUNSETSNDBUF`), so that bursts of frames are not dropped.
 pub(crate) fn set_send_buffer(file: &File, bytes: libc::c_int) -> io::Result<()> {
     // SAFETY: TUNSETSNDBUF reads an `int` at the pointer.
     let answer = unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETSNDBUF, &raw const bytes) };

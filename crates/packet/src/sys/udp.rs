@@ -11,7 +11,7 @@ pub(crate) use super::unix::{enlarge, is_icmp_report, receive_from, refusal, wai
 pub(crate) use super::windows::{enlarge, is_icmp_report, receive_from, refusal, wait_for};
 use crate::error::PacketError;
 
-/// Whether one call can send or receive many datagrams.
+/// Whether this platform supports batched UDP system calls (`sendmmsg` and `recvmmsg`).
 pub(crate) const HAS_BATCHES: bool = cfg!(target_os = "linux");
 
 /// Enables or disables UDP receive coalescing (GRO), overriding any earlier setting of the socket. Also enables reports of dropped
@@ -29,7 +29,7 @@ pub(crate) fn join_received(_socket: &UdpSocket, _join: bool) -> bool {
     false
 }
 
-/// Lets a socket send datagrams of any length, but never as fragments.
+/// Configures `socket` for path MTU probing: datagrams are never fragmented, and the kernel's cached path MTU is ignored.
 #[cfg(target_os = "linux")]
 pub(crate) fn never_fragment(socket: &UdpSocket) -> Result<(), PacketError> {
     let failed = |source| PacketError::Io {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::message::SendRefusal;
 use super::sockopt::{poll, set_int};
 
-/// Waits until a socket can be written to (or read from), with a timeout. `None` waits for ever.
+/// Waits until `socket` is readable (writable, if `write` is set), or until the optional timeout `at_most` expires.
 pub(crate) fn wait_for(
     socket: &UdpSocket,
     write: bool,
@@ -16,7 +16,7 @@ pub(crate) fn wait_for(
     poll(socket.as_fd(), write, at_most).map(drop)
 }
 
-/// Enlarges the receive buffer of a socket, as far as the system allows.
+/// Tries to set the socket's receive buffer size to `bytes`. The system may cap the size, and errors are ignored.
 pub(crate) fn enlarge(socket: &UdpSocket, bytes: usize) {
     let fd = socket.as_fd();
     let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
