@@ -1,4 +1,4 @@
-//! Decides the node's public address: the one that it suggests to clients, and the one in the links for a request.
+//! Determines the node's public URL, which is used in suggested client settings and for links in responses.
 use http::HeaderMap;
 use http::header::VIA;
 use straightway_proxy::{PublicUrl, WARMING};
@@ -56,14 +56,14 @@ pub(crate) fn is_warm_command(headers: &HeaderMap) -> bool {
 
 /// The request properties that determine the base URL for links in the response.
 pub(crate) struct RequestAddress<'a> {
-    /// The scheme and host that the request names.
+    /// The scheme and host to which the client addressed the request.
     pub(crate) named: PublicUrl,
     pub(crate) path: &'a str,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) route: Option<&'a RouteSettings>,
-    /// Whether a proxy of `trust_proxy` has sent the request.
+    /// Whether the request came from a reverse proxy listed in the `trust_proxy` setting.
     pub(crate) is_trusted: bool,
-    /// Whether the node has taken the prefix of `public_url` off the request's path.
+    /// Whether the request path started with the path prefix of the `public_url` setting, which the node has since stripped.
     pub(crate) had_prefix: bool,
 }
 
@@ -83,9 +83,11 @@ impl RequestAddress<'_> {
         (url != self.named).then_some(url)
     }
 
-    /// Whether the configured public `url` applies to this request. By default it does, because a reverse proxy may be undetectable. It
-    /// does not apply to a route for another host. Nor does it apply to a `warm` command that uses another address, because `warm` follows
-    /// only links to that address.
+    /// Whether links in the response should use `url`, the configured `public_url`. Normally they should, because the node cannot always
+    /// detect that a request came through a reverse proxy.
+    ///
+    /// Returns `false` if the route's host pattern does not match `url`. Also returns `false` if the `warm` command connected to a
+    /// different address, because `warm` follows only links to the address that it connected to.
     fn uses(&self, url: &PublicUrl) -> bool {
         let host = split_port(url.authority()).0;
         let pattern = self.route.and_then(|route| route.host.as_ref());

@@ -1,7 +1,7 @@
-//! Limits for each client: the rate of requests, and the bandwidth of responses.
+//! Per-client limits on the request rate and the response bandwidth.
 //!
-//! A client is an IPv4 address, or a network of IPv6 with 64 bits, because a machine may choose any address in its own. Nodes without
-//! such limits have none of this.
+//! A client is identified by its IPv4 address or its IPv6 /64 prefix, because a machine can choose any address within its /64. The limiter
+//! is created only if a limit is configured.
 mod share;
 mod table;
 
@@ -12,11 +12,11 @@ use self::share::RateLimit;
 use self::table::AllowanceTable;
 use crate::config::settings::ClientLimits;
 
-/// The burst allowance of the bandwidth limit: a client may receive this much time's worth of bytes early. It compensates for timers that
-/// fire late.
+/// The burst allowance of the bandwidth limit, as a duration: a client may burst `bandwidth * BYTES_AHEAD` bytes. This compensates for
+/// timers that fire late.
 const BYTES_AHEAD: Duration = Duration::from_millis(100);
 
-/// The rate limits of a node, and what its clients have used.
+/// Enforces the per-client limits on request rate and bandwidth.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
     requests: Option<RateLimit>,
@@ -25,7 +25,7 @@ pub(crate) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Creates the limiter for these settings. `None`: nothing is limited.
+    /// Creates the rate limiter, or returns `None` if neither a request rate nor a bandwidth limit is configured.
     pub(crate) fn new(limits: &ClientLimits) -> Option<Box<Self>> {
         let requests = limits.requests.map(|rate| {
             let count = u64::from(rate.count.get());
@@ -51,7 +51,7 @@ impl RateLimiter {
         })
     }
 
-    /// The bytes per second that each client may receive. `None`: there is no limit.
+    /// Returns the per-client bandwidth limit in bytes per second, or `None` if bandwidth is unlimited.
     pub(crate) fn bandwidth(&self) -> Option<u64> {
         self.bytes.as_ref().map(RateLimit::per_second)
     }

@@ -1,4 +1,4 @@
-//! How a request behind a route was answered: for metrics, the access log and the dashboard.
+//! Records how a proxied request was served, for metrics, the access log and the dashboard.
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) struct ServedNote {
     /// A [`RouteOutcome`] packed as `(how + 1) | (reason + 1) << 8 | route << 16`. The reason byte is 0 without a reason, and the whole
     /// value is 0 without a route.
     outcome: AtomicU32,
-    /// How long the request waited for its origin; 0: not at all.
+    /// How long the request waited for its origin, in nanoseconds, or 0 if it did not wait.
     origin_ns: AtomicU64,
 }
 
@@ -34,7 +34,7 @@ impl ServedNote {
         self.origin_ns.store(ns, Ordering::Relaxed);
     }
 
-    /// The outcome of the current request. `None`: no route has answered it.
+    /// Returns the outcome of the current request, or `None` if no proxy route has served it.
     pub(crate) fn outcome(&self) -> Option<RouteOutcome> {
         let packed = self.outcome.load(Ordering::Relaxed);
         if packed == 0 {
@@ -49,7 +49,7 @@ impl ServedNote {
         })
     }
 
-    /// How the request was answered; `None` without a route.
+    /// Returns how the current request was served (a cache hit, for example), or `None` if no proxy route has served it.
     pub(crate) fn how(&self) -> Option<Served> {
         self.outcome().map(|outcome| outcome.how)
     }
@@ -60,7 +60,7 @@ impl ServedNote {
         (ns > 0).then(|| Duration::from_nanos(ns))
     }
 
-    /// Forgets the request.
+    /// Resets the recorded outcome and origin wait time.
     pub(crate) fn clear(&self) {
         self.outcome.store(0, Ordering::Relaxed);
         self.origin_ns.store(0, Ordering::Relaxed);

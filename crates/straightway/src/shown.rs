@@ -21,7 +21,7 @@ pub(crate) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
     format!("{count} {noun}{ending}")
 }
 
-/// A time in milliseconds since the Unix epoch, such as `2026-12-03 14:20:51`.
+/// Formats a Unix timestamp in milliseconds as a UTC time, such as `2026-12-03 14:20:51`.
 pub(crate) fn utc_time(time_ms: u64) -> String {
     let Ok(time) = Timestamp::from_millisecond(time_ms.cast_signed()) else {
         return "-".to_owned();
@@ -29,7 +29,7 @@ pub(crate) fn utc_time(time_ms: u64) -> String {
     time.strftime("%F %T").to_string()
 }
 
-/// Escapes control and direction characters.
+/// Escapes control characters and Unicode bidirectional controls, so that untrusted `text` is safe to print.
 pub(crate) fn harmless(text: &str) -> String {
     text.chars().fold(String::with_capacity(text.len()), |mut safe, char| {
         if is_control(char) {
@@ -41,7 +41,8 @@ pub(crate) fn harmless(text: &str) -> String {
     })
 }
 
-/// Escapes the control and direction characters that JSON allows in its strings. The value stays the same.
+/// Makes serialized JSON safe to print, by escaping the remaining control characters and Unicode bidirectional controls as `\uXXXX`. The
+/// result parses to the same value.
 pub(crate) fn harmless_json(json: &str) -> String {
     json.chars().fold(String::with_capacity(json.len()), |mut safe, char| {
         if char > ' ' && is_control(char) {

@@ -38,7 +38,7 @@ use reload::ReloadHandle;
 use slots::ConnectionSlots;
 use straightway_proxy::{OriginClient, Proxy, Routes};
 
-/// The shared state of a node. Network threads hold it behind one `Arc` for each connection.
+/// The state of a running node, which all connections share through an `Arc`.
 #[derive(Debug)]
 pub struct NodeState {
     pub(crate) storage: Storage,
@@ -48,7 +48,8 @@ pub struct NodeState {
     /// The current TLS certificate, or `None` if the node does not use TLS.
     pub(crate) certificate: Option<ServedCertificate>,
     cluster: Option<Cluster>,
-    /// True while this new member is still copying its replicas of kept files. The node reports "not ready" meanwhile.
+    /// True while this node, having just joined a cluster, is still copying its replicas of kept (eviction-protected) files. The node
+    /// reports "not ready" meanwhile.
     pub(crate) lacks_share: AtomicBool,
     pub(crate) tokens: Tokens,
     pub(crate) client_lists: ClientLists,
@@ -56,7 +57,7 @@ pub struct NodeState {
     pub(crate) access: AccessLogger,
     /// The origins allowed by CORS on the data and admin listeners, in addition to the node's own origin.
     pages: ArcSwap<Vec<String>>,
-    /// Whether `pages` is not empty, so that most requests need not load it.
+    /// Whether any CORS origins are configured in `pages`. Checking this flag is cheaper than loading the list for each request.
     has_pages: AtomicBool,
     limits: ArcSwap<ConnectionLimits>,
     /// Enforces the limit on open connections to the data listeners.
@@ -65,7 +66,7 @@ pub struct NodeState {
     pub(crate) requests: RequestSettings,
     /// Handles requests for objects.
     pub(crate) objects: Objects,
-    /// The node's artifacts, with the keeps that protect them from eviction.
+    /// The node's artifacts (such as models and images), and the keep records that protect them from eviction.
     pub(crate) artifacts: Arc<Artifacts>,
     /// The protocols (such as Bazel or `--web`) enabled for uploaded objects, by key prefix. `None` if no protocol is enabled.
     protocols: ArcSwapOption<ProtocolTable>,
@@ -78,7 +79,7 @@ pub struct NodeState {
     /// The rate limits for each client, if any.
     pub(crate) rates: Option<Box<RateLimiter>>,
     shards: Box<[ThreadCounters]>,
-    /// How long a connection stays open after its last response. Set when the node begins to drain.
+    /// How long a connection stays open after its last response during graceful shutdown. Unset until shutdown begins.
     reuse_grace: OnceLock<Duration>,
     pub(crate) deliveries: PendingDeliveries,
     pub(crate) troubles: RecentTroubles,
@@ -107,7 +108,7 @@ pub(crate) struct NodeParts {
 }
 
 impl NodeState {
-    /// State for a node of `workers` network threads.
+    /// Creates the state for a node with `workers` network threads.
     pub(crate) fn new(parts: NodeParts, settings: Settings, workers: usize) -> Self {
         let NodeParts {
             storage,
@@ -196,7 +197,7 @@ impl NodeState {
         if self.has_protocols.load(Ordering::Acquire) { self.protocols.load_full() } else { None }
     }
 
-    /// The protocols that are enabled for a key.
+    /// Returns the protocols (such as Bazel or `--web`) enabled for the uploaded object under `key`.
     pub(crate) fn manner(&self, key: &str) -> EnabledProtocols {
         self.protocols().map(|protocols| protocols.of(key)).unwrap_or_default()
     }
@@ -229,12 +230,12 @@ impl NodeState {
         self.tokens.replace(&Settings::new(settings.clone(), more.clone()).live.access);
     }
 
-    /// The limits in force.
+    /// Returns the current connection limits and timeouts.
     pub(crate) fn limits(&self) -> ConnectionLimits {
         **self.limits.load()
     }
 
-    /// Changes the limits, also for open connections.
+    /// Replaces the connection limits and timeouts. The new values also apply to open connections.
     pub(crate) fn set_limits(&self, limits: ConnectionLimits) {
         self.limits.store(Arc::new(limits));
         self.slots.set_limit(limits.max_connections);
@@ -296,7 +297,8 @@ impl NodeState {
         self.reuse_grace.get().is_some()
     }
 
-    /// How long a draining node keeps a connection open after its last response. `None`: the node does not drain.
+    /// Returns how long a connection stays open after its last response during graceful shutdown, or `None` if the node is not shutting
+    /// down.
     pub(crate) fn reuse_grace(&self) -> Option<Duration> {
         self.reuse_grace.get().copied()
     }
@@ -305,7 +307,7 @@ impl NodeState {
         self.reuse_grace.get_or_init(|| reuse_grace);
     }
 
-    /// A delimiter for a multipart body.
+    /// Generates a new boundary string for a multipart response.
     pub(crate) fn next_boundary(&self) -> String {
         self.boundary.next()
     }

@@ -1,4 +1,4 @@
-//! [`Storage`]: where a node keeps bytes. No other module of the program knows how many caches that takes.
+//! [`Storage`], which presents all of a node's cache disks to the rest of the program as one cache.
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::Path;
@@ -22,22 +22,24 @@ use crate::config::groups::{self, Settings};
 use crate::config::settings::DiskSettings;
 
 /// A disk counts as stalled if it completes no operation for this long. The node then reports "not ready", and uploads and deletes fail.
-/// Longer than the proxy's disk timeout, because those requests cannot fall back to an origin.
+/// Proxied requests use a shorter timeout, because they can fall back to the origin.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// An upload larger than this, or of unknown length, gets the longer [`LONG_UPLOAD_TIMEOUT`] for disk stalls, because it is costly to
 /// retry.
 const LONG_UPLOAD_BYTES: u64 = 16 << 20;
+/// How long an upload of large or unknown size waits for a stalled disk before it fails.
 const LONG_UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The name of a marker file in the data folder. It records that a purge of cached responses did not reach the disk in time.
 const PURGE_MARKER: &str = "overdue-purges";
 /// The name of the file in the data folder that records which disks were missing while the node ran.
 const DISKS: &str = "disks";
-/// The name of the file with the soft purges.
+/// The name of the file in the data folder that records soft purges, which mark responses as stale without deleting them.
 const SOFT_PURGES: &str = "soft-purges";
 /// The cache key under which the soft purges are saved at shutdown, so that a backup of the cache file includes them. Client keys cannot
 /// start with U+0001.
 const SOFT_PURGES_KEY: &str = "\u{1}soft-purges";
-/// The TTL of the object under [`SOFT_PURGES_KEY`]. It overrides `--ttl`, so that the object never expires in practice.
+/// The TTL of the list of soft purges that is saved in the cache at shutdown. It is 100 years, so that the default `--ttl` cannot expire
+/// the list.
 const SOFT_PURGES_TTL: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// One cache file or block device.
@@ -64,10 +66,10 @@ struct Opener {
     observer: Arc<dyn Observer>,
 }
 
-/// The cache space that kept files use, and its limit.
+/// The cache space used by kept (eviction-protected) files, and the limit on that space.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeepRoom {
-    /// The bytes that keeps protect from eviction.
+    /// The number of bytes currently protected from eviction.
     pub(crate) bytes: u64,
     pub(crate) limit: u64,
 }
@@ -105,12 +107,13 @@ impl Opener {
 
 /// Opening and closing.
 impl Storage {
-    /// A builder for the first cache file that the settings name, with its block size.
+    /// Creates a builder for the first configured cache file. Only the path and block size are set.
     pub(crate) fn builder(files: &groups::StorageSettings) -> CacheBuilder {
         Disk::builder(&files.path).block_size(files.block_size)
     }
 
-    /// Opens the cache files, or creates them. `spared` is for [`DiskPolicy::spared`].
+    /// Opens or creates the cache files. `spared` selects the objects that survive when a disk rejoins after an absence, during which it
+    /// may have missed purges. See [`DiskPolicy::spared`].
     pub(crate) async fn open_files(
         settings: &Settings,
         observer: Arc<dyn Observer>,
@@ -155,8 +158,11 @@ impl Storage {
         Ok(())
     }
 
-    /// Handles a new first disk, which moves the default data folder and so loses the purges recorded there. Marks all cached responses as
-    /// stale, and makes up for any purges that were still pending.
+    /// Recovers after the first disk has changed. The default data folder is next to the first disk, so the purges recorded in the old
+    /// folder are no longer known.
+    ///
+    /// Marks all cached responses as stale. If an old folder shows that a purge never reached the disk, also reports the missed purge to
+    /// the response store.
     async fn replace_data_folder(&self, files: &groups::StorageSettings) -> Result<(), CacheError> {
         tracing::warn!(
             "the default --data-dir has changed with the first disk, so all responses are stale; name one that outlasts the disks"
@@ -219,7 +225,7 @@ impl Storage {
         self.disks.set_memory(bytes);
     }
 
-    /// A digest that tells this cache from any other. It stays the same while disks come and go.
+    /// Returns a hash that uniquely identifies this cache. It does not change when disks are added or removed.
     pub(crate) fn identity(&self) -> [u8; 32] {
         Sha256::new_with_prefix("identity").chain_update(self.disks.secret()).finalize().into()
     }
@@ -237,7 +243,7 @@ impl Storage {
 
 /// Operations on one key.
 impl Storage {
-    /// The disk that holds the object with a key.
+    /// Returns the disk responsible for `key`.
     fn disk_of(&self, key: &str) -> &Disk {
         self.disks.disk_of(key)
     }
@@ -255,7 +261,7 @@ impl Storage {
         self.disk_of(key).open(key)
     }
 
-    /// Like [`Self::open`], but times out if the disk stalls. Used to check a write's precondition.
+    /// Opens an object so that a write's precondition can be checked against it. Fails if the disk stalls for [`STALL_TIMEOUT`].
     pub(crate) async fn open_to_change(&self, key: &str) -> Result<Option<Object>, CacheError> {
         self.watch.limit(STALL_TIMEOUT, || self.open(key)).await
     }
@@ -291,7 +297,7 @@ impl Storage {
         Ok(writer.with_timeout(if is_long { LONG_UPLOAD_TIMEOUT } else { STALL_TIMEOUT }))
     }
 
-    /// Gives an object new attributes and a new lifetime.
+    /// Replaces an object's attributes and TTL, keeping its body and tags.
     pub(crate) async fn renew(
         &self,
         object: &Object,
@@ -311,7 +317,7 @@ impl Storage {
 
 /// Operations on many keys.
 impl Storage {
-    /// Removes objects whose keys are no longer in use. A crash may bring them back.
+    /// Removes the obsolete objects under `keys`. The removal is not durable, so the objects may reappear after a crash.
     pub(crate) async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
         self.watch.limit(STALL_TIMEOUT, || self.disks.discard(keys)).await
     }
@@ -343,7 +349,7 @@ impl Storage {
         self.disks.walk_prefix(prefix, cursor).await
     }
 
-    /// Like [`Self::walk_prefix`], for the objects with a tag.
+    /// Iterates over the objects tagged with `tag`, beginning at `cursor`. May also yield other objects, so the caller must filter.
     pub(crate) async fn walk_tag(&self, tag: &str, cursor: u64) -> DiskWalk {
         self.disks.walk_tag(tag, cursor).await
     }
@@ -362,7 +368,7 @@ impl Storage {
 
 /// Operations for keeps, which protect objects from eviction. See [`RawDiskCache::keep`].
 impl Storage {
-    /// Returns the storage handles needed to manage keeps.
+    /// Returns the storage handles needed to manage keeps, the records that protect files from eviction.
     pub(crate) fn for_keeps(&self) -> KeepStorage {
         let disks = self.disks.clone();
         let watch = self.watch.clone();
@@ -386,7 +392,7 @@ impl Storage {
 
 /// Sending to sockets. The address of a memory-mapped slice identifies its disk.
 impl Storage {
-    /// Whether a slice lies in the mapping of a cache file.
+    /// Whether `slice` points into a memory-mapped cache file.
     pub(crate) fn is_mapped(&self, slice: &[u8]) -> bool {
         self.disks.is_mapped(slice)
     }
@@ -408,7 +414,8 @@ impl Storage {
         self.disks.send_verified(object, socket, slices, way)
     }
 
-    /// Copies the start of a memory-mapped `slice` and verifies it. The copy does not pin any cache space. See [`Self::send`] for `object`.
+    /// Copies the start of a memory-mapped `slice` and verifies it. The copy does not pin any cache space. `object` is the object that the
+    /// slice is expected to belong to.
     pub(crate) fn copy_mapped(
         &self,
         object: Option<Object>,
@@ -462,7 +469,7 @@ impl Storage {
         pools
     }
 
-    /// The properties of each disk in use, and the segments of its data area.
+    /// Returns each active disk's properties and its allocated segments, the units in which space is evicted.
     pub(crate) fn segments(&self) -> impl Iterator<Item = (&CacheInfo, Vec<SegmentInfo>)> {
         self.disks.each().map(|disk| (disk.info(), disk.segments()))
     }
@@ -487,7 +494,7 @@ impl Storage {
         self.watch.is_stalled(STALL_TIMEOUT)
     }
 
-    /// Lets [`Self::is_stalled`] notice a frozen file system while no request writes to it.
+    /// Starts an empty write on each idle disk, so that [`Self::is_stalled`] detects a frozen file system even without traffic.
     pub(crate) fn probe(&self) {
         self.disks.each().for_each(Disk::probe_disk);
     }
@@ -502,7 +509,7 @@ impl Storage {
         &self.watch
     }
 
-    /// Checks whether the paths still lead to the cache files, as [`Disks::look_for_files`].
+    /// Checks whether each cache file has been deleted, replaced or truncated. Calls `note(path, previous, current)` with each result.
     pub(crate) async fn look_for_files(
         &self,
         note: fn(&Path, Presence, Presence),

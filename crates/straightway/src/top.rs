@@ -30,7 +30,7 @@ const SHORT_BODY_BYTES: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct HottestUrls {
     sampler: Sampler,
-    /// The counts for each URL. Locked for sampled requests only. Readers hold it while they copy it.
+    /// The counts for each URL. The network thread skips this lock for unsampled requests, and readers hold it only to copy the counts.
     sketch: Mutex<Sketch<Arc<RequestedUrl>>>,
     /// When the current sampling period began, on the network thread's clock.
     period_ms: AtomicU64,
@@ -42,9 +42,9 @@ pub(crate) struct RequestedUrl {
     /// The route that matched the request, or `None` for an uploaded object.
     pub(crate) route: Option<RouteId>,
     pub(crate) is_https: bool,
-    /// Whether the end of the URL is missing.
+    /// Whether the URL was truncated to [`MAX_URL_BYTES`].
     pub(crate) is_cut: bool,
-    /// The host, and then the target.
+    /// The host and the request target, concatenated. The target starts at `host_len`.
     text: String,
     host_len: usize,
 }
@@ -122,7 +122,7 @@ impl HottestUrls {
         }
     }
 
-    /// The URLs, with their counts in the window.
+    /// Returns the tracked URLs, with their counts over the last minute.
     pub(crate) fn urls(&self) -> Vec<(Arc<RequestedUrl>, UrlCounts)> {
         self.sketch.lock().totals().map(|(url, counts)| (url.clone(), counts)).collect()
     }

@@ -100,7 +100,7 @@ impl ChunkAssembler {
         Ok(())
     }
 
-    /// Checks that a chunk of `len` bytes is next in its message, and returns its offset there.
+    /// Checks the sequence number and length of an incoming chunk, and returns the chunk's byte offset in its message.
     pub(crate) fn chunk(&mut self, part: StreamPart, len: usize) -> Result<usize, WireError> {
         let open = self.next(part)?;
         let reason = match len {
@@ -163,7 +163,7 @@ impl ChunkAssembler {
         self.open.iter().map(|open| allowed(open.total).saturating_sub(open.waited)).min()
     }
 
-    /// Adds to the time that the reader has waited for each incomplete message.
+    /// Charges `time` spent waiting for input against the timeout of every incomplete message.
     pub(crate) fn waited(&mut self, time: Duration) {
         for open in &mut self.open {
             open.waited = open.waited.saturating_add(time);

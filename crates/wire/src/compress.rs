@@ -7,9 +7,9 @@ use crate::frame::Frame;
 use crate::header::{Compressed, Compression, MessageHeader};
 use crate::limits::Limits;
 
-/// Feature bit of [`crate::Hello`]: the sender reads payloads compressed with zstd.
+/// The feature bit in [`crate::Hello`] by which a peer announces that it can decompress zstd payloads.
 pub const FEATURE_ZSTD: u64 = 1;
-/// Feature bit of [`crate::Hello`]: the sender reads payloads compressed with LZ4.
+/// The feature bit in [`crate::Hello`] by which a peer announces that it can decompress LZ4 payloads.
 pub const FEATURE_LZ4: u64 = 2;
 /// Minimum payload length for compression, in bytes.
 pub const COMPRESS_FROM: usize = 4 << 10;
@@ -44,8 +44,8 @@ impl Compressor {
         Ok(lz4.then_some(Self { codec: Compression::Lz4, zstd: None }))
     }
 
-    /// Compresses a payload, and notes the codec in `header`. Returns `None` for payloads that are short, or would not
-    /// shrink by an eighth. Send those unchanged.
+    /// Compresses `payload`, and records the codec in `header`. Returns `None` if the payload is short, is already compressed, or would
+    /// shrink by less than an eighth. The caller should then send the original payload.
     pub fn compress(&mut self, header: &mut MessageHeader, payload: &[u8]) -> Option<Bytes> {
         if payload.len() < COMPRESS_FROM || header.compressed.is_some() {
             return None;
@@ -86,8 +86,8 @@ impl Decompressor {
         Self { features, zstd: None }
     }
 
-    /// Decompresses a message. Uncompressed messages are returned unchanged. Allocates no more than the largest message,
-    /// whatever length the payload claims.
+    /// Decompresses a message, or returns it unchanged if it is not compressed. A declared length above `limits.max_message` is rejected
+    /// before any memory is allocated.
     ///
     /// # Errors
     /// [`WireError::TooLarge`], [`WireError::Compression`].

@@ -17,7 +17,8 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     }
 }
 
-/// Computes the checksum of sixteen bytes: `first`, four zeros, and `last`. All lookups are independent of each other.
+/// Computes the CRC-32C of a 16-byte frame header: `first`, four zero bytes in place of the checksum field, then `last`. The table lookups
+/// are independent, so the CPU can run them in parallel.
 #[inline]
 pub(crate) fn crc32c_of_fixed(first: [u8; 8], last: [u8; 4]) -> u32 {
     // The zeros contribute nothing.
@@ -97,7 +98,7 @@ impl Default for Crc32c {
 }
 
 impl Crc32c {
-    /// Adds the next part.
+    /// Adds `bytes` to the checksum.
     #[inline]
     pub fn update(&mut self, bytes: &[u8]) {
         if bytes.len() <= SHORT {
@@ -109,7 +110,7 @@ impl Crc32c {
         }
     }
 
-    /// The sum over all parts so far.
+    /// Returns the checksum of all bytes added so far.
     pub fn sum(&self) -> u32 {
         !self.0
     }

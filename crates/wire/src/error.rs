@@ -13,9 +13,9 @@ pub enum WireError {
     Truncated {
         /// A name for the data concerned, used in the error message.
         what: &'static str,
-        /// Bytes that were needed.
+        /// The number of bytes required.
         needed: usize,
-        /// Bytes that were there.
+        /// The number of bytes available.
         found: usize,
     },
     /// The bytes do not begin with a frame header.
@@ -49,7 +49,7 @@ pub enum WireError {
     PayloadChecksum {
         /// The checksum in the header.
         expected: u32,
-        /// The checksum of the bytes.
+        /// The checksum computed from the received payload.
         found: u32,
     },
     /// A type that this version does not know.
@@ -106,12 +106,12 @@ pub enum WireError {
         /// The timeout.
         waited: Duration,
     },
-    /// The system refused to read or write.
+    /// The operating system reported an I/O error.
     #[error("{step} failed")]
     Io {
         /// The operation that failed.
         step: &'static str,
-        /// The error of the system.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
@@ -159,7 +159,7 @@ pub enum WireError {
         /// The name of the queue or table.
         what: &'static str,
     },
-    /// A request was abandoned because its connection was lost or its table was closed.
+    /// A pending request was abandoned, for example because its connection was lost. The peer may still have executed it.
     #[error("the request was abandoned: {reason}; the peer may have carried it out")]
     GivenUp {
         /// Why the request was abandoned.
@@ -176,7 +176,7 @@ pub enum WireError {
     /// The parser has failed before. It ignores further bytes, because it cannot find the start of the next frame.
     #[error("the stream failed before ({first}); close it and connect again")]
     Failed {
-        /// The first error.
+        /// The message of the error that originally made the parser fail.
         first: String,
     },
     /// The receiving end of the channel of Raft messages was dropped.

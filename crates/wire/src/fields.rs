@@ -31,10 +31,10 @@ pub struct TraceContext {
     pub flags: u8,
 }
 
-/// The place of a frame in a chunked message.
+/// Identifies the chunked message that a frame belongs to, and the frame's position in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StreamPart {
-    /// Number of the message. It is unique among the incomplete messages of the connection.
+    /// The id of the chunked message, unique among the connection's incomplete messages.
     pub id: u32,
     /// Position of the frame, from 0.
     pub seq: u32,
@@ -45,16 +45,16 @@ pub struct StreamPart {
 /// The role of a frame in a chunked message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StreamRole {
-    /// [`MessageType::StreamBegin`]: the message's own type, and the length of its payload.
+    /// The first frame of a chunked message ([`MessageType::StreamBegin`]). It announces the message's type and payload length.
     Begin {
         /// The message's type.
         msg_type: MessageType,
         /// Length of the whole payload in bytes.
         total: u32,
     },
-    /// [`MessageType::StreamChunk`].
+    /// A frame that carries part of the payload ([`MessageType::StreamChunk`]).
     Chunk,
-    /// [`MessageType::StreamEnd`].
+    /// The last frame of a chunked message ([`MessageType::StreamEnd`]).
     End {
         /// The sender has abandoned the message.
         aborted: bool,

@@ -75,7 +75,7 @@ pub fn encode_frame(
     Ok(())
 }
 
-/// Like [`encode_frame`], with a borrowed payload, which is copied.
+/// Writes a whole frame to `out`, with its length and checksum. The borrowed payload is copied, which [`encode_frame`] can avoid.
 ///
 /// # Errors
 /// [`WireError::TooLarge`].
@@ -118,7 +118,7 @@ pub(crate) fn verify(header: &MessageHeader, payload: &[u8]) -> Result<(), WireE
     if expected == found { Ok(()) } else { Err(WireError::PayloadChecksum { expected, found }) }
 }
 
-/// Checks the announced length, before the payload arrives.
+/// Checks the payload length declared in `header` against the limit for its frame type, before the payload is read.
 pub(crate) fn check_len(header: &MessageHeader, limits: &Limits) -> Result<(), WireError> {
     let (what, limit) = match header.stream.map(|part| part.role) {
         None => ("a message", limits.max_message as usize),

@@ -5,17 +5,16 @@ use straightway_buffer::{Reason, count_copied};
 
 use crate::limits::CHUNK_BYTES;
 
-/// Messages up to this length (two chunks) get their whole buffer at once, so that a message slightly longer than a chunk is never
-/// reallocated.
+/// For a message up to this length, the buffer grows to its final size in one step. This avoids copying a whole chunk again when the
+/// message is only slightly longer than a chunk.
 const WHOLE_BYTES: usize = 2 * CHUNK_BYTES;
-/// Room for the first read into an empty buffer.
+/// Maximum allocation for the first read of a payload. It is small, because the peer has only declared a length so far.
 const FIRST_BYTES: usize = 4 << 10;
-/// Beyond the first [`CHUNK_BYTES`], the buffer may be this many times as large as the received part. A factor of 2 would
-/// commit less memory, but move the bytes more often.
+/// The factor by which a full payload buffer grows. A factor of 2 would reserve less memory, but reallocate more often.
 const GROWTH: usize = 4;
 
-/// A buffer that grows with the bytes that arrive, up to exactly the announced length. It is not pooled, because log entries
-/// are slices of it and live long.
+/// A buffer that reassembles a payload. It grows as bytes arrive, up to the declared length. It is not pooled, because Raft log entries
+/// keep references into it for a long time.
 #[derive(Debug)]
 pub(crate) struct GatherBuffer {
     bytes: Vec<u8>,
@@ -66,7 +65,7 @@ impl GatherBuffer {
         taken
     }
 
-    /// Returns uninitialised room to read the next bytes into, at most `max_len`.
+    /// Reserves capacity for the next read, and returns a writer that accepts at most `max_len` bytes.
     pub(crate) fn spare(&mut self, max_len: usize) -> Limit<&mut Vec<u8>> {
         if self.bytes.is_empty() {
             // The peer has only announced the length so far, so allocate no more than this.

@@ -23,7 +23,7 @@ pub const ERROR_PAYLOAD: u16 = 2;
 /// The payload of the response to a heartbeat.
 const ECHO: &[u8] = &[1];
 
-/// A service that answers calls.
+/// A service that handles RPC requests.
 pub trait RpcService: Send + Sync {
     /// Handles an RPC request from the member `from`. Returns `Some` to respond at once. To respond later, keep `ticket`, return `None`,
     /// and call [`encode_response`] with the ticket's id.
@@ -51,12 +51,12 @@ impl Ticket {
         self.id
     }
 
-    /// The caller's timeout when it sent the call, in milliseconds.
+    /// Returns the caller's remaining timeout when it sent the request, in milliseconds, if it set one.
     pub fn deadline_ms(&self) -> Option<u32> {
         self.deadline_ms
     }
 
-    /// The caller's trace.
+    /// Returns the caller's distributed tracing context, if the request has one.
     pub fn trace(&self) -> Option<TraceContext> {
         self.trace
     }
@@ -68,13 +68,13 @@ impl Drop for Ticket {
     }
 }
 
-/// The outcome of a message that the handler's caller must act on.
+/// An event that results from handling a message. The handler's caller must act on it.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {
     /// The peer is alive.
     Alive,
-    /// The echo of the heartbeat with this id.
+    /// The peer replied to our heartbeat with this id.
     Pong(RequestId),
     /// The identity of the peer.
     Hello(Hello),
@@ -82,9 +82,9 @@ pub enum Event {
     Closed(Notice),
     /// The peer refused one of our messages.
     PeerError(Notice),
-    /// A Raft message was dropped for lack of room.
+    /// A Raft message was dropped because the receiving queue was full.
     Dropped,
-    /// A Raft message for which the sink has no room yet. Read nothing more from this peer until the sink accepts it.
+    /// The [`RaftSink`] is full, and has handed this Raft message back. Stop reading from the peer until the sink accepts the message.
     Busy(Frame),
     /// A Raft message was refused because of its contents.
     Refused(WireError),
@@ -116,7 +116,8 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
         Self { sink, service, pending, metrics, places: Arc::new(AtomicUsize::new(max_calls)) }
     }
 
-    /// Handles a message from the member `from`. A response is written to `out`, as one frame of at most [`Segments::threshold`] bytes.
+    /// Handles a message from the member `from`, and writes any response to `out` as a single frame. Returns an [`Event`] if the caller
+    /// needs to act.
     ///
     /// # Errors
     /// The peer has violated the protocol. Close the connection.

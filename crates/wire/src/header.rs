@@ -49,7 +49,7 @@ pub struct MessageHeader {
     pub compressed: Option<Compressed>,
     /// The frame's place in a chunked message, if it belongs to one.
     pub stream: Option<StreamPart>,
-    /// The caller's trace.
+    /// The caller's distributed tracing context, if any.
     pub trace: Option<TraceContext>,
     /// The caller's remaining timeout, in milliseconds.
     pub deadline_ms: Option<u32>,
@@ -91,7 +91,7 @@ impl MessageHeader {
         self
     }
 
-    /// Omits the checksum of the payload. The header always has its own.
+    /// Disables the payload checksum. The header checksum is always present.
     #[must_use]
     pub const fn without_sum(mut self) -> Self {
         self.payload_crc = None;
@@ -105,7 +105,7 @@ impl MessageHeader {
         len
     }
 
-    /// Appends the header, with 0 for its own checksum.
+    /// Appends the encoded header to `out`. The header checksum is left as 0, for [`seal`] to fill in.
     pub(crate) fn put(&self, out: &mut Segments) {
         let trace = self.trace;
         let deadline = self.deadline_ms;
@@ -121,7 +121,7 @@ impl MessageHeader {
         out.put_slice(&bytes[..len]);
     }
 
-    /// The fixed part of every header.
+    /// Encodes the first 16 bytes of the header, leaving the header checksum as 0. `len` is the length of the whole header.
     fn fixed(&self, len: usize, flags: u8) -> [u8; MIN_HEADER_SIZE] {
         let (flags, sum) = self.payload_crc.map_or((flags, 0), |sum| (flags | FLAG_SUM, sum));
         let mut fixed = [0; MIN_HEADER_SIZE];
@@ -164,7 +164,7 @@ impl MessageHeader {
         len
     }
 
-    /// The length of a header, from its first two bytes. `None` if there are fewer.
+    /// Reads a header's length from its first two bytes. Returns `None` if `start` is shorter than two bytes.
     ///
     /// # Errors
     /// [`WireError::BadMagic`], [`WireError::HeaderLength`].
@@ -180,7 +180,7 @@ impl MessageHeader {
         Ok(Some(len))
     }
 
-    /// Decodes a complete header. `bytes` must have the length that [`MessageHeader::peek_len`] returned.
+    /// Decodes the header at the start of `bytes`, which must be at least as long as [`MessageHeader::peek_len`] reported.
     ///
     /// # Errors
     /// [`WireError::Truncated`], and the errors for each fault of a header.
@@ -315,7 +315,7 @@ pub(crate) fn fill(header: &mut [u8], payload_len: u32, payload_crc: u32) {
     }
 }
 
-/// Sets the checksum of a written header.
+/// Computes the checksum of an encoded header, and stores it in the header.
 pub(crate) fn seal(header: &mut [u8]) {
     let sum = header_sum(header);
     if let Some(place) = header.get_mut(8..12) {

@@ -18,9 +18,9 @@ use crate::segments::Segments;
 
 /// Encoded length of a [`Hello`] in this minor protocol version, in bytes.
 pub const HELLO_BYTES: usize = 64;
-/// This build's minor version.
+/// The minor protocol version that this build implements.
 pub const MINOR: u16 = 0;
-/// Longest text of a [`Notice`]. Longer ones are truncated.
+/// Maximum length of the text in a Close or Error frame, in bytes. Longer text is truncated.
 const MAX_TEXT: usize = 1024;
 
 /// The first message on every connection, in both directions. It identifies the sender.
@@ -59,11 +59,11 @@ impl Default for Hello {
 /// The features and limits that two sides have in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Agreed {
-    /// The lower minor version.
+    /// The lower of the two peers' minor protocol versions.
     pub minor: u16,
-    /// The features that both support.
+    /// The feature bits that both peers support.
     pub features: u64,
-    /// Largest message that both accept.
+    /// The maximum message size that both peers accept, in bytes.
     pub max_message: u32,
 }
 
@@ -157,7 +157,7 @@ impl Notice {
     }
 }
 
-/// Writes the last frame of a connection.
+/// Writes a Close frame, which tells the peer why the connection is ending.
 ///
 /// # Errors
 /// Never fails in practice, because a notice is far below the size limit.

@@ -1,19 +1,19 @@
-//! The contents of a frame.
+//! The frame types.
 use crate::error::WireError;
 
 /// The type of a frame. The numbers are part of the format, so they never change and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum MessageType {
-    /// A call. The peer answers it.
+    /// An RPC request, to which the peer responds.
     Request = 0,
     /// The response to a [`MessageType::Request`], with its id.
     Response = 1,
     /// A Raft message in the encoding of `eraftpb`.
     RaftMessage = 2,
-    /// Shows that the connection is alive. With an id, it asks for an echo.
+    /// A connection keep-alive. If it has a request id and no payload, the peer replies with an echo.
     Heartbeat = 3,
-    /// An error about a message of the peer.
+    /// Tells the peer that one of its messages was rejected.
     Error = 4,
     /// Identifies the sender. The first message on every connection.
     Hello = 5,

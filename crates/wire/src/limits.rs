@@ -11,11 +11,11 @@ pub const fn should_stream(len: usize) -> bool {
 
 /// All headers are shorter than this, because their length has to fit into one byte.
 pub const MAX_HEADER_SIZE: usize = 256;
-/// Largest payload of a chunk.
+/// Maximum payload size of one chunk of a large message, in bytes.
 pub const CHUNK_BYTES: usize = 64 * 1024;
 /// Default limit for the length of a message.
 pub const DEFAULT_MAX_MESSAGE: u32 = 16 << 20;
-/// Largest limit for messages that can be set.
+/// The upper bound for the configurable message size limit, [`Limits::max_message`].
 pub const MAX_MAX_MESSAGE: u32 = 100 << 20;
 
 /// Limits on the memory that one connection can use at its receiver.
@@ -23,7 +23,7 @@ pub const MAX_MAX_MESSAGE: u32 = 100 << 20;
 pub struct Limits {
     /// Largest payload of a message, chunked or not; at most [`MAX_MAX_MESSAGE`].
     pub max_message: u32,
-    /// Number of chunked messages that may arrive at the same time.
+    /// Maximum number of chunked messages that may be incomplete at the same time.
     pub max_streams: usize,
     /// Maximum total bytes of all incomplete chunked messages together.
     pub max_stream_bytes: usize,
@@ -32,7 +32,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The same limits, with `max_message` lowered to the largest allowed value.
+    /// Returns these limits with `max_message` capped at [`MAX_MAX_MESSAGE`].
     pub(crate) fn clamped(self) -> Self {
         Self { max_message: self.max_message.min(MAX_MAX_MESSAGE), ..self }
     }

@@ -24,7 +24,7 @@ impl Payload<'_> {
         self.len() == 0
     }
 
-    /// The payload's bytes. Borrowed ones are copied, and the copy is counted.
+    /// Converts the payload into [`Bytes`]. A borrowed payload is copied, which is recorded in the copy statistics.
     pub(crate) fn into_bytes(self) -> Bytes {
         match self {
             Self::Borrowed(bytes) => {

@@ -23,7 +23,8 @@ impl MessageParser {
         Self { frames: FrameParser::new(limits), assembler: ChunkAssembler::new(limits) }
     }
 
-    /// Like [`FrameParser::feed`].
+    /// Adds received bytes. Afterwards, call [`MessageParser::next_message`] until it returns `None`, because the parser fails if more than
+    /// [`Limits::max_backlog`] bytes are unparsed.
     pub fn feed(&mut self, bytes: Bytes) {
         self.frames.feed(bytes);
     }
@@ -55,24 +56,23 @@ impl MessageParser {
         frame.into_iter().chain(self.assembler.patience(&allowed)).min()
     }
 
-    /// Adds to the time that the reader has waited for incomplete messages.
+    /// Charges `time` spent waiting for input against the timeouts of the current frame and all incomplete messages.
     pub(crate) fn waited(&mut self, time: Duration) {
         self.frames.waited(time);
         self.assembler.waited(time);
     }
 
-    /// Whether the last payload is a slice of the received buffer, which it keeps in memory.
+    /// Whether the last message's payload is a slice of an input buffer, and so keeps that whole buffer in memory.
     pub fn was_sliced(&self) -> bool {
         self.frames.was_sliced()
     }
 
-    /// Whether a chunked message is incomplete, or the last message was chunked. The next bytes
-    /// then probably belong to a chunk, and can be read into place.
+    /// Whether the next frame is likely to be a chunk, because a chunked message is incomplete or the last message was chunked.
     pub(crate) fn is_streaming(&self) -> bool {
         self.frames.was_streamed() || self.assembler.open() > 0
     }
 
-    /// Whether no frame and no chunked message is incomplete.
+    /// Whether the parser is between messages, with no unparsed bytes and no partially received message.
     pub fn is_idle(&self) -> bool {
         self.frames.is_idle() && self.assembler.open() == 0
     }

@@ -5,14 +5,14 @@ use std::time::Duration;
 use crate::limits::LARGE_MESSAGE_THRESHOLD;
 use crate::parser::ParserStats;
 
-/// Upper bounds of the histogram of payload lengths, in bytes. One more counter is for longer payloads.
+/// The upper bounds of the payload size histogram's buckets, in bytes. An extra bucket counts larger payloads.
 pub const SIZE_BOUNDS: [usize; 8] =
     [64, 512, 4 << 10, 16 << 10, LARGE_MESSAGE_THRESHOLD, 256 << 10, 1 << 20, 16 << 20];
-/// Upper bounds of the histogram of processing times, in microseconds. One more counter is for longer times.
+/// The upper bounds of the processing time histogram's buckets, in microseconds. An extra bucket counts longer times.
 pub const LATENCY_BOUNDS_US: [u64; 11] =
     [3, 10, 30, 100, 300, 1000, 3000, 10_000, 30_000, 100_000, 1_000_000];
 
-/// Counters of one connection, or of many.
+/// Message counters, which may be shared by several connections.
 #[derive(Debug, Default)]
 pub struct WireMetrics {
     sent: Direction,
@@ -34,12 +34,12 @@ struct Direction {
     sizes: [AtomicU64; SIZE_BOUNDS.len() + 1],
 }
 
-/// Counters of one direction.
+/// A snapshot of the counters for either sent or received messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DirectionSnapshot {
-    /// Messages in one frame each.
+    /// Number of messages transferred as a single frame.
     pub direct: u64,
-    /// Messages in chunks.
+    /// Number of messages transferred in chunks.
     pub streamed: u64,
     /// Total payload bytes of all messages.
     pub bytes: u64,
@@ -53,7 +53,7 @@ impl DirectionSnapshot {
         self.direct + self.streamed
     }
 
-    /// The share of messages that came in chunks, from 0 to 1.
+    /// Returns the fraction of messages that were transferred in chunks, from 0 to 1.
     pub fn streaming_ratio(&self) -> f64 {
         match self.messages() {
             0 => 0.0,
@@ -62,7 +62,7 @@ impl DirectionSnapshot {
     }
 }
 
-/// All counters at one time.
+/// A snapshot of all counters in [`WireMetrics`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WireSnapshot {
     /// Sent messages.
@@ -95,7 +95,7 @@ impl WireMetrics {
         add(&self.sent.streamed, streamed.into());
     }
 
-    /// Counts a message that was read. [`WireMetrics::parsed`] counts chunked ones.
+    /// Counts a received message with a payload of `len` bytes, whether or not it was chunked.
     #[inline]
     pub fn received(&self, len: usize) {
         self.received.count(len);

@@ -11,16 +11,16 @@ use crate::gather::GatherBuffer;
 use crate::header::{MessageHeader, StreamRole};
 use crate::limits::{Limits, MAX_HEADER_SIZE};
 
-/// If at least this many bytes of a payload are missing, they are read directly into place instead of being copied there.
+/// If at least this many bytes of a payload are missing, they are read directly into the payload's buffer, which saves a copy.
 const DIRECT_BYTES: usize = 8 << 10;
-/// A direct read may go this many bytes beyond the chunk, to get the next header in the same call.
-/// The extra bytes are then moved away.
+/// When a chunk is read directly into its message's buffer, up to this many extra bytes are read, to get the next frame header in the same
+/// call. The parser then moves the extra bytes back to its input.
 const BEHIND_CHUNK: usize = 32;
 
 /// Statistics of a parser.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ParserStats {
-    /// Frames that were complete.
+    /// Number of frames parsed completely.
     pub frames: u64,
     /// Payloads that are slices of the received buffers.
     pub sliced: u64,
@@ -150,8 +150,8 @@ impl FrameParser {
         self.stats
     }
 
-    /// The memory into which the next bytes can be read directly. See
-    /// [`crate::MessageParser::place`].
+    /// Returns the payload buffer into which the next bytes can be read directly, and the maximum number of bytes to read. Returns `None`
+    /// if unparsed input remains, or fewer than [`DIRECT_BYTES`] payload bytes are expected.
     pub(crate) fn place<'a>(
         &'a mut self,
         assembler: &'a mut ChunkAssembler,
@@ -198,7 +198,8 @@ impl FrameParser {
         self.was_streamed
     }
 
-    /// Like [`FrameParser::next_frame`], but passes the frames of chunked messages to the assembler, if one is given.
+    /// Parses the next frame, or returns `None` if more input is needed. If `assembler` is given, chunks are collected there and only whole
+    /// messages are returned.
     #[inline]
     pub(crate) fn advance(
         &mut self,

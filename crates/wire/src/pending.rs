@@ -16,7 +16,8 @@ type Answer = Result<RpcResponseView, WireError>;
 #[derive(Debug, Default)]
 struct Table {
     waiting: HashMap<RequestId, (u64, oneshot::Sender<Answer>)>,
-    /// Distinguishes requests that used the same id one after the other.
+    /// A counter that numbers each registered request, so that dropping an old [`PendingReply`] cannot remove a newer request with the same
+    /// id.
     serial: u64,
 }
 

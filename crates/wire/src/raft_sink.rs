@@ -14,15 +14,15 @@ const FULL: WireError = WireError::Full { what: "the queue of Raft messages" };
 
 /// A destination of Raft messages.
 pub trait RaftSink: Send + Sync {
-    /// Takes a message from the member `from`.
+    /// Delivers a Raft message received from the member `from`.
     ///
     /// # Errors
     /// [`WireError::Full`] if there is no room; Raft will send the message again. Any other error refuses the message for
     /// good.
     fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError>;
 
-    /// Like [`RaftSink::deliver`], for sinks that slow the peer down instead of dropping messages. Without room, the message is returned,
-    /// and the handler reports `Event::Busy`.
+    /// Delivers a Raft message from the member `from`, with backpressure. A full sink may hand the message back as `Ok(Some(message))`, and
+    /// the handler then reports `Event::Busy`. The default implementation calls [`RaftSink::deliver`].
     ///
     /// # Errors
     /// As [`RaftSink::deliver`].
@@ -41,7 +41,8 @@ impl<T: RaftSink + ?Sized> RaftSink for Arc<T> {
     }
 }
 
-/// Queues messages for the thread that owns Raft. It counts the bytes of whole frames, because the entries keep them in memory.
+/// Queues messages for the Raft thread. A message's whole frame counts against the ring's byte limit, because the decoded entries keep that
+/// frame in memory.
 impl RaftSink for Ring<(u64, Message)> {
     fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
         let bytes = memory_of(&message.payload);

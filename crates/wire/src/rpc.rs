@@ -23,7 +23,7 @@ const HAS_ERROR: u8 = 4;
 /// Maximum length of an error message in bytes. Longer messages are truncated.
 const MAX_ERROR: usize = 1024;
 
-/// Generates request ids: an eight-byte prefix of the process, and an eight-byte counter.
+/// Generates unique request ids, each made of the generator's eight-byte prefix and an eight-byte counter.
 #[derive(Debug)]
 pub struct RequestIds {
     prefix: [u8; 8],
@@ -49,7 +49,7 @@ impl RequestIds {
         Self { prefix, next: AtomicU64::new(0) }
     }
 
-    /// Returns the next id. It was never returned before.
+    /// Returns a new request id, unique for this generator.
     pub fn next_id(&self) -> RequestId {
         let mut id = [0; 16];
         id[..8].copy_from_slice(&self.prefix);
@@ -67,7 +67,7 @@ pub struct RpcRequestView {
 }
 
 impl RpcRequestView {
-    /// Reads the payload of a request, and copies nothing.
+    /// Decodes an RPC request from a frame's payload, without copying.
     ///
     /// # Errors
     /// [`WireError::Truncated`], [`WireError::Invalid`].
@@ -108,7 +108,7 @@ pub struct RpcResponseView {
 }
 
 impl RpcResponseView {
-    /// Reads the payload of a response, and copies nothing.
+    /// Decodes an RPC response from a frame's payload, without copying.
     ///
     /// # Errors
     /// [`WireError::Truncated`], [`WireError::Invalid`].
@@ -168,8 +168,8 @@ impl RpcReply {
 
 /// Writes an RPC request as one frame, passing its arguments by reference. The message type in `header` is ignored.
 ///
-/// Other messages wait while a long frame is sent. To let them pass, write an [`RpcRequest`](crate::RpcRequest) into a list
-/// of its own, and make a [`ChunkWriter`](crate::ChunkWriter) of that.
+/// A large frame blocks other messages while it is sent. To avoid that, encode an [`RpcRequest`](crate::RpcRequest) into a separate
+/// [`Segments`], and send it with a [`ChunkWriter`](crate::ChunkWriter).
 ///
 /// # Errors
 /// [`WireError::TooLarge`] for names of more than 255 bytes, or a payload of more than

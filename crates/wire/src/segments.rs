@@ -7,15 +7,15 @@ use straightway_buffer::{Reason, count_copied};
 use crate::crc::{Crc32c, crc32c};
 use crate::limits::LARGE_MESSAGE_THRESHOLD;
 
-/// Parts of at least this length are written by reference. For shorter ones, a copy is cheaper than another slice in
-/// `writev`.
+/// The default minimum size at which [`Segments`] holds a payload by reference. For smaller payloads, a copy is cheaper than an extra slice
+/// in `writev`.
 pub const CUT: usize = 512;
-/// The shortest part that is written by reference over QUIC, whose implementation copies parts
-/// shorter than a packet in any case.
+/// The minimum size at which [`Segments`] should hold a payload by reference when sending over QUIC. The QUIC library copies anything
+/// smaller than a packet anyway.
 pub const QUIC_CUT: usize = 1453;
-/// Initial size of the buffer for small parts.
+/// Initial size of the buffer into which [`Segments`] copies headers and small payloads.
 const HEAD_BYTES: usize = 4 << 10;
-/// [`Segments::clear`] frees a buffer for small parts that has grown beyond this.
+/// Maximum capacity that [`Segments::clear`] retains in the buffer for headers and small payloads. A larger buffer is freed.
 const HEAD_BYTES_KEPT: usize = 512 << 10;
 
 /// A position in [`Segments`], to measure or remove the bytes after it. Invalid after [`Segments::finish`] and [`Segments::clear`].
@@ -56,12 +56,13 @@ pub struct Segments {
     cut: usize,
     /// Messages of more than this many bytes are sent in chunks.
     threshold: usize,
-    /// All small parts, one after the other.
+    /// The buffer into which headers and small payloads are copied, in order.
     head: BytesMut,
     /// The large parts, held by reference. Each has the offset in `head` at which it belongs in the output.
     large: Vec<(usize, Bytes)>,
     len: usize,
-    /// Changes when the list is finished or cleared, which invalidates earlier marks.
+    /// A counter that is incremented when the list is finished or cleared. A saved position ([`Mark`]) is valid only while this is
+    /// unchanged.
     generation: u32,
     finished: Vec<Bytes>,
 }
@@ -86,12 +87,11 @@ impl Segments {
         }
     }
 
-    /// Sets the length from which messages that are written here go in chunks: [`encode_message`](crate::encode_message)
-    /// and [`encode_raft_message`](crate::raft::encode_raft_message) write a payload of up to `threshold` bytes as one
-    /// frame. The default is [`LARGE_MESSAGE_THRESHOLD`].
+    /// Sets the payload size above which [`encode_message`](crate::encode_message) and
+    /// [`encode_raft_message`](crate::raft::encode_raft_message) split a message into chunks. The default is [`LARGE_MESSAGE_THRESHOLD`].
     ///
-    /// A higher threshold saves the headers of the chunks, but other messages wait longer. One below 64 KiB gains nothing,
-    /// since a chunk holds that much. Receivers take both forms, so the two sides may differ.
+    /// A higher threshold saves chunk headers, but large frames delay other messages for longer. A threshold below the chunk size of 64 KiB
+    /// has no benefit. Peers need not use the same threshold.
     #[must_use]
     pub fn with_threshold(mut self, threshold: usize) -> Self {
         self.threshold = threshold;
@@ -103,12 +103,12 @@ impl Segments {
         self.threshold
     }
 
-    /// Reserves room for `count` parts by reference.
+    /// Reserves capacity for `count` more payloads that are held by reference.
     pub(crate) fn reserve_parts(&mut self, count: usize) {
         self.large.reserve(count);
     }
 
-    /// The length from which parts are kept by reference.
+    /// Returns the minimum size at which a payload is held by reference instead of being copied.
     pub fn cut(&self) -> usize {
         self.cut
     }
@@ -123,7 +123,7 @@ impl Segments {
         self.len
     }
 
-    /// Appends small parts that were made for this list, such as lengths, tags and headers.
+    /// Appends a copy of framing bytes, such as lengths, tags and headers. They are not recorded in the payload copy statistics.
     #[inline]
     pub fn put_slice(&mut self, bytes: &[u8]) {
         if self.head.is_empty() {
@@ -133,7 +133,8 @@ impl Segments {
         self.len += bytes.len();
     }
 
-    /// Appends a payload, by reference if it has at least `cut` bytes. Shorter ones are copied, and the copy is counted.
+    /// Appends a payload, by reference if it has at least [`Segments::cut`] bytes. A smaller payload is copied, which is recorded in the
+    /// copy statistics.
     pub fn push(&mut self, part: Bytes) {
         if part.len() < self.cut {
             return self.push_copy(&part);
@@ -146,7 +147,7 @@ impl Segments {
         self.large.push((self.head.len(), part));
     }
 
-    /// Appends a borrowed payload. It is copied, and the copy is counted.
+    /// Appends a copy of a borrowed payload, and records it in the copy statistics.
     pub fn push_copy(&mut self, part: &[u8]) {
         if !part.is_empty() {
             count_copied(part.len(), Reason::Gather);
@@ -182,7 +183,7 @@ impl Segments {
         }
     }
 
-    /// The current end of the list.
+    /// Returns the current end position, so that bytes appended later can be measured or removed.
     pub fn mark(&self) -> Mark {
         let Self { len, generation, .. } = *self;
         Mark { head: self.head.len(), large: self.large.len(), len, generation }
@@ -211,7 +212,8 @@ impl Segments {
         sum.sum()
     }
 
-    /// Returns the buffered small parts between `from` and `to`, for patching. Returns `None` if either position is no longer valid.
+    /// Returns the bytes copied into the list between the positions `from` and `to`, so that a frame header can be patched. Returns `None`
+    /// if either position is no longer valid.
     pub(crate) fn heads_between(&mut self, from: Mark, to: Mark) -> Option<&mut [u8]> {
         let current = self.is_current(from) && self.is_current(to);
         self.head.get_mut(from.head..to.head).filter(|_| current)
@@ -227,8 +229,8 @@ impl Segments {
         self.len = self.len.min(mark.len);
     }
 
-    /// Returns the parts in order, for one vectored write. The caller may take them out or advance over them, and has to clear the list
-    /// before its next use. A second call returns the rest of the same parts.
+    /// Returns the contents as a sequence of [`Bytes`] for one vectored write. The caller may consume them in place, and a second call
+    /// returns whatever remains. Call [`Segments::clear`] before reusing the list.
     pub fn finish(&mut self) -> &mut [Bytes] {
         self.generation = self.generation.wrapping_add(1);
         let mut taken = 0;
@@ -245,8 +247,8 @@ impl Segments {
         &mut self.finished
     }
 
-    /// Returns the parts in order, for `writev`, including those of the last [`Segments::finish`]. This works without finishing the list,
-    /// and is cheaper then, because the small parts are not shared.
+    /// Returns the whole contents as borrowed slices for `writev`. It can be called before or after [`Segments::finish`]. Skipping `finish`
+    /// is cheaper, because that avoids reference counting.
     pub fn io_slices(&self) -> impl Iterator<Item = IoSlice<'_>> {
         let pairs = self.large.iter().scan(0, |taken, (at, part)| {
             let head = self.head.get(*taken..*at).unwrap_or_default();
@@ -260,7 +262,8 @@ impl Segments {
         all.filter(|part| !part.is_empty()).map(IoSlice::new)
     }
 
-    /// The whole list as one slice, if it has no parts by reference and is not finished.
+    /// Returns the contents as one contiguous slice. Returns `None` if any payload is held by reference, or the contents have been through
+    /// [`Segments::finish`].
     pub(crate) fn only_part(&self) -> Option<&[u8]> {
         (self.finished.is_empty() && self.large.is_empty()).then_some(&self.head)
     }
@@ -283,7 +286,7 @@ impl Segments {
         self.len = 0;
     }
 
-    /// Reserves the buffer for small parts, reusing the previous write's memory if possible.
+    /// Reserves the buffer for headers and small payloads, reusing the previous write's memory if possible.
     fn first_room(&mut self) {
         self.head.reserve(HEAD_BYTES);
     }

@@ -15,10 +15,10 @@ use crate::limits::CHUNK_BYTES;
 use crate::message::Payload;
 use crate::segments::{SegmentCursor, Segments};
 
-/// Writes a short message as one frame. For a long one, writes nothing, and returns a writer for its chunks.
+/// Writes a message to `out` as one frame, and returns `None`. If the payload exceeds [`Segments::threshold`], writes nothing and returns a
+/// [`ChunkWriter`] for it instead.
 ///
-/// `stream` is the number of the message if it is chunked. No other [`ChunkWriter`] of the connection may use it at the same
-/// time.
+/// `stream` is the id for the chunked message, and must not be in use by another [`ChunkWriter`] on the connection.
 ///
 /// # Errors
 /// [`WireError::TooLarge`].
@@ -93,7 +93,8 @@ pub struct ChunkWriter {
 }
 
 impl ChunkWriter {
-    /// Creates a writer for a message of these parts. Length and checksum in the header are ignored.
+    /// Creates a writer for a message whose payload is the concatenation of `parts`. `stream` is the chunked message's id. The length and
+    /// checksum values in `header` are recomputed for each chunk.
     ///
     /// # Errors
     /// [`WireError::TooLarge`]; [`WireError::Stream`] for a part of a chunked message.
@@ -127,7 +128,8 @@ impl ChunkWriter {
         self.left
     }
 
-    /// Writes the next chunk, with the frames that begin and end the message. Returns `false` when the message is complete.
+    /// Writes the next chunk to `out`, and returns whether more chunks remain. The first call also writes the `StreamBegin` frame, and the
+    /// last call the `StreamEnd` frame.
     ///
     /// # Errors
     /// Never fails in practice, because chunks are below the size limit.
@@ -152,7 +154,7 @@ impl ChunkWriter {
         Ok(!self.ended)
     }
 
-    /// Abandons the message, and tells the receiver.
+    /// Abandons the message. If it has been partly written, writes a frame that tells the receiver to discard it.
     ///
     /// # Errors
     /// Never fails in practice, because the frame is below the size limit.

@@ -1,7 +1,7 @@
-//! The objects that a node serves: one front to find, store, remove, purge and list them, wherever they are kept.
+//! A single interface to find, store, remove, purge and list the objects that a node serves.
 //!
-//! [`local`] is the cache of a node outside a cluster, [`cluster`] a member of one. Neither knows the other, nor how requests are
-//! answered.
+//! [`local`] implements it for a standalone node, and [`cluster`] for a cluster member. They depend neither on each other nor on the HTTP
+//! handlers.
 mod arriving;
 pub(crate) mod cluster;
 mod condition;

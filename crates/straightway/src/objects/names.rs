@@ -1,14 +1,13 @@
-//! The names under which the cache keeps objects of a cluster.
+//! The local cache keys under which cluster objects are stored.
 //!
-//! They begin with a character that no client's key begins with. The cache of a node outside a cluster may hold some too, if the
-//! node was a member before.
+//! These keys start with U+0001, which client keys cannot. A standalone node may have such keys too, if it was once a cluster member.
 use straightway_cluster::ObjectId;
 use straightway_proxy::key::{KeyForm, ResponseKey};
 
 /// The name prefix of the cluster's objects in the cache. No client's key starts with it.
 pub(crate) const MARK: &str = "\u{1}";
 
-/// The key prefix under which keep records are stored in the cluster's catalogue.
+/// The key prefix of keep records, which protect files from eviction, in the cluster's replicated object catalogue.
 pub(crate) const KEEP_PREFIX: &str = "\u{1}keep:";
 
 /// A key that sorts after the names of all objects of the cluster, and before the keys of clients.
@@ -45,17 +44,19 @@ pub(crate) fn url_of_key(key: &str) -> &str {
         .map_or(key, |variant| variant.list)
 }
 
-/// Returns the prefix `URL#` that the keys of a URL's variants and other stored forms share. The rest of such a key may differ between
-/// cluster members. Returns `None` for other keys, including a mirror's blob keys, which are the same on all members and sort after the
-/// other forms.
+/// Returns the `URL#` prefix of a response key that has a `#` suffix, such as a `Vary` variant. The suffix may differ between cluster
+/// members, but the prefix does not.
+///
+/// Returns `None` for a key without a suffix. Also returns `None` for a mirror's blob key, which is identical on all members and sorts
+/// after the URL's other keys.
 pub(super) fn family_of_key(key: &str) -> Option<&str> {
     key.get(
         ..=ResponseKey::of_response(key).filter(|parsed| parsed.form != KeyForm::Blob)?.url.len(),
     )
 }
 
-/// Returns a form of `key` that is the same on all cluster members, by removing the member-specific parts: the variant list number and a
-/// mirror's keyed hashes.
+/// Normalizes a response key so that it can be compared between cluster members. Removes the parts that differ per member: the ID of the
+/// list of `Vary` variants, and any hash computed with a mirror's secret.
 pub(super) fn common_key(key: &str) -> String {
     let Some(parsed) = ResponseKey::of_response(key).filter(|parsed| parsed.form != KeyForm::Blob)
     else {

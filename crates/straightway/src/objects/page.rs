@@ -7,7 +7,7 @@ use straightway_cache::ObjectMeta;
 /// One page of a list.
 #[derive(Debug)]
 pub(crate) struct ObjectPage {
-    /// The descriptions of the objects.
+    /// The metadata of the objects on this page.
     pub(crate) objects: Vec<ObjectMeta>,
     /// The cursor of the next page, or `None` on the last page.
     pub(crate) cursor: Option<PageCursor>,
@@ -15,7 +15,7 @@ pub(crate) struct ObjectPage {
     pub(crate) missing: Vec<MissingMember>,
 }
 
-/// The start of a page. The client gets it as JSON, and sends it back with the next request.
+/// A pagination cursor. The client receives it as JSON, and sends it back to request the next page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub(crate) enum PageCursor {

@@ -1,9 +1,9 @@
 //! Remembers recently stored keys.
 //!
-//! A client that resumes a download by `Last-Modified` cannot tell two versions with the same date apart. It would combine the
-//! beginning of one with the end of the other. The date is a strong validator only where the object did not change twice in that
-//! second (RFC 9110 §8.8.2.2). The object before may be gone by then, so that the keys are remembered here. Versions of a key
-//! that are stored at the same time are finished one after the other.
+//! A client that resumes a download by `Last-Modified` cannot distinguish two versions stored in the same second, and would splice them
+//! together. The date is therefore a strong validator only if the object did not change twice in that second (RFC 9110 §8.8.2.2). The
+//! previous version may already have been removed from the cache, so this module tracks the keys itself. It also serializes concurrent
+//! commits to the same key.
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::{Duration, Instant};
@@ -12,14 +12,15 @@ use parking_lot::Mutex;
 use tokio::sync::{Mutex as Turns, MutexGuard as Turn};
 use tokio::time::timeout;
 
-/// How long a stored key is remembered at least: one second, plus a margin for the delay between checking this list and setting the
-/// object's timestamp.
+/// Minimum time for which a written key is remembered, to detect two writes within one `Last-Modified` second. It includes a margin,
+/// because the object gets its timestamp some time after the check.
 const WINDOW: Duration = Duration::from_secs(3);
 /// Maximum number of keys remembered per [`WINDOW`]. Once it is reached, every key is assumed to have been stored recently.
 const MAX_KEYS: usize = 100_000;
 /// Number of striped locks that serialize writes to the same key. Large enough that few keys share a lock.
 const TURNS: usize = 4096;
-/// The timeout for waiting on an earlier write to the same key. By then, the two versions get different timestamps anyway.
+/// Maximum time that a write waits for an earlier write to the same key. The wait serves to detect two versions with the same
+/// `Last-Modified` second, and after this long their timestamps differ anyway.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Tracks recently written keys, to detect two versions of an object with the same `Last-Modified` second.
@@ -36,7 +37,7 @@ pub(super) struct RecentKeys {
 /// order in which they were registered.
 #[derive(Debug)]
 pub(super) struct PendingVersion<'a> {
-    /// Whether another version of the key may have been stored within the last second before.
+    /// Whether an earlier version of the object may have the same `Last-Modified` second as this version.
     pub(super) shares_second: bool,
     _turn: Option<Turn<'a, ()>>,
 }
@@ -52,7 +53,8 @@ impl RecentKeys {
         }
     }
 
-    /// Waits for earlier uploads of the key to finish, and notes that it is about to be stored.
+    /// Waits up to [`PATIENCE`] for earlier commits to `key`, then records the key as recently written. Hold the returned guard until the
+    /// new version is committed.
     pub(super) async fn begin(&self, key: &str) -> PendingVersion<'_> {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);

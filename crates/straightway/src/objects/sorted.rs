@@ -11,7 +11,7 @@ use crate::storage::Storage;
 /// The time limit for a scan of all objects.
 const MAX_TIME: Duration = Duration::from_secs(5);
 
-/// Returns up to `at_most` keys that begin with `prefix` and come after `after`, in order. Some may have no object any more.
+/// Returns up to `at_most` sorted keys that start with `prefix` and come after `after`. May include keys whose objects no longer exist.
 pub(super) async fn keys(
     storage: &Storage,
     prefix: &str,

@@ -10,7 +10,7 @@ pub(crate) struct ObjectUpload<'a> {
     pub(super) put: PendingPut<'a>,
 }
 
-/// The last step of a PUT, once the body is complete.
+/// The state needed to commit a PUT once the body has been written, on a standalone node or in a cluster.
 pub(super) enum PendingPut<'a> {
     Local(local::LocalPut<'a>),
     Cluster(cluster::ClusterPut<'a>),

@@ -1,4 +1,4 @@
-//! Surveys of what takes the space of a cache. The process makes one at a time, on a thread that may block.
+//! Scans the cache to measure its disk usage. Scans run one at a time, on a blocking thread.
 use std::sync::Arc;
 
 use straightway_proxy::Routes;

@@ -1,4 +1,4 @@
-//! Measures a UDP path between two machines: loss, reordering, round trips, packets and bytes a second by size, path MTU.
+//! Measures a UDP path between two machines: the path MTU, and the loss, reordering, latency and throughput for each packet size.
 //!
 //! A probe is an overlay heartbeat, padded to the measured size. The reply is never longer than the probe, so a listener cannot
 //! be abused to amplify traffic to a third party.

@@ -43,7 +43,7 @@ impl Default for Options {
     }
 }
 
-/// The results for all sizes.
+/// The results of measuring a UDP path, for all probe sizes.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
     /// The results for each size of probe.
@@ -52,7 +52,7 @@ pub struct Report {
     pub path_mtu: Option<usize>,
 }
 
-/// The results for one size.
+/// The loss, latency and throughput measured with probes of one size.
 #[derive(Debug, Clone)]
 pub struct SizeReport {
     /// Bytes of UDP payload.
@@ -61,18 +61,18 @@ pub struct SizeReport {
     pub tally: Tally,
     /// Replies per second during the throughput test.
     pub pps: f64,
-    /// Bytes per second in the probes that `pps` counts.
+    /// The throughput in UDP payload bytes per second, counting only answered probes: `pps * size`.
     pub bytes_per_second: f64,
 }
 
 impl Report {
-    /// Round trips of all sizes.
+    /// Returns the round-trip times of all probe sizes combined.
     pub fn round_trips(&self) -> RoundTrips {
         let all = self.sizes.iter().flat_map(|size| size.tally.round_trips().sorted_ns().to_vec());
         RoundTrips::new(all.collect())
     }
 
-    /// A sum over all sizes.
+    /// Sums a counter over all probe sizes. `of` selects the counter, for example [`Tally::lost`].
     pub fn total(&self, of: impl Fn(&Tally) -> u64) -> u64 {
         self.sizes.iter().map(|size| of(&size.tally)).sum()
     }
@@ -121,7 +121,7 @@ struct Prober {
     sender: BatchSender<SharedPacket>,
     receiver: BatchReceiver,
     pool: BufferPool,
-    /// Identifies the answers to these probes.
+    /// A random ID that is sent in each probe and echoed in its reply, so that replies to other runs can be ignored.
     session: MacAddr,
     next_id: u32,
     started: Instant,
@@ -151,7 +151,8 @@ impl Prober {
         u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Queues a probe. If the queue is full, the probe still uses up its number, and counts as lost.
+    /// Queues a probe of `size` bytes. If the send queue is full, the probe is dropped but still consumes a sequence number, so it counts
+    /// as lost.
     fn queue(&mut self, size: usize) -> Result<(), ProbeError> {
         let duration_ms = self.started.elapsed().as_millis();
         let heartbeat = Heartbeat { duration_ms, id: self.next_id, hops: 0, source: self.session };
@@ -166,7 +167,7 @@ impl Prober {
         Ok(())
     }
 
-    /// Waits for replies until the timeout, and passes each reply's sequence number to the callback.
+    /// Waits up to `at_most` for one batch of replies. Calls `each` with each reply's sequence number and arrival time in nanoseconds.
     fn answers(
         &mut self,
         at_most: Duration,
@@ -196,7 +197,7 @@ impl Prober {
         Err(ProbeError::Silent { target: self.target, sent: TRIES })
     }
 
-    /// Whether a probe of that size is answered in time.
+    /// Sends one probe of `size` bytes, and returns whether its reply arrives within `timeout`.
     fn is_answered(&mut self, size: usize, timeout: Duration) -> Result<bool, ProbeError> {
         let wanted = self.next_id;
         self.queue(size)?;

@@ -18,7 +18,7 @@ pub enum ProbeError {
         /// The operating system's error.
         source: std::io::Error,
     },
-    /// The name cannot be resolved.
+    /// The target is not a valid `HOST:PORT`, or its host name cannot be resolved.
     #[error("{target} is not an address to probe; give HOST:PORT")]
     Resolve {
         /// The target as it was given.

@@ -27,7 +27,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// A series whose first probe has this number.
+    /// Creates an empty tally for probes whose sequence numbers start at `first`.
     pub fn starting_at(first: u32) -> Self {
         Self { first, ..Self::default() }
     }
@@ -71,13 +71,13 @@ impl Tally {
         self.reordered
     }
 
-    /// The round trips.
+    /// Returns the round-trip times of the answered probes.
     pub fn round_trips(&self) -> RoundTrips {
         RoundTrips::new(self.round_trips.clone())
     }
 }
 
-/// Round trips, from the shortest to the longest.
+/// Round-trip times in nanoseconds, in ascending order.
 #[derive(Debug, Clone, Default)]
 pub struct RoundTrips(Vec<u64>);
 

@@ -1,7 +1,7 @@
-//! A rate limit whose state is one number: the time until which the client has used up its allowance (GCRA).
+//! Rate limiting with the generic cell rate algorithm (GCRA). A client's only state is the time at which its allowance is fully restored.
 use std::time::Duration;
 
-/// A limit of `count` requests or bytes per period. A client may run `ahead_ns` ahead of that rate, which allows bursts.
+/// A rate limit of `count` requests or bytes per `period_ns`. Bursts may exceed the rate by the amount allowed in `ahead_ns`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RateLimit {
     count: u64,
@@ -10,26 +10,27 @@ pub(super) struct RateLimit {
 }
 
 impl RateLimit {
-    /// Creates a limit of `count` units per `period`. A client may run `ahead` of that rate, which allows bursts. A `count` of 0 is treated
-    /// as 1.
+    /// Creates a limit of `count` requests or bytes per `period`. Bursts may exceed the rate by `count * ahead / period`. A `count` of 0 is
+    /// treated as 1.
     pub(super) fn new(count: u64, period: Duration, ahead: Duration) -> Self {
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         Self { count: count.max(1), period_ns: ns(period), ahead_ns: ns(ahead) }
     }
 
-    /// The time in nanoseconds that `units` cost at this rate.
+    /// Returns the nanoseconds needed for `units` requests or bytes at the allowed rate: `units * period_ns / count`.
     pub(super) fn time_of(&self, units: u64) -> u64 {
         let ns = u128::from(units) * u128::from(self.period_ns) / u128::from(self.count);
         u64::try_from(ns).unwrap_or(u64::MAX)
     }
 
-    /// Units allowed per second.
+    /// Returns the number of requests or bytes allowed per second.
     pub(super) fn per_second(&self) -> u64 {
         let units = u128::from(self.count) * 1_000_000_000 / u128::from(self.period_ns.max(1));
         u64::try_from(units).unwrap_or(u64::MAX)
     }
 
-    /// Checks whether a client whose allowance is used up until `used_until_ns` may have more now. The error is the time to wait.
+    /// Checks whether a client is within the rate limit, and otherwise returns the time to wait as the error. `used_until_ns` is the time
+    /// at which the client's allowance will be fully restored.
     pub(super) fn admits(&self, used_until_ns: u64, now_ns: u64) -> Result<(), Duration> {
         match used_until_ns.saturating_sub(now_ns).checked_sub(self.ahead_ns) {
             None | Some(0) => Ok(()),
@@ -37,7 +38,8 @@ impl RateLimit {
         }
     }
 
-    /// Charges `units`, and returns the new time until which the allowance is used up.
+    /// Charges `units` requests or bytes to a client. Returns the new `used_until_ns`, the time at which the client's allowance will be
+    /// fully restored.
     pub(super) fn take(&self, used_until_ns: u64, now_ns: u64, units: u64) -> u64 {
         used_until_ns.max(now_ns).saturating_add(self.time_of(units))
     }

@@ -41,7 +41,8 @@ impl AllowanceTable {
         Self { hasher: RandomState::new(), sets: (0..SETS).map(|_| Mutex::default()).collect() }
     }
 
-    /// Accesses a client's usage. If its set is full, the client with the least usage is evicted, and may then send a whole burst again.
+    /// Calls `look` with the rate limiter state of `client`, creating the state if needed. If the hash bucket is full, evicts the client
+    /// with the lowest usage, which resets that client's limit.
     pub(super) fn with<R>(&self, client: IpAddr, look: impl FnOnce(&mut UsedAllowance) -> R) -> R {
         let client = name(client);
         #[expect(clippy::cast_possible_truncation, reason = "any bits of the hash will do")]

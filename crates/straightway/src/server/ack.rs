@@ -1,4 +1,4 @@
-//! Acknowledges the beginning of a request at once, if the rest of it is missing.
+//! Sends a TCP ACK immediately when only part of a request has arrived.
 //!
 //! The kernel delays an acknowledgement by 40 ms, hoping to send it with the answer. A client with Nagle's algorithm holds a short body
 //! back until its head is acknowledged. Both would wait for each other. Requests that arrive whole cause no system call here.
@@ -9,11 +9,11 @@ use crate::http::exchange::Phase;
 /// Whether the kernel may be delaying an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AckState {
-    /// Nothing was received since the last write, which acknowledged all bytes.
+    /// No ACK is pending: the last write carried one, and nothing has been received since.
     Sent,
-    /// Bytes were received since the last write.
+    /// Bytes have been received since the last write, so the kernel may be delaying their ACK.
     Delayed,
-    /// The kernel delays no acknowledgement until the next write.
+    /// `TCP_QUICKACK` has been requested since the last write, so ACKs are sent without delay.
     Quick,
 }
 
@@ -34,7 +34,7 @@ impl AckState {
         }
     }
 
-    /// Sends a delayed acknowledgement now. Only Linux has a way to do so.
+    /// Makes the kernel send any delayed TCP ACK immediately. Has an effect only on Linux.
     #[cold]
     pub(super) fn hurry(&mut self, tcp: &TcpStream) {
         *self = Self::Quick;

@@ -1,4 +1,4 @@
-//! Copies of bytes that a stalled client has not taken yet.
+//! Buffers unsent response bytes for a stalled client, so that the cache can reuse their space.
 //!
 //! The slices in hyper's queue pin their object, and hyper does not poll a body while its queue is full. When the cache needs the
 //! space, the socket takes the queued bytes as copies, and sends these before any others.
@@ -22,7 +22,7 @@ type Copying = Pin<Box<dyn Future<Output = Result<Bytes, CacheError>> + Send>>;
 #[derive(Default)]
 pub(super) struct SendBacklog {
     copies: VecDeque<Bytes>,
-    /// The pending copy of the first slice in hyper's write queue, which runs on another thread.
+    /// A copy operation in progress on another thread. It copies the first slice of hyper's write queue out of the cache file.
     copying: Option<Copying>,
 }
 

@@ -1,4 +1,4 @@
-//! One connection from its first byte to its last.
+//! Serves an HTTP/1 connection, and frees its buffers while it is idle.
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::http::{route, tunnel};
 /// Maximum size of a connection's read and write buffers. It bounds the memory per client, and is also the chunk size for reading request
 /// bodies.
 const MAX_BUFFER_BYTES: usize = 128 * 1024;
-/// Largest request head in bytes; a longer one is answered with 431. Room for a key of 2 KiB, percent-encoded.
+/// Maximum size of the request line and headers. A larger request gets status 431. The limit fits a percent-encoded key of 2 KiB.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 /// Maximum number of connections per network thread that keep their buffers between requests. The others free their buffers after each
 /// response.

@@ -1,19 +1,19 @@
-//! Has the kernel send only full segments of a long stored body (`TCP_CORK`).
+//! Uses `TCP_CORK` so that a large cached body is sent in full TCP segments.
 //!
 //! Otherwise a short segment leaves at the end of each `sendfile`, and whenever an acknowledgement arrives during one. While a response
 //! waits for its next slice, the kernel holds the last short segment back for at most 200 ms.
 use tokio::net::TcpStream;
 
-/// The shortest body for which the socket is corked. For shorter bodies, the two system calls cost more than they save.
+/// Minimum body size for using `TCP_CORK`. For smaller bodies, setting and clearing the option costs more than it saves.
 const LONG_BYTES: u64 = 1 << 20;
 
-/// Whether a socket is corked. The kernel holds a short segment back for at most 200 ms.
+/// Tracks whether `TCP_CORK` is set on a socket. While it is set, the kernel delays partial TCP segments for up to 200 ms.
 #[derive(Debug, Default)]
 pub(super) struct Cork(bool);
 
 impl Cork {
-    /// Sets `TCP_CORK` before sending cached bytes of a large body, and clears it otherwise. Other bytes must not be held back, because
-    /// more may not follow soon.
+    /// Sets `TCP_CORK` if the next write is cached data (`is_stored`) of a large body, and clears it otherwise. Uncached data may be
+    /// followed by a pause, so corking would delay it.
     pub(super) fn before_send(&mut self, tcp: &TcpStream, is_stored: bool, body_len: u64) {
         self.set(tcp, is_stored && body_len >= LONG_BYTES);
     }
@@ -22,7 +22,7 @@ impl Cork {
         self.0
     }
 
-    /// Sends the bytes that were held back.
+    /// Clears `TCP_CORK`, which flushes any partial TCP segment.
     pub(super) fn release(&mut self, tcp: &TcpStream) {
         self.set(tcp, false);
     }

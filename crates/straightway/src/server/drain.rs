@@ -4,13 +4,13 @@ use std::io;
 use rustix::fs::{Mode, OFlags};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Handlers for SIGTERM, SIGINT and SIGHUP, in place from the moment this exists.
+/// The installed handlers for SIGTERM, SIGINT and SIGHUP.
 #[derive(Debug)]
 pub(crate) struct SignalHandlers {
     terminate: Signal,
     interrupt: Signal,
     hangup: Signal,
-    /// Whether the node stops once its terminal has been closed, as other programs do.
+    /// Whether closing the terminal stops the node. True if the node was started in a terminal, without `nohup`.
     follows_terminal: bool,
 }
 
@@ -24,7 +24,7 @@ pub(crate) enum SignalAction {
 }
 
 impl SignalHandlers {
-    /// Puts the handlers in place.
+    /// Installs the handlers for SIGTERM, SIGINT and SIGHUP.
     pub(crate) fn install() -> io::Result<Self> {
         // Must be checked first, because installing the handler changes the answer.
         let follows_terminal = has_terminal() && !ignores_hangup();
@@ -52,13 +52,13 @@ impl SignalHandlers {
     }
 }
 
-/// Whether the process belongs to a terminal that is open.
+/// Whether the process has a controlling terminal that is still open.
 fn has_terminal() -> bool {
     let flags = OFlags::RDONLY | OFlags::NOCTTY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     rustix::fs::open("/dev/tty", flags, Mode::empty()).is_ok()
 }
 
-/// Whether the node was started to outlive its terminal (`nohup`).
+/// Whether the process ignores SIGHUP, as it does under `nohup`. Returns `false` on systems without `/proc`.
 fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

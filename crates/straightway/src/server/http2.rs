@@ -1,8 +1,8 @@
 //! HTTP/2 connections (RFC 9113).
 //!
-//! The connection has a record like every other one ([`Exchange`]), and each of its streams has one too, because that describes one
-//! request with its answer. The time limits of requests therefore hold for streams, and a stream that breaks one is reset alone.
-//! Frames are made in user space, so bodies are copied out of the cache, as for TLS.
+//! The connection and each of its streams have a separate [`Exchange`], which tracks one request and its response. Request timeouts
+//! therefore apply per stream, and a timeout resets only that stream. Frames are built in user space, so bodies are copied out of the
+//! cache.
 //!
 //! This drives h2, the library below hyper, directly, because hyper's HTTP/2 server cannot send `100 Continue`.
 use std::collections::VecDeque;
@@ -45,10 +45,10 @@ const CONNECTION_WINDOW_BYTES: u32 = MAX_STREAMS * STREAM_WINDOW_BYTES;
 const SMALL_FRAMES_BYTES: usize = 512 * 1024;
 /// The send buffer size per stream. One more body chunk may be queued on top of it.
 const SEND_BUFFER_BYTES: usize = 16 * 1024;
-/// Maximum number of body chunks buffered for a stalled client. Polling the body ahead lets it release an object whose space the cache is
-/// reclaiming.
+/// Maximum number of body chunks read ahead into memory for a stalled client. This is done when the cache needs the object's disk space,
+/// because a body can unpin its object only while it is polled.
 const MAX_FRAMES_AHEAD: usize = 8;
-/// Largest request head in bytes, as for HTTP/1.1.
+/// Maximum size of an HTTP/2 request's header list, in bytes. It equals the HTTP/1.1 limit.
 const MAX_HEAD_BYTES: u32 = 16 * 1024;
 
 /// The state that the streams of a connection share.
@@ -300,8 +300,8 @@ async fn send_body(
     }
 }
 
-/// Merges repetitions of `Content-Length`, which origins may send (RFC 9110 §8.6) and HTTP/2 clients refuse. Lengths that differ are
-/// removed.
+/// Merges duplicate `Content-Length` values, which origins may send (RFC 9110 §8.6) but HTTP/2 clients reject. Removes the header if the
+/// values differ.
 fn state_length_once(headers: &mut HeaderMap) {
     let merged = {
         let lines = headers.get_all(CONTENT_LENGTH).iter();

@@ -1,7 +1,7 @@
-//! When an HTTP/2 connection is closed after its GOAWAY.
+//! Decides when to close an HTTP/2 connection after sending GOAWAY.
 //!
-//! h2 waits for the answer to a PING, which a client with a pool of idle connections does not send. RFC 9113 §6.8 asks only for time
-//! for the requests that are on their way. The node therefore closes a connection once it is unused and its responses were delivered.
+//! h2 waits for a PING acknowledgement, which clients do not send on idle pooled connections. RFC 9113 §6.8 only requires time for
+//! in-flight requests to arrive. The node therefore closes a connection once it has no streams and its responses were delivered.
 use std::task::Context;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// How long a connection stays open for requests that the client sent before it read the GOAWAY.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The timer of a connection that has sent GOAWAY.
+/// Measures how long an HTTP/2 connection has been idle since GOAWAY, to decide when to close it.
 pub(super) struct GoawayTimer {
     checks: Interval,
     unused: Duration,

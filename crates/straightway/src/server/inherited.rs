@@ -9,7 +9,7 @@ use listenfd::ListenFd;
 /// Maximum number of sockets inherited from the service manager.
 const MAX_SOCKETS: usize = 64;
 
-/// The sockets, by their names (`FileDescriptorName=` of a systemd socket unit).
+/// The listening sockets passed in by socket activation, grouped by name (`FileDescriptorName=` in a systemd socket unit).
 #[derive(Debug, Default)]
 pub(crate) struct InheritedSockets {
     /// The data listeners: all sockets that are named neither `plain` nor `admin`.

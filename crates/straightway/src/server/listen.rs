@@ -15,7 +15,7 @@ const BACKLOG: u32 = 4096;
 /// How long accepting pauses when the system has no file descriptors or memory left.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// A data listener.
+/// A listening socket for client traffic, as opposed to the admin API.
 #[derive(Debug)]
 pub(crate) struct DataListener {
     pub(crate) socket: TcpListener,

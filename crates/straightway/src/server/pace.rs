@@ -1,6 +1,6 @@
 //! Limits the bandwidth of responses for each client (`--limit-bandwidth`).
 //!
-//! The socket asks before it sends, and sends less at a time. How the bytes leave does not change.
+//! The socket checks the limit before each write, and uses smaller writes. The send method, such as `sendfile`, stays the same.
 use std::future::Future as _;
 use std::io::IoSlice;
 use std::pin::Pin;
@@ -15,9 +15,10 @@ use crate::http::exchange::Exchange;
 pub(super) const SLICES: usize = 8;
 /// The lower bound for the size of a rate-limited write, which is `(bytes_per_second / 8).clamp(MIN_BYTES, MAX_BYTES)`.
 const MIN_BYTES: u64 = 16 * 1024;
+/// The upper bound for the size of one write to a client whose bandwidth is limited.
 const MAX_BYTES: u64 = 256 * 1024;
 
-/// The pacing state of one connection.
+/// Delays and shortens a connection's writes to enforce the client's bandwidth limit.
 pub(super) struct BandwidthPacer {
     /// Maximum number of bytes per write.
     at_once: usize,
@@ -25,7 +26,7 @@ pub(super) struct BandwidthPacer {
 }
 
 impl BandwidthPacer {
-    /// The pacer for a connection. `None`: the bandwidth is not limited.
+    /// Creates the pacer for a connection, or returns `None` if no bandwidth limit is configured.
     pub(super) fn of(exchange: &Exchange) -> Option<Self> {
         let bandwidth = exchange.node().rates.as_ref()?.bandwidth()?;
         let at_once = usize::try_from((bandwidth / 8).clamp(MIN_BYTES, MAX_BYTES)).ok()?;
@@ -71,7 +72,7 @@ pub(super) fn count(exchange: &Exchange, bytes: usize) {
     }
 }
 
-/// The first `max_bytes` bytes of the slices.
+/// Fills `part` with up to `max_bytes` bytes from the start of `slices`, without copying, and returns the filled entries.
 fn first<'a>(
     slices: &'a [IoSlice<'_>],
     max_bytes: usize,

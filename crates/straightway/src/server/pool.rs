@@ -77,7 +77,7 @@ impl WorkerConnections {
 pub(super) struct ConnectionRegistration {
     pub(super) pool: Arc<WorkerConnections>,
     id: u64,
-    /// The connection's share of the limit on open connections. `None` for an HTTP/2 stream.
+    /// The permit that counts this connection against the connection limit. `None` for an HTTP/2 stream.
     permit: Option<OwnedSemaphorePermit>,
 }
 

@@ -1,7 +1,7 @@
-//! The PROXY protocol of HAProxy: before the first byte of a client, a load balancer sends the address of that client.
+//! HAProxy's PROXY protocol, in which a load balancer sends the client's address at the start of a connection.
 //!
-//! Whether there is such a header follows from the peer's address (`--proxy-protocol`). It is never guessed from the bytes, because then
-//! any client could send one.
+//! The header is expected only from peers listed in `--proxy-protocol`. It is never auto-detected, because any client could then spoof its
+//! address.
 use std::io;
 use std::net::SocketAddr;
 

@@ -44,7 +44,8 @@ use crate::http::exchange::{DiskRead, Exchange, Phase};
 /// Slices up to this length are assumed to be response heads or multipart framing. Longer slices are body data, and are checked for
 /// unintended copying.
 const LONGEST_FRAMING_BYTES: usize = 16 * 1024;
-/// A slice longer than this comes from the cache or a fast origin, so more data can be expected to follow immediately.
+/// The size above which an in-memory body slice counts as bulk data for `TCP_CORK`. Such a slice comes from the cache or a fast origin, so
+/// more data should follow immediately.
 const BULK_BYTES: usize = 256 * 1024;
 /// A connection that has sent no more than this is closed without checking for undelivered data, except during shutdown. This much fits
 /// into a client's receive buffer, so it arrives even if the client reads slowly.
@@ -53,8 +54,9 @@ const SHORT_CONNECTION_BYTES: u64 = 64 * 1024;
 /// Describes where the body data in a vectored write comes from.
 #[derive(Default)]
 struct LongSlices {
-    /// Whether some slices belong to a stored body, so that more follow at once.
+    /// Whether the write includes cached body data. More data then follows immediately, so `TCP_CORK` causes no delay.
     are_stored: bool,
+    /// Whether any slice points into one of the cache's in-memory buffers for large bodies.
     are_framed: bool,
 }
 
@@ -66,7 +68,7 @@ pub(crate) struct ClientSocket<T: Transport> {
     reading: Option<DiskRead>,
     /// The limit on the client's bandwidth, if there is one.
     pace: Option<BandwidthPacer>,
-    /// Bytes that were taken from hyper and not sent yet, if there are any.
+    /// Unsent bytes that were copied out of hyper's write queue, so that the cache can reuse their space.
     backlog: Option<Box<SendBacklog>>,
     /// Received bytes that were pushed back by [`Self::unread`]. The next read returns them first.
     early: Bytes,
@@ -74,7 +76,8 @@ pub(crate) struct ClientSocket<T: Transport> {
     cork: Cork,
     /// Bytes that were sent since the send queue was last seen empty.
     unconfirmed_bytes: u64,
-    /// Whether the kernel resets the connection when it is closed, even by the end of the process.
+    /// Whether the socket is set to send a TCP reset when it is closed, including on process exit. Used for close-delimited bodies, so that
+    /// the client cannot mistake a truncated body for a complete one.
     resets_on_close: bool,
     /// Whether the connection uses HTTP/2, where a blocked read is normal and does not indicate an incomplete request.
     pub(super) is_http2: bool,
@@ -107,7 +110,7 @@ impl<T: Transport> ClientSocket<T> {
             || transport.tcp().poll_read_ready(cx).is_ready()
     }
 
-    /// Acknowledges the received bytes now, because the client may wait for that before it sends more.
+    /// Sends any delayed TCP ACK immediately, because the client may wait for the ACK before sending more.
     pub(super) fn acknowledge(&mut self) {
         if self.ack == AckState::Delayed {
             self.ack.hurry(self.io.inner().tcp());
@@ -172,8 +175,8 @@ impl<T: Transport> ClientSocket<T> {
         is_gone
     }
 
-    /// Sends slices, at most one part of a stored body at a time. Pages that are not in memory are read and sent by a thread
-    /// that may block, while this one serves other connections.
+    /// Writes `slices` to the connection, possibly partially, and returns the number of bytes written. Data that must first be read from
+    /// disk is sent by a blocking thread, so that the network thread can serve other connections.
     fn poll_send(
         &mut self,
         cx: &mut Context<'_>,
@@ -207,7 +210,7 @@ impl<T: Transport> ClientSocket<T> {
         }
     }
 
-    /// Sends the records that wait in the TLS layer.
+    /// Flushes buffered TLS records to the socket.
     fn poll_records(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let transport = self.io.inner();
         if !transport.has_unsent() {
@@ -219,7 +222,7 @@ impl<T: Transport> ClientSocket<T> {
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
-    /// Sends the backlog, and then removes it.
+    /// Sends all bytes buffered in `self.backlog`, then frees that buffer.
     #[cold]
     fn poll_backlog(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(bytes) = self.backlog.as_ref().and_then(|backlog| backlog.front()) {
@@ -240,8 +243,11 @@ impl<T: Transport> ClientSocket<T> {
         Poll::Ready(Ok(()))
     }
 
-    /// Copies from `slices` into the backlog while the cache needs their space, and returns the number of bytes copied. Otherwise flushes
-    /// the backlog and returns `None`, and the caller sends `slices` itself.
+    /// Handles a write while the cache wants to reclaim the space that `slices` point into. Copies leading bytes into the backlog buffer,
+    /// and returns their count.
+    ///
+    /// If no copy is needed or the backlog is full, flushes the backlog instead. A result of `None` means that the caller must send
+    /// `slices` itself.
     #[cold]
     fn poll_take(
         &mut self,

@@ -1,7 +1,8 @@
 //! TLS for the data listeners.
 //!
-//! Encryption reads every byte in user code. On encrypted connections objects are therefore read by `pread` into pooled
-//! buffers, where damage and truncation are errors, and never out of the mapping; the copies are counted like any other.
+//! Encryption reads every byte in user space, where a truncated memory-mapped file would cause SIGBUS. TLS connections therefore read
+//! objects with `pread` into pooled buffers, so that damage and truncation are ordinary errors. These copies are included in the copy
+//! statistics.
 use std::error::Error;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -27,11 +28,11 @@ pub(super) const HTTP2: &[u8] = b"h2";
 pub enum TlsError {
     /// A file could not be read as PEM.
     Pem {
-        /// The expected content.
+        /// What the file should contain: "certificate" or "private key".
         what: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why it cannot be used.
+        /// The error from reading or parsing the file.
         source: rustls_pki_types::pem::Error,
     },
     /// Certificate and key do not make a working pair.
@@ -118,7 +119,7 @@ impl RenewableCertificate {
         *self.files.lock() = files;
     }
 
-    /// Reads the files again, whether they have changed or not.
+    /// Reloads the certificate and key files, even if they have not changed.
     pub(crate) fn renew(&self) -> Result<(), TlsError> {
         let paths = self.files.lock().paths.clone();
         LoadedCertificate::read(&paths).map(|renewed| self.replace(renewed))

@@ -5,10 +5,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-/// The longest copy into a TLS record or a buffer of frames.
+/// Maximum size of a single `memcpy` into a TLS record or the HTTP/2 write buffer. Larger copies are split to avoid a CPU slow path.
 ///
-/// glibc makes longer copies with `rep movsb`. On AMD processors that is 20 times slower if the target lies a few bytes behind the source,
-/// modulo 4096, as it does when an aligned buffer is copied behind a short header. Short copies are fast at all addresses.
+/// glibc uses `rep movsb` for larger copies. On AMD processors that is 20 times slower if `(destination - source) % 4096` is a few bytes,
+/// which happens when a page-aligned buffer is appended to a short header.
 pub(super) const COPY_STEP_BYTES: usize = 2048;
 /// Maximum number of chunks of [`COPY_STEP_BYTES`] encrypted per system call. Enough for all the body data that hyper queues.
 const MAX_STEPS: usize = 80;
@@ -20,10 +20,10 @@ pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin {
     /// Returns the TCP socket for direct writes, or `None` if the connection uses TLS.
     fn bare(&self) -> Option<&TcpStream>;
 
-    /// The socket underneath.
+    /// Returns the underlying TCP socket, even if the connection uses TLS.
     fn tcp(&self) -> &TcpStream;
 
-    /// Whether TLS records wait for room in the socket.
+    /// Whether the TLS layer has buffered output that has not been written to the socket yet.
     fn has_unsent(&self) -> bool;
 
     /// Whether the TLS layer has buffered input, so that a read can complete without new data from the socket.
@@ -48,7 +48,7 @@ impl Transport for TcpStream {
     }
 }
 
-/// Boxed, so that plain connections do not carry its state.
+/// The TLS stream is boxed, so that its large state does not enlarge the tasks of plain TCP connections.
 impl Transport for Box<TlsStream<TcpStream>> {
     fn bare(&self) -> Option<&TcpStream> {
         None

@@ -1,4 +1,4 @@
-//! Network threads: each runs an event loop of its own and shares nothing that is written on the path of a hit.
+//! Network threads. Each runs its own event loop, and serves cache hits without writing to state shared with other threads.
 use std::io;
 use std::net::TcpStream as StdTcpStream;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::state::NodeState;
 /// The capacity of each network thread's queue of accepted connections.
 const QUEUED_CONNECTIONS: usize = 64;
 
-/// A connection handed from the acceptor to a network thread. The permit counts it against the limit while it lives.
+/// An accepted connection on its way to a network thread. `permit` counts it against the connection limit.
 pub(super) struct AcceptedConnection {
     pub(super) stream: StdTcpStream,
     pub(super) permit: OwnedSemaphorePermit,
@@ -90,14 +90,14 @@ impl NetworkThread {
     }
 }
 
-/// The command to the network threads.
+/// Tells the network threads whether and how to shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopCommand {
     /// Keep running.
     No,
-    /// Finish what is running, then end.
+    /// Finish the requests in progress, then stop.
     Drain,
-    /// End now.
+    /// Stop immediately, closing all open connections.
     Now,
 }
 
@@ -207,7 +207,7 @@ async fn drive(pool: &Arc<WorkerConnections>, stream: TcpStream, exchange: Arc<E
     }
 }
 
-/// Runs the TLS handshake within the header timeout. `None`: it has failed, which is counted here.
+/// Runs the TLS handshake, limited by the request header timeout. On an error or timeout, increments `tls_failures` and returns `None`.
 async fn handshake(
     acceptor: &TlsAcceptor,
     stream: TcpStream,

@@ -1,4 +1,4 @@
-//! [`NodeAddresses`]: the answer of `/api/listeners`, by which commands recognize the node of their configuration file.
+//! [`NodeAddresses`], the response of `/api/listeners`. CLI commands use it to check that a node was started with their configuration file.
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::config::sources::ConfigSources;
 /// The data listeners of a running node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeAddresses {
-    /// The [`config_id`] of the file with which the node was started.
+    /// A hash that identifies the configuration file with which the node was started. See [`config_id`].
     pub(crate) config_id: Option<String>,
     pub(crate) http: Vec<SocketAddr>,
     pub(crate) https: Vec<SocketAddr>,

@@ -1,4 +1,4 @@
-//! The rows of the catalogue, with one for all versions of a name. Visitors share those that take long to make.
+//! Builds the rows of the artifact catalogue, one per artifact name. Large listings are cached across requests.
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -20,21 +20,23 @@ const MIN_SHARED_VERSIONS: usize = 2000;
 /// Maximum time for which catalogue rows are cached. Pulls and evictions do not invalidate the rows, so they can take this long to appear.
 const SHARED_FOR: Duration = Duration::from_mins(1);
 
-/// The cached catalogue rows for each artifact type, with the ledger's change number when they were built. A newer change invalidates them.
+/// The cached catalogue rows for each artifact type. The `u64` is the artifact ledger's change counter when the rows were built. The rows
+/// are valid only while the counter has that value.
 type RowsByKind = HashMap<&'static str, (u64, Arc<[NameRow]>)>;
 
 /// A cache of artifact catalogue rows, shared by all requests.
 #[derive(Debug, Default)]
 pub(crate) struct SharedRows(Arc<Mutex<RowsByKind>>);
 
-/// A lock guard for listing the artifact catalogue. Only one request lists at a time, so that CLI commands can still scan the inventory.
+/// A lock guard for listing the artifact catalogue. Listings run one at a time, so that they cannot crowd out the inventory scans of CLI
+/// commands.
 pub(crate) struct ListingTurn(OwnedMutexGuard<RowsByKind>);
 
 /// A catalogue row, which summarizes all versions of one artifact across all mirrors.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct NameRow {
     name: String,
-    /// The tags or revisions of some versions. The default one comes first.
+    /// The tags or revisions of up to [`MAX_LABELS`] versions, for display. The default tag comes first.
     labels: Vec<String>,
     pub(crate) versions: usize,
     kept: usize,
@@ -121,7 +123,8 @@ fn rows_of(
 }
 
 impl NameRow {
-    /// Whether `search`, which must be lower case, is part of a version's name or equals its full versioned name.
+    /// Whether any version in this row matches the lower-case `search`. It must be a substring of the artifact's name, or exactly the name
+    /// with its version.
     pub(crate) fn is_found_by(&self, search: &str) -> bool {
         self.spellings.iter().any(|(name, versioned)| name.contains(search) || versioned == search)
     }

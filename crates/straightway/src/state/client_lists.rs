@@ -1,4 +1,4 @@
-//! [`ClientLists`]: the settings `allow_clients`.
+//! [`ClientLists`], which restricts client addresses according to the `allow_clients` setting.
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Which protocols are switched on, by the beginning of an object's key.
+//! Maps key prefixes to the protocols enabled for uploaded objects.
 use percent_encoding::percent_decode_str;
 use straightway_proxy::route::PathPattern;
 
@@ -13,7 +13,7 @@ pub(crate) struct ProtocolTable {
     manners: Vec<(String, Option<PathPattern>, EnabledProtocols)>,
 }
 
-/// The protocols that are switched on for one key.
+/// The protocols (such as Bazel or `--web`) enabled for one object key.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct EnabledProtocols {
     pub(crate) web: bool,
@@ -21,7 +21,7 @@ pub(crate) struct EnabledProtocols {
 }
 
 impl ProtocolTable {
-    /// The table for these settings. `None`: no protocol is switched on.
+    /// Builds the table from `settings`, or returns `None` if no protocol is enabled for any key.
     pub(crate) fn new(settings: &RoutingSettings) -> Option<Self> {
         let RoutingSettings { routes, web, protocol, allow_clients: _ } = settings;
         let all = EnabledProtocols { web: *web, protocol: *protocol };

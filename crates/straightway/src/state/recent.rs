@@ -1,4 +1,4 @@
-//! When the cache's counters of trouble have last grown.
+//! Tracks which of the cache's error counters have increased recently.
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ pub(crate) struct RecentTroubles(Mutex<[Followed; 3]>);
 
 #[derive(Debug, Default)]
 struct Followed {
-    /// The baseline for the recent count: the counter's value when it was last unchanged for [`RECENT`].
+    /// The counter's value after the last error-free period of length [`RECENT`]. The number of recent errors is `latest - quiet`.
     quiet: u64,
     latest: u64,
     /// The node's uptime when the counter last grew.
@@ -30,7 +30,8 @@ struct Followed {
 }
 
 impl RecentTroubles {
-    /// Records the counters at this uptime, and returns their recent growth.
+    /// Samples the error counters in `cache` at the time `uptime`. Returns how much each has increased since it was last stable for
+    /// [`RECENT`].
     pub(crate) fn note(&self, cache: &CacheStats, uptime: Duration) -> TroubleCounts {
         let [io_errors, damaged, index_evictions] = &mut *self.0.lock();
         TroubleCounts {

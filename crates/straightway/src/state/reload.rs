@@ -28,7 +28,7 @@ pub(crate) struct ReloadReport {
     /// The files whose changed content was applied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) files: Vec<String>,
-    /// The warnings about the settings, as the log has them.
+    /// Warnings about the new settings, with the same text as in the log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// One permit for each connection that may be open.
+/// A resizable semaphore that limits the number of open connections.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {
     permits: Arc<Semaphore>,
@@ -17,7 +17,7 @@ impl ConnectionSlots {
         Self { permits: Arc::new(Semaphore::new(limit)), limit: Mutex::new(limit) }
     }
 
-    /// Waits until another connection may be accepted.
+    /// Waits until the node is below its connection limit, and returns a permit for one connection.
     pub(crate) async fn free(&self) -> Option<OwnedSemaphorePermit> {
         self.permits.clone().acquire_owned().await.ok()
     }
@@ -47,7 +47,7 @@ impl ConnectionSlots {
     }
 }
 
-/// Clamps a connection limit to `1..=u32::MAX`, the range that the semaphore supports.
+/// Clamps a connection limit to `1..=u32::MAX`. Lowering the limit acquires the surplus permits in one call, which takes a `u32`.
 fn clamp(limit: usize) -> usize {
     limit.clamp(1, u32::MAX as usize)
 }

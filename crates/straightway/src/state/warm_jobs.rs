@@ -1,4 +1,4 @@
-//! [`WarmJobs`]: the warmings that the node runs by itself, and those that have ended lately.
+//! [`WarmJobs`], the running and recently finished cache warming jobs of a node.
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -13,16 +13,16 @@ const MAX_RUNNING: usize = 16;
 /// Maximum number of jobs that are remembered, running or ended.
 const MAX_JOBS: usize = 64;
 
-/// One job, as `/api/warm` shows it.
+/// The status of a cache warming job, as reported by `/api/warm`.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct WarmJob {
     pub(crate) id: u64,
     pub(crate) names: Vec<String>,
     pub(crate) state: JobState,
-    /// The total bytes of the job's files. `None`: not all lengths are known yet.
+    /// The total size of the job's files in bytes, or `None` while some sizes are unknown.
     pub(crate) bytes: Option<u64>,
     pub(crate) done_bytes: u64,
-    /// One line for each name that has failed.
+    /// The job's error messages, one per line, or `None` if nothing has failed. Further errors are dropped once a size limit is reached.
     pub(crate) error: Option<String>,
 }
 
@@ -34,12 +34,12 @@ pub(crate) enum JobState {
     Failed,
 }
 
-/// The jobs of one node.
+/// The running and recently finished cache warming jobs of a node.
 #[derive(Debug)]
 pub(crate) struct WarmJobs {
     /// The running and the ended jobs, the newest one first.
     all: Mutex<VecDeque<Arc<Mutex<WarmJob>>>>,
-    /// A job holds a permit while it fetches.
+    /// Limits the number of jobs that download concurrently to [`MAX_FETCHING`].
     pub(crate) turns: Semaphore,
 }
 

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 /// The poll event that signals that the peer has shut down its write half.
 pub(crate) const CLOSED_HALF: PollFlags = PollFlags::RDHUP;
 
-/// Sends a delayed acknowledgement.
+/// Sets `TCP_QUICKACK`, which makes the kernel send any delayed ACK immediately.
 pub(crate) fn acknowledge_now(tcp: &TcpStream) -> io::Result<()> {
     tcp.set_quickack(true)
 }

@@ -1,4 +1,4 @@
-//! Chooses the requests that are counted, so that counting costs a busy thread next to nothing and a quiet thread counts exactly.
+//! Samples requests for the hottest-URL statistics. A busy thread counts only a fraction of its requests, and a quiet thread counts all.
 //!
 //! A request is chosen with a probability of one in 2<sup>n</sup> and then counts 2<sup>n</sup> times, so sums are right on average. `n`
 //! follows the thread's rate of requests, and is lower for requests that cost more or send more.
@@ -28,7 +28,7 @@ pub(super) struct Sampler {
     /// The state of a linear congruential random generator. Sampling every Nth request instead would miss URLs that clients request in a
     /// fixed order.
     random: AtomicU64,
-    /// Samples in this period.
+    /// The number of requests sampled in the current period, modulo [`BURST`].
     samples: AtomicU64,
     /// The sum of the weights of this period's samples, which estimates the number of requests.
     requests: AtomicU64,

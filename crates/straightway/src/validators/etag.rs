@@ -3,7 +3,7 @@ use straightway_cache::ObjectMeta;
 
 pub use straightway_caching::etag::{Comparison, EntityTag, list};
 
-/// Bytes of the digest that go into a tag: 128 bits, as 32 hex digits.
+/// The number of SHA-256 bytes used in an `ETag`: 128 bits, written as 32 hex digits.
 const TAG_DIGEST_BYTES: usize = 16;
 
 /// Returns a stored object's `ETag`, including the quotes. It is a strong tag derived from the digest. An object without a digest gets a
@@ -14,7 +14,7 @@ pub fn of(meta: &ObjectMeta) -> String {
         .map_or_else(|| format!("W/\"{:x}-{:x}\"", meta.stored_ms, meta.len), of_digest)
 }
 
-/// The strong tag of a body with this SHA-256.
+/// Returns the strong `ETag`, including the quotes, for a body with this SHA-256 digest.
 pub fn of_digest(digest: &[u8; 32]) -> String {
     let mut tag = String::with_capacity(2 * TAG_DIGEST_BYTES + 2);
     tag.push('"');

@@ -1,4 +1,4 @@
-//! The ways by which [`straightway_artifacts::warm`] reaches a node: the command's over HTTP, and the node's own in process.
+//! Transports for [`straightway_artifacts::warm`]: HTTP for the `warm` command, and direct calls for jobs that run inside the node.
 mod in_process;
 mod remote;
 mod time;

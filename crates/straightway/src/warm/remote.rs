@@ -1,4 +1,4 @@
-//! How the command reaches the data listener of a node, and its keeps.
+//! The HTTP transport of the `warm` command, for a node's data listener and admin API.
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};

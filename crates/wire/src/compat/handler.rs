@@ -16,12 +16,13 @@ use crate::raft::deserialize_raft_message_fast;
 use crate::rpc::{RpcReply, encode_response};
 use crate::segments::Segments;
 
-/// A handler without state. The [one with state](crate::RaftProtocolHandler) also answers calls, and bounds its queues.
+/// A stateless handler for Raft messages and heartbeats. To serve RPC requests or use bounded queues, use [`crate::RaftProtocolHandler`].
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RaftProtocolHandler;
 
 impl RaftProtocolHandler {
-    /// The same as the function [`process_message_zero_copy`].
+    /// Handles a received message: forwards a Raft message to `raft_rx_tx`, and writes any response to `send`. See the free function
+    /// [`process_message_zero_copy`] for details.
     ///
     /// # Errors
     /// As [`process_message_zero_copy`].

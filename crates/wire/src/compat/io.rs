@@ -1,4 +1,4 @@
-//! Messages over a stream, with the default limits and times.
+//! Reads and writes messages on a stream, with the default limits and timeouts.
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -8,7 +8,7 @@ use crate::header::{MessageHeader, RequestId};
 use crate::io::{IoConfig, read_message_with, write_payload};
 use crate::kind::MessageType;
 
-/// Like [`read_message_with`], with the default settings.
+/// Reads one message from `stream`, with the default limits and timeouts. Use [`read_message_with`] to configure them.
 ///
 /// # Errors
 /// As [`read_message_with`].
@@ -18,7 +18,7 @@ pub async fn read_message_zero_copy<R: AsyncRead + Unpin>(
     read_message_with(stream, &IoConfig::default()).await
 }
 
-/// Like [`read_message_zero_copy`], with the payload as a `Vec`, which costs no other copy.
+/// Reads one message from `stream`, with the default limits and timeouts. Returns the payload as a `Vec`, without an extra copy.
 ///
 /// # Errors
 /// As [`read_message_with`].
@@ -29,7 +29,7 @@ pub async fn read_message<R: AsyncRead + Unpin>(
     Ok((header, Vec::from(payload)))
 }
 
-/// Like [`write_payload`], with the default timeout.
+/// Writes `message` to `stream` with the default timeout, in chunks if it is large.
 ///
 /// # Errors
 /// As [`write_payload`].
@@ -40,7 +40,7 @@ pub async fn write_message_zero_copy<W: AsyncWrite + Unpin>(
     write_payload(stream, message.header(), &message.payload, IoConfig::default().timeout).await
 }
 
-/// Like [`write_message_zero_copy`], from the parts of a message.
+/// Writes a message with the given type, request id and payload to `stream`, with the default timeout.
 ///
 /// # Errors
 /// As [`write_payload`].

@@ -33,7 +33,7 @@ pub struct ZeroCopyMessage<'a> {
     pub request_id: Option<RequestId>,
     /// The message's payload.
     pub payload: Cow<'a, [u8]>,
-    /// Bytes on the wire as one frame: header and payload. `u32::MAX` if it is larger than messages can be.
+    /// The size of the header plus the payload in bytes, if sent as a single frame. Saturates at `u32::MAX`.
     pub total_size: u32,
 }
 
@@ -47,8 +47,8 @@ impl<'a> ZeroCopyMessage<'a> {
         Self::new(msg_type, request_id, Cow::Borrowed(payload))
     }
 
-    /// Creates a message that owns its payload. The payload is copied if other handles share its memory, or if it begins in the middle of
-    /// that memory. [`SharedMessage`] never copies.
+    /// Creates a message that owns its payload as a `Vec`. The conversion copies `payload` if its allocation is shared, or if `payload`
+    /// starts at an offset into the allocation. Use [`SharedMessage`] to avoid the copy.
     pub fn new_owned(
         msg_type: MessageType,
         request_id: Option<RequestId>,
@@ -88,14 +88,14 @@ impl<'a> ZeroCopyMessage<'a> {
         }
     }
 
-    /// Converts the message into the shared form. Copies only a borrowed payload.
+    /// Converts the message into a [`SharedMessage`], whose payload is reference-counted. Copies the payload only if it is borrowed.
     pub fn into_shared(self) -> SharedMessage {
         let header = self.header();
         Frame { header, payload: Bytes::from(self.payload.into_owned()) }
     }
 }
 
-/// Appends the bytes of a header as it is, so the caller has to set the length and checksum of the payload first.
+/// Encodes `header` and appends it to `buf`. The caller must already have set the payload's length and checksum in `header`.
 pub fn serialize_header_zero_copy(
     header: &MessageHeader,
     buf: &mut BytesMut,

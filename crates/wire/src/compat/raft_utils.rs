@@ -1,4 +1,4 @@
-//! Constructors and tests for common messages.
+//! Constructors and predicates for common messages.
 use raft::prelude::Message;
 
 use super::message::ZeroCopyMessage;
@@ -27,13 +27,13 @@ pub fn create_raft_rpc_request(
     Ok(ZeroCopyMessage::new_owned(MessageType::RaftMessage, request_id, payload))
 }
 
-/// Creates a heartbeat of the connection: a header without a payload. Raft's own heartbeats are Raft messages.
+/// Creates a connection keep-alive message, which has no payload. It is unrelated to Raft's leader heartbeats.
 #[inline]
 pub fn create_heartbeat_message() -> ZeroCopyMessage<'static> {
     ZeroCopyMessage::new_borrowed(MessageType::Heartbeat, None, &[])
 }
 
-/// Whether the message is a heartbeat of the connection.
+/// Whether the message is a connection keep-alive. Returns `false` for Raft's leader heartbeats.
 #[inline]
 pub fn is_heartbeat_message(message: &ZeroCopyMessage<'_>) -> bool {
     message.msg_type == MessageType::Heartbeat

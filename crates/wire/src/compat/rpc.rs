@@ -1,4 +1,4 @@
-//! Calls and answers that own their parts.
+//! RPC requests and responses that own their fields.
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub struct RpcRequest {
 }
 
 impl RpcRequest {
-    /// Appends the payload of a request.
+    /// Encodes this request and appends it to `out`, without a frame header.
     ///
     /// # Errors
     /// [`WireError::TooLarge`] for names of more than 255 bytes.
@@ -28,7 +28,7 @@ impl RpcRequest {
         Ok(())
     }
 
-    /// Reads a payload, and copies it.
+    /// Decodes an RPC request from a frame's payload, copying its fields.
     ///
     /// # Errors
     /// As [`RpcRequestView::decode`].
@@ -54,13 +54,13 @@ pub struct RpcResponse {
 }
 
 impl RpcResponse {
-    /// Appends the payload of a response.
+    /// Encodes this response and appends it to `out`, without a frame header.
     pub fn encode(&self, out: &mut Segments) {
         put_answer(out, self.success, self.payload.is_some(), self.error.as_deref());
         out.push_copy(self.payload.as_deref().unwrap_or_default());
     }
 
-    /// Reads a payload, and copies it.
+    /// Decodes an RPC response from a frame's payload, copying its fields.
     ///
     /// # Errors
     /// As [`RpcResponseView::decode`].

@@ -25,7 +25,8 @@ use tokio::time::Instant;
 use crate::error::WireError;
 use crate::limits::Limits;
 
-/// Lowest accepted rate, in bytes per second. A slower peer would occupy memory for too long.
+/// The minimum rate at which a message must arrive, in bytes per second. It determines the timeout for a whole message, so that a slow peer
+/// cannot hold buffer memory indefinitely.
 pub const MIN_RATE: u32 = 64 << 10;
 
 /// Size limits and timeouts for a connection.
@@ -33,7 +34,7 @@ pub const MIN_RATE: u32 = 64 << 10;
 pub struct IoConfig {
     /// The size limits.
     pub limits: Limits,
-    /// Timeout of each step, once a message has begun.
+    /// The timeout for each read or write within a message.
     pub timeout: Duration,
     /// How long to wait for the beginning of a message; `None` waits for ever.
     pub idle: Option<Duration>,
@@ -63,7 +64,8 @@ async fn within<T>(
     within_counted(wait, step, act, &mut None).await
 }
 
-/// Like [`within`]. Sets `waiting` to the time when the wait began, if there was one.
+/// Runs the I/O operation `act` with the optional timeout `wait`. If a timeout is given and `act` is not immediately ready, stores the
+/// start time of the wait in `waiting`.
 async fn within_counted<T>(
     wait: Option<Duration>,
     step: &'static str,

@@ -73,7 +73,7 @@ async fn read_header<R: AsyncRead + Unpin>(
     Ok(header)
 }
 
-/// Reads `len` bytes. `left` is the remaining time for the message.
+/// Reads `len` payload bytes into `gather`. Subtracts the time spent waiting from `left`, the message's remaining timeout.
 async fn read_payload<R: AsyncRead + Unpin>(
     stream: &mut R,
     config: &IoConfig,

@@ -11,8 +11,8 @@ use crate::frame::Frame;
 use crate::limits::CHUNK_BYTES;
 use crate::messages::MessageParser;
 
-/// Read size when a long payload may follow. It is small because these bytes must be copied, whereas the rest of the payload is read
-/// directly into its final buffer.
+/// Maximum read size while waiting for a chunk's header. It is small because payload bytes read along with the header must be copied,
+/// whereas later bytes are read directly into the message's buffer.
 const FEW_BYTES: usize = 4 << 10;
 const STEP: &str = "reading messages";
 
@@ -45,8 +45,8 @@ impl<R: AsyncRead + Unpin> Source for StreamSource<R> {
     }
 }
 
-/// Reads one message after the other. Short payloads are slices of the read buffer. Long ones are read directly into their
-/// own memory.
+/// Reads a sequence of messages from a stream. Small payloads share the read buffer, and large payloads are read directly into their own
+/// allocation.
 #[derive(Debug)]
 pub struct MessageReader<S> {
     source: S,
@@ -67,10 +67,9 @@ impl<S: Source> MessageReader<S> {
         Self { source, config, parser: MessageParser::new(config.limits) }
     }
 
-    /// Reads the next message, or `None` if the stream has ended after the last one. This is cancel safe.
+    /// Reads the next message. Returns `None` if the stream ends between messages. This is cancel safe.
     ///
-    /// Each step has a timeout, and the whole message has that of [`IoConfig::patience`]. Only the time spent waiting in
-    /// this function counts.
+    /// Each read has a timeout, and [`IoConfig::patience`] limits the whole message. Only time spent waiting in this function counts.
     ///
     /// # Errors
     /// As [`super::read_message_with`]. After a fault of a frame, there are no more messages.

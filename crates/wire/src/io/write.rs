@@ -1,4 +1,4 @@
-//! Messages into a stream.
+//! Writes messages to a stream.
 use std::io::{self, IoSlice};
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ use crate::limits::{CHUNK_BYTES, LARGE_MESSAGE_THRESHOLD, MAX_HEADER_SIZE};
 use crate::segments::Segments;
 use crate::stream::ChunkHeaders;
 
-/// For streams without vectored writes, short parts are copied together, up to this length.
+/// The size of the buffer that coalesces small slices into one write, for streams without vectored writes.
 const JOIN: usize = 16 << 10;
 const STEP: &str = "writing a message";
 
-/// Writes a message without copying its payload: with one write if it is small, otherwise chunk by chunk. `timeout` limits
-/// each step.
+/// Writes a message to `stream`: as one frame if it is small, otherwise in chunks. The payload is not copied if the stream supports
+/// vectored writes. `timeout` applies to each write.
 ///
 /// # Errors
 /// [`WireError::TooLarge`], [`WireError::Timeout`], [`WireError::Io`].
@@ -33,7 +33,8 @@ pub async fn write_payload<W: AsyncWrite + Unpin>(
     write_payload_chunked_above(stream, header, payload, timeout, LARGE_MESSAGE_THRESHOLD).await
 }
 
-/// Like [`write_payload`], with a threshold: only payloads of more than `threshold` bytes are sent in chunks.
+/// Writes a message to `stream`, in chunks if the payload exceeds `threshold` bytes and as one frame otherwise. `timeout` applies to each
+/// write.
 ///
 /// # Errors
 /// As [`write_payload`].
@@ -100,8 +101,7 @@ async fn write_parts<W: AsyncWrite + Unpin>(
     write_all(stream, slices, timeout).await
 }
 
-/// A buffer for up to two consecutive headers: the one that begins a chunked message, and a
-/// chunk's.
+/// A buffer for up to two encoded frame headers, so that a `StreamBegin` header and the first chunk's header can be written together.
 struct Head {
     bytes: [u8; 2 * MAX_HEADER_SIZE],
     len: usize,
@@ -170,7 +170,7 @@ fn nothing_taken() -> WireError {
     WireError::io(STEP)(io::ErrorKind::WriteZero.into())
 }
 
-/// Copies as many leading parts as fit into one buffer, but at least the first.
+/// Concatenates as many leading `parts` as fit in [`JOIN`] bytes. The caller must ensure that the first part fits.
 fn joined(parts: &[IoSlice<'_>]) -> PacketBuffer {
     let mut whole = take_buffer(JOIN);
     for part in parts {

@@ -47,7 +47,7 @@ pub fn memory_of(payload: &[u8]) -> usize {
     payload.len() + entries.min(MAX_ENTRIES) * size_of::<Entry>()
 }
 
-/// Decodes any value. `what` names it in errors.
+/// Decodes a `T` from protobuf bytes. `what` describes the value in error messages.
 pub(super) fn from_bytes<T: ProtoDecode>(
     data: &impl IntoWireBytes,
     what: &'static str,

@@ -14,12 +14,13 @@ use crate::header::MessageHeader;
 use crate::segments::Segments;
 use crate::stream::ChunkWriter;
 
-/// Longest message that the format allows.
+/// The maximum size of an encoded protobuf message, in bytes.
 const MAX_ENCODED: usize = i32::MAX as usize;
 
-/// Upper bound on the encoded size of a message's integer fields and length prefixes. Each takes a one-byte tag and up to ten varint bytes,
-/// and one tag has two bytes. `ENTRY` is the same bound for a log entry.
+/// Upper bound on the encoded size of a Raft message's integer fields and length prefixes. 15 fields take up to 11 bytes each (tag and
+/// varint), and one field with a two-byte tag takes up to 12.
 const MESSAGE: usize = 15 * 11 + 12;
+/// Upper bound on the encoded size of a log entry's integer fields and length prefixes: 7 values of up to 11 bytes (tag and varint).
 const ENTRY: usize = 7 * 11;
 
 /// Encoded length of `message`.
@@ -73,8 +74,8 @@ pub fn serialize_raft_message_vectored<S: Sink + ?Sized>(
     Ok(())
 }
 
-/// Writes a short `message` as one frame. For a long one, returns a writer for its chunks, with payloads by reference.
-/// `stream` is as for [`encode_message`](crate::encode_message).
+/// Writes a Raft message to `out` as one frame, and returns `None`. If the message exceeds [`Segments::threshold`], writes nothing and
+/// returns a [`ChunkWriter`] for it instead. `stream` is the id for the chunked message, and must not be in use on the connection.
 ///
 /// # Errors
 /// [`WireError::TooLarge`] if the message has more than `max_len` bytes. Nothing is written then.

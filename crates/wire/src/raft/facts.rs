@@ -1,4 +1,4 @@
-//! The facts that a message is validated against, and the result.
+//! The inputs and results of Raft message validation.
 use std::fmt;
 
 use raft::prelude::{MessageType, RawNode, Storage};
@@ -9,11 +9,11 @@ use crate::error::WireError;
 /// message on the wrong lane is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Lane {
-    /// Votes, heartbeats, reads.
+    /// The connection for elections, heartbeats and read-index messages.
     Control,
-    /// Entries and their acknowledgements.
+    /// The connection for log entries and their acknowledgements.
     Append,
-    /// Snapshots.
+    /// The connection for snapshots.
     Bulk,
 }
 
@@ -48,9 +48,9 @@ pub fn lane_of(msg_type: MessageType) -> Option<Lane> {
 pub struct Facts {
     /// This member's Raft id.
     pub self_id: u64,
-    /// The member that the connection has authenticated.
+    /// The sender's Raft id, as authenticated by the connection.
     pub peer: u64,
-    /// The lane on which the message arrived.
+    /// Which of the peer's connections (control, append or bulk) the message arrived on.
     pub lane: Lane,
     /// This member's current term.
     pub term: u64,
@@ -73,7 +73,8 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// Collects the facts from `node`. Reads two terms from its storage.
+    /// Captures the Raft state of `node`, to validate a message received from `peer` on the connection `lane`. May read the terms of the
+    /// last entry and the last committed entry from storage.
     pub fn of<S: Storage>(node: &RawNode<S>, peer: u64, lane: Lane) -> Self {
         let raft = &node.raft;
         let log = &raft.raft_log;
@@ -101,8 +102,7 @@ impl Facts {
 /// The severity of a refusal: harmless, a fault of the sender, or a fault of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Severity {
-    /// Honest peers also send such a message, when messages cross or under load. Drop it, because
-    /// it is either sent again or not needed.
+    /// The message is harmless, and can result from reordering or overload. Drop it, because the peer will resend it if it is still needed.
     Stale,
     /// No honest peer of this version sends such a message. Drop it, count it, and close the
     /// connection.

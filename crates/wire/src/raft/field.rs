@@ -15,8 +15,8 @@ pub(super) trait ByteField: Default + Deref<Target = [u8]> {
     /// Passes the bytes to a sink, by reference if the type can be shared.
     fn put<S: Sink + ?Sized>(&self, sink: &mut S);
 
-    /// Makes the field from a range of the input. `shared` and `range` are as for
-    /// [`IntoWireBytes::share`].
+    /// Creates the field from the bytes of `input` in `range`. `shared` caches a reference-counted copy of borrowed input, so that all
+    /// fields can share one copy.
     fn take(input: &impl IntoWireBytes, shared: &mut Option<Bytes>, range: Range<usize>) -> Self;
 }
 

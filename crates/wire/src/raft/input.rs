@@ -8,13 +8,14 @@ mod sealed {
     pub trait Sealed {}
 }
 
-/// Received bytes. Decoded messages share the memory of [`Bytes`]. Borrowed bytes are copied once, and counted, if they
-/// contain a payload.
+/// Input for the Raft message decoder. Decoded messages share the memory of a [`Bytes`] input. A borrowed input is copied once, and only if
+/// the message contains a payload.
 pub trait IntoWireBytes: sealed::Sealed {
     /// The whole input.
     #[doc(hidden)]
     fn whole(&self) -> &[u8];
-    /// A shared slice of the input. The range has to be valid.
+    /// Returns `range` of the input as [`Bytes`]. Borrowed input is copied into `shared` on the first call. Panics if `range` is out of
+    /// bounds.
     #[doc(hidden)]
     fn share(&self, shared: &mut Option<Bytes>, range: Range<usize>) -> Bytes;
 }

@@ -60,7 +60,7 @@ record!(ConfState, "a Raft configuration", encode_conf_state, decode_conf_state)
 record!(ConfChangeV2, "a change of members", encode_conf_change_v2, decode_conf_change_v2);
 record!(ConfChange, "a change of one member", encode_conf_change_v1, decode_conf_change_v1);
 
-/// Decodes the membership change in a log entry, as a `ConfChangeV2`. An [`EntryType::EntryNormal`] contains no membership change.
+/// Decodes the membership change in a log entry, as a `ConfChangeV2`. Fails for an [`EntryType::EntryNormal`].
 pub fn decode_conf_change(entry_type: EntryType, data: &Bytes) -> Result<ConfChangeV2, WireError> {
     conf_change_in(entry_type, data)
 }

@@ -7,12 +7,12 @@ use super::sink::Sink;
 const VARINT: usize = 10;
 /// Maximum encoded length of a field tag plus its varint value, in bytes.
 const ROOM: usize = 2 + VARINT;
-/// Size of the buffer that collects tags and numbers for the sink.
+/// Size of the buffer in which [`ProtoWriter`] batches field tags and varints before writing them out.
 const HEAD: usize = 128;
-/// The continuation bit in each of eight bytes.
+/// A mask that selects the varint continuation bit in each byte of a `u64`.
 const MORE: u64 = 0x8080_8080_8080_8080;
 
-/// A fault in encoded bytes.
+/// An error in decoding protobuf bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ProtoError {
     Truncated,
@@ -58,7 +58,7 @@ pub(super) fn varint_len(number: u64) -> usize {
     (bits * 9 + 64) / 64
 }
 
-/// Encoded length of a number with a one-byte tag. 0 is omitted.
+/// Returns the encoded length of an integer field with a one-byte tag. Returns 0 if `number` is 0, because protobuf omits default values.
 #[inline]
 pub(super) fn uint_len(number: u64) -> usize {
     if number == 0 { 0 } else { 1 + varint_len(number) }
@@ -70,13 +70,13 @@ pub(super) fn nested_len(len: usize) -> usize {
     1 + varint_len(len as u64) + len
 }
 
-/// Encoded length of a byte string. An empty one is omitted.
+/// Returns the encoded length of a bytes field with its tag and length prefix. Returns 0 for an empty field, which protobuf omits.
 #[inline]
 pub(super) fn bytes_len(bytes: &[u8]) -> usize {
     if bytes.is_empty() { 0 } else { nested_len(bytes.len()) }
 }
 
-/// Collects tags and numbers, and passes them to a sink in as few parts as possible.
+/// A protobuf writer that batches field tags and varints, to minimize the number of writes to its [`Sink`].
 pub(super) struct ProtoWriter<'a, S: Sink + ?Sized> {
     sink: &'a mut S,
     head: [u8; HEAD],
@@ -88,7 +88,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
         Self { sink, head: [0; HEAD], len: 0 }
     }
 
-    /// Room for the longest tag (two bytes) and number. No single field needs more.
+    /// Returns buffer space for one field tag and one varint, flushing the buffer first if necessary.
     #[inline]
     fn room(&mut self) -> &mut [u8; ROOM] {
         if self.len > HEAD - ROOM {
@@ -101,7 +101,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
         }
     }
 
-    /// Writes a number after a one-byte tag, whatever its value.
+    /// Writes a one-byte tag followed by `number` as a varint, even if `number` is 0.
     #[inline]
     pub(super) fn tagged(&mut self, tag: u8, number: u64) {
         let room = self.room();
@@ -109,7 +109,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
         self.len += 1 + put_varint(room, 1, number);
     }
 
-    /// Writes a number after a one-byte tag, unless it is 0.
+    /// Writes a one-byte tag followed by `number` as a varint. Writes nothing if `number` is 0.
     #[inline]
     pub(super) fn uint(&mut self, tag: u8, number: u64) {
         if number != 0 {
@@ -117,7 +117,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
         }
     }
 
-    /// Writes a number after a two-byte tag, unless it is 0.
+    /// Writes a two-byte tag followed by `number` as a varint. Writes nothing if `number` is 0.
     #[inline]
     pub(super) fn uint_wide(&mut self, tag: [u8; 2], number: u64) {
         if number != 0 {
@@ -148,7 +148,8 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
     }
 }
 
-/// Writes `number` at `at` (1 or 2), and returns its length. Up to eight bytes are assembled in a register.
+/// Writes `number` as a varint into `room` at offset `at`, which is the tag's length (1 or 2). Returns the varint's length. Varints of up
+/// to eight bytes are assembled in a register.
 #[inline]
 fn put_varint(room: &mut [u8; ROOM], at: usize, mut number: u64) -> usize {
     if number < 0x80 {
@@ -243,8 +244,7 @@ impl<'a> ProtoReader<'a> {
         self.long_varint()
     }
 
-    /// Reads a varint that is near the end of the input or longer than 56 bits, which the fast path
-    /// cannot.
+    /// Reads a varint byte by byte. This is the slow path, for varints that are near the end of the input or longer than 56 bits.
     #[inline(never)]
     fn long_varint(&mut self) -> Result<u64, ProtoError> {
         let mut number = 0;

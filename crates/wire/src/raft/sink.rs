@@ -38,10 +38,10 @@ impl Sink for Segments {
 
 /// A buffer that a message can be appended to: `Vec<u8>` or [`BytesMut`].
 pub trait WireBuffer: sealed::Sealed {
-    /// Number of bytes that still fit.
+    /// Returns the number of bytes that can be appended without reallocating.
     #[doc(hidden)]
     fn spare(&self) -> usize;
-    /// Makes room for `len` more bytes at once.
+    /// Reserves capacity for at least `len` more bytes.
     #[doc(hidden)]
     fn make_room(&mut self, len: usize);
     /// Appends bytes to the buffer.
@@ -76,7 +76,7 @@ macro_rules! wire_buffer {
 wire_buffer!(Vec<u8>);
 wire_buffer!(BytesMut);
 
-/// A sink that copies everything into one buffer. The caller counts the copies.
+/// A sink that copies the whole encoded message into one buffer. The caller must update the copy statistics.
 pub(super) struct ContiguousSink<'a, B: WireBuffer>(pub(super) &'a mut B);
 
 impl<B: WireBuffer> Sink for ContiguousSink<'_, B> {

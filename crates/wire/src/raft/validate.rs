@@ -82,7 +82,7 @@ impl Judge<'_> {
         if found == expected { Ok(()) } else { self.hostile(rule, found, expected) }
     }
 
-    /// Checks sender, receiver and lane.
+    /// Checks that the message is from the authenticated peer, is addressed to this node, and arrived on the right connection for its type.
     fn envelope(&self) -> Verdict {
         let Self { message, facts, .. } = *self;
         match lane_of(self.msg_type) {
@@ -98,8 +98,8 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Checks that terms and indices are small enough to add without overflow, and that the term is set. raft-rs treats a message without a
-    /// term as local.
+    /// Checks that terms and indices are plausible and cannot overflow. Every message except `MsgReadIndex` must have a term, because
+    /// raft-rs treats a message without a term as local.
     fn numbers(&self) -> Verdict {
         let m = self.message;
         for number in [m.term, m.log_term, m.index, m.commit, m.commit_term, m.reject_hint] {
@@ -215,8 +215,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Checks the response to an append. If a leader accepted an index beyond its log, it would send entries from there, and count the
-    /// missing ones as stored.
+    /// On the leader, checks that an append or heartbeat response refers to no index beyond the end of the log. Otherwise the leader would
+    /// count nonexistent entries as replicated, and continue sending from there.
     fn acknowledgement(&self) -> Verdict {
         let Self { message: m, facts, .. } = *self;
         if m.term != facts.term || facts.leader != facts.self_id {
@@ -242,8 +242,9 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Checks a received vote. A node that is elected while it is still writing entries to disk
-    /// panics. An honest vote arrives later, because the vote was requested after the write.
+    /// Rejects a vote response if this node has no leader, and either has unpersisted log entries or may not be elected. raft-rs panics if
+    /// a node wins an election with unpersisted entries. Legitimate votes are unaffected, because a candidate persists its log before
+    /// requesting votes.
     fn vote(&self) -> Verdict {
         let facts = self.facts;
         if facts.leader == INVALID_ID && !(facts.settled && facts.promotable) {
@@ -252,8 +253,8 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// Refuses an order to start an election while entries are still being written. A sole voter
-    /// would be elected at once, and panic.
+    /// Rejects `MsgTimeoutNow`, which starts an election, while the log has unpersisted entries. A sole voter would win immediately, and
+    /// raft-rs panics if a new leader has such entries.
     fn timeout_now(&self) -> Verdict {
         self.by_leader()?;
         if !self.facts.settled {
@@ -297,7 +298,8 @@ impl Judge<'_> {
     }
 }
 
-/// Whether the library can restore this configuration without a panic. The error names the rule and the member.
+/// Checks that raft-rs can restore this membership configuration without panicking. The error holds the violated rule and the offending
+/// value.
 fn check_conf_state(state: &ConfState) -> Result<(), (&'static str, u64)> {
     let ConfState { voters, learners, voters_outgoing: outgoing, learners_next: next, .. } = state;
     let members = voters.len() + learners.len() + outgoing.len() + next.len();

@@ -1,4 +1,4 @@
-//! The objects in this node's cache: in the order of its index, or their keys in order.
+//! Lists the objects in this node's cache, either in index order or as sorted keys.
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};

@@ -20,7 +20,7 @@ impl LocalObjects {
         Self { storage, recent }
     }
 
-    /// Looks a key up.
+    /// Opens the uploaded object under `key`. A cached origin response counts as not found.
     pub(in crate::objects) async fn find(&self, key: &str) -> Result<ObjectLocation, ObjectError> {
         // Responses of origins are only served behind routes.
         let found =
@@ -28,7 +28,7 @@ impl LocalObjects {
         Ok(found.map_or(ObjectLocation::Nothing, |object| ObjectLocation::Here(object, None)))
     }
 
-    /// Returns the metadata of the object under `key`, if there is one.
+    /// Returns the metadata of the uploaded object under `key`. Returns `None` if the key is absent or holds a cached origin response.
     pub(in crate::objects) async fn stat(
         &self,
         key: &str,
@@ -44,7 +44,7 @@ impl LocalObjects {
     }
 }
 
-/// The error for an object that was found but could not be read.
+/// Converts an error from reading an object into the error for the client. A corrupt object is reported as not found.
 pub(in crate::objects) fn unreadable(error: CacheError) -> ObjectError {
     match error {
         // The object turned out to be damaged. For the client it does not exist.

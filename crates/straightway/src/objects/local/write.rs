@@ -1,4 +1,4 @@
-//! Storing, removing and purging in this node's cache.
+//! Stores and removes objects in this node's cache.
 use straightway_cache::{CacheError, Expect, Object, StoreOptions};
 use straightway_proxy::TimedWriter;
 
@@ -7,7 +7,7 @@ use crate::objects::fields::StoredFields;
 use crate::objects::options::ObjectOptions;
 use crate::objects::{ObjectError, WriteCondition};
 
-/// The last step of a PUT, once the body is complete.
+/// The state needed to commit a PUT on a standalone node, once the body has been written.
 pub(in crate::objects) struct LocalPut<'a> {
     local: &'a LocalObjects,
     key: &'a str,
@@ -41,7 +41,7 @@ impl LocalObjects {
         Ok((writer, put))
     }
 
-    /// Removes an object.
+    /// Removes the object under `key` if the precondition `condition` holds.
     pub(in crate::objects) async fn remove(
         &self,
         key: &str,
