@@ -1,4 +1,4 @@
-//! [`RecordSource`]: all that the proxy asks about artifacts. The crate above it answers.
+//! [`RecordSource`]: the interface through which the proxy queries artifact records. The artifacts crate implements it.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::route::{MirrorKeys, Route};
 
 /// Provides the artifact records of a node or cluster, for all users. The proxy decides which records a client may see.
 pub trait RecordSource: std::fmt::Debug + Send + Sync {
-    /// The key prefixes that each route must use, in the order of `routes`. `None` for a route that is no mirror.
+    /// Returns the cache key prefixes that each route must use, in the order of `routes`. The entry is `None` if the route is not a mirror.
     fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>>;
 
     /// Returns a watch for changes to the records or to the names of locally published models. `None` if this member is not up to date.
@@ -28,7 +28,7 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Whether `name` is a locally published ("own") model, which must never be requested from the route's origin.
     fn is_own_model<'a>(&'a self, name: &'a ArtifactName, route: &'a Route) -> BoxFuture<'a, bool>;
 
-    /// The records of a repository at all mirrors of its kind.
+    /// Returns the recorded versions of the repository `name`, across all mirrors of its service type (such as all PyPI mirrors).
     fn records<'a>(
         &'a self,
         name: &'a ArtifactName,
@@ -38,8 +38,10 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// wait.
     fn versions_with_alias(&self, alias: &ArtifactName, root: &str) -> Vec<(String, String)>;
 
-    /// Maps each branch and tag of a repository to the newest complete version it has pointed to, or to the newest version if none is
-    /// complete. `root` is the mirror's key prefix, and `prefixes` are the repository's. Returns `None` if a cache is unreadable now.
+    /// Maps each branch and tag of a repository to the newest completely stored version that it has pointed to. Falls back to the newest
+    /// version if none is complete.
+    ///
+    /// `root` is the mirror's cache key prefix, and `prefixes` are the repository's key prefixes. Returns `None` if a cache is unreadable.
     fn tags(
         self: Arc<Self>,
         name: ArtifactName,
@@ -47,7 +49,7 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
         prefixes: Vec<String>,
     ) -> BoxFuture<'static, Option<BTreeMap<String, String>>>;
 
-    /// For each URL, whether a member may have a whole body for it.
+    /// Returns, for each URL, whether any member stores its complete body. An entry is also `true` if that cannot be determined.
     fn are_stored<'a>(&'a self, urls: &'a [String]) -> BoxFuture<'a, Vec<bool>>;
 
     /// Records a revocation so that all other members and disks remove the responses, even if they are offline or restored later. Waits
@@ -60,7 +62,7 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
 pub struct Revocation {
     /// The key of a revoked response begins with one of these prefixes.
     pub prefixes: Vec<String>,
-    /// The key of a revoked response also ends with one of these suffixes.
+    /// Cache key suffixes. A response is revoked if its key has one of these suffixes and one of the `prefixes`.
     pub ends: Vec<String>,
 }
 

@@ -1,11 +1,11 @@
-//! URLs for logs and screens, without their passwords, signatures and tokens.
+//! Redacts passwords, signatures and tokens from URLs before they are logged or displayed.
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 
 /// The text that replaces a secret.
 const HIDDEN: &str = "REDACTED";
-/// A parameter is secret if its name contains one of these.
+/// A query parameter's value is redacted if its name contains one of these words.
 const WORDS: [&str; 10] = [
     "token",
     "signature",
@@ -18,7 +18,7 @@ const WORDS: [&str; 10] = [
     "hmac",
     "jwt",
 ];
-/// A parameter is also secret if its name equals one of these.
+/// A query parameter's value is redacted if its whole name is in this list.
 const NAMES: [&str; 10] =
     ["sig", "sign", "key", "auth", "authkey", "code", "pwd", "md5", "hdnts", "verify"];
 /// Path fragments that identify a conda channel URL.
@@ -44,8 +44,8 @@ pub fn redacted(url: &str) -> Cow<'_, str> {
     }
 }
 
-/// The parts of a URL before and after `/t/TOKEN`. Other services have a folder `t` too, such as Debian's pool, so the URL must look
-/// like one of conda.
+/// Returns the parts of a conda URL before and after `/t/TOKEN`. Returns `None` for URLs that do not look like conda's, because `/t/` can
+/// also be an ordinary folder, as in Debian's pool.
 fn around_conda_token(url: &str) -> Option<(&str, &str)> {
     let (before, rest) = url.split('?').next()?.split_once("/t/")?;
     let (token, after) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -85,7 +85,7 @@ fn without_parameters(url: &str) -> Cow<'_, str> {
     Cow::Owned(format!("{path}?{}", shown.collect::<Vec<_>>().join("&")))
 }
 
-/// The name of a parameter whose value must not be shown.
+/// Returns the name of the query parameter `pair` (`name=value`) if its value must be redacted.
 fn secret_name(pair: &str) -> Option<&str> {
     let (name, value) = pair.split_once('=')?;
     let decoded = percent_decode_str(value).decode_utf8_lossy();

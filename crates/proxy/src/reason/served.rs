@@ -1,29 +1,29 @@
-//! How a request behind a route was answered.
+//! The cache outcome of a proxied request, such as a hit or a miss.
 use serde::{Deserialize, Serialize};
 
-/// How a request behind a route was answered.
+/// The cache outcome of a proxied request, such as a hit or a miss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[repr(u8)]
 pub enum Served {
-    /// From the cache, fresh.
+    /// A fresh response was served from the cache.
     Hit,
-    /// From the cache, stale.
+    /// A stale response was served from the cache.
     Stale,
-    /// From the cache, after the origin said that nothing has changed.
+    /// A cached response was served after the origin confirmed that it is unchanged.
     Revalidated,
-    /// By the origin.
+    /// The response was fetched from the origin.
     Miss,
-    /// By the origin, together with other requests for the same response.
+    /// The request shared an origin fetch with other requests for the same response.
     Joined,
-    /// By the origin, without the cache: because of the method, or because the response must not be stored.
+    /// The request bypassed the cache, because its method or the response is not cacheable.
     Bypass,
-    /// Not at all: no origin answered.
+    /// The request failed because no origin responded.
     Failed,
 }
 
 impl Served {
-    /// All outcomes, in the order of their numbers.
+    /// All outcomes, in discriminant order.
     pub const ALL: [Self; 7] = [
         Self::Hit,
         Self::Stale,

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 /// Maximum number of distinct URLs to warn about.
 const MAX_WARNINGS: usize = 1024;
 
-/// The `--size` to recommend for storing this many bytes. It is twice as large, to leave room for other objects.
+/// Returns the cache `--size` to recommend for storing `bytes`: twice that amount, rounded up to GiB, to leave room for other objects.
 pub fn size_to_hold(bytes: u64) -> String {
     format!("{}GiB", bytes.saturating_mul(2).div_ceil(1 << 30))
 }

@@ -14,7 +14,7 @@ pub struct ClientInfo {
     pub address: Option<IpAddr>,
     /// Whether the client uses HTTPS, as the socket, a trusted proxy or a member reports it.
     pub is_https: bool,
-    /// The address by which the client reaches the node, if that is not the scheme and host of its request.
+    /// The node's external base URL for this client, such as a reverse proxy's URL. If `None`, the request's scheme and host are used.
     pub public_url: Option<Arc<PublicUrl>>,
     /// Whether the request comes from another cluster member, which forwards it because this node owns the response.
     pub is_member: bool,
@@ -37,7 +37,7 @@ pub struct ClientInfo {
     /// If true, the mirror prevents a download with wrong bytes from completing, and returns 412 for a while after finding a mismatch. It
     /// also ignores all conditional headers on these range requests, except `If-Match`.
     pub checks_no_digest: bool,
-    /// An index into the mirror's list of former route paths. Set only on internal requests for a document that was cached under that
-    /// former path.
+    /// Selects one of the paths that the mirror's route had before it was reconfigured, by index. Set only on internal requests for a
+    /// cached document whose links still use that path.
     pub former_links: Option<u8>,
 }

@@ -1,4 +1,5 @@
-//! Compares a mirror's stored response with the index that the client has got, and with the writes that went through the node.
+//! Checks whether a mirror's cached response is outdated, judging by the package index that the client received and by uploads through the
+//! node.
 use http::StatusCode;
 use http::header::{ETAG, LAST_MODIFIED};
 use percent_encoding::percent_decode_str;
@@ -9,12 +10,13 @@ use super::ProxyRequest;
 use super::mirrored::{DIGEST, MirrorStep};
 use crate::route::LifetimeRule;
 
-/// How a stored response relates to the version of the index that the client has received.
+/// The result of comparing a cached response with the package index that the client has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IndexStanding {
     /// The response matches the client's index version, so it is served even if it is stale.
     Bound,
-    /// The response is older than the index change at this time (Unix milliseconds), so it must be revalidated.
+    /// The response must be revalidated, because it predates a change to the package index. Holds the time of that change in Unix
+    /// milliseconds.
     Doubted(u64),
     /// The index lists a different digest than the stored response has.
     Replaced,
@@ -59,7 +61,7 @@ impl ProxyRequest {
         }
     }
 
-    /// Whether a link of a rewritten index has the path that the client asks for.
+    /// Whether `link`, taken from a package index that this node has rewritten, points to the requested path. Ignores the query.
     pub(crate) fn is_target_of(&self, link: &str) -> bool {
         let path = link.strip_prefix(&self.node_url()).unwrap_or(link).split('?').next();
         percent_decode_str(path.unwrap_or_default())

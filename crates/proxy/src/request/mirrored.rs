@@ -14,24 +14,27 @@ pub(crate) const DIGEST: HeaderName = HeaderName::from_static("straightway-diges
 pub(crate) const LENGTH: HeaderName = HeaderName::from_static("straightway-length");
 /// Internal header that records a successful digest check.
 ///
-/// For a sliced body, the value is a time in milliseconds: the slices stored up to that time together match the expected digest. For an
-/// unsliced body, and in responses to members, the value is the [`RightSums`](crate::checksums::RightSums). Both uses share one header
-/// because earlier releases strip it, but would leak a new header to clients.
+/// For a sliced body, the value is a timestamp in milliseconds, and the check covers the slices stored up to that time. For an unsliced
+/// body, and in responses to members, the value holds the verified checksums ([`RightSums`](crate::checksums::RightSums)).
+///
+/// Both formats use one header name, because earlier releases hide only the internal headers that they know from clients.
 pub(crate) const VERIFIED: HeaderName = HeaderName::from_static("straightway-verified");
 /// Internal header with a fingerprint of the origin's response: its `ETag`, or else its length.
 ///
-/// A name entry (a bodiless response that points to a shared body) gets this header if the origin did not state the digest. The entry then
-/// grants access only to an imported body or a body with the same fingerprint. A 200 status alone does not prove access, because login
-/// pages return 200 too.
+/// A body shared between users is served only after the origin has accepted the client's request. A 200 alone is not enough, because login
+/// pages return 200 too. So if the origin states no digest, its response must have the same fingerprint as the cached body. Imported bodies
+/// are exempt.
 pub(crate) const WITNESS: HeaderName = HeaderName::from_static("straightway-witness");
-/// Internal header that marks a body imported from a bundle or folder, which all clients may read. A missing [`WITNESS`] header does not
-/// prove an import, because the first release with mirrors never stored that header.
+/// Internal header that marks a body as imported from a bundle or folder. All clients may read such a body.
+///
+/// An import cannot be recognized just by its lack of an origin fingerprint ([`WITNESS`]), because bodies fetched by an early release lack
+/// one too.
 pub(crate) const IMPORTED: HeaderName = HeaderName::from_static("straightway-imported");
 /// Internal header that preserves the headers of a file's last fully cached version, one `NAME:VALUE` per line. Set when a new version is
 /// known but its body is not cached yet, as a fallback for outages.
 pub(crate) const FORMER: HeaderName = HeaderName::from_static("straightway-former");
-/// Request header stating that the requester verifies the range itself: against a verified download, or as a member that checks its own
-/// client's download. The range is then served even after an earlier digest mismatch.
+/// Request header stating that the requester verifies the returned range itself. Such a request is served even while other range requests
+/// for the file are refused because of a digest mismatch.
 pub(crate) const COMPARED: HeaderName = HeaderName::from_static("straightway-compared");
 /// Request header that tells another member to serve only digest-verified slices. Earlier releases ignore it.
 pub(crate) const ONLY_VERIFIED: HeaderName = HeaderName::from_static("straightway-only-verified");
@@ -75,8 +78,10 @@ pub(crate) fn witnesses_agree(one: &HeaderMap, other: &HeaderMap) -> bool {
         || other.contains_key(IMPORTED)
 }
 
-/// Whether the entry with the headers `named` grants access to a shared `body` with the same digest. If the origin did not state that
-/// digest, [`witnesses_agree`] must hold too.
+/// Whether a client may read the shared body with the headers `body`. `named` holds the headers of the origin's response to that client.
+///
+/// If `named` has a fingerprint ([`WITNESS`]), the body's fingerprint must be equal, unless either response was imported. Digests are not
+/// compared here.
 pub(crate) fn name_opens(named: &HeaderMap, body: &HeaderMap) -> bool {
     !named.contains_key(WITNESS) || witnesses_agree(named, body)
 }
@@ -97,7 +102,7 @@ pub(crate) struct BodyName {
     pub(crate) etag: HeaderValue,
     pub(crate) digest: Option<Digest>,
     pub(crate) len: Option<u64>,
-    /// The path, relative to the mirror's route, that still leads to this body after its branch has moved.
+    /// A route-relative path that identifies this exact version of the file, and so stays valid when the branch moves to another commit.
     pub(crate) versioned_path: Option<String>,
 }
 
@@ -115,7 +120,7 @@ impl BodyName {
         Some(Self { etag, digest, len, versioned_path: None })
     }
 
-    /// Adds the fields with the body's digest and length.
+    /// Sets the digest and length headers in `fields`, for the values that are known.
     pub(crate) fn describe(&self, fields: &mut HeaderMap) {
         if let Some(digest) = &self.digest {
             set(fields, DIGEST, digest.to_string());
@@ -125,7 +130,7 @@ impl BodyName {
 }
 
 impl MirrorRequest {
-    /// Whether the response is for these credentials alone.
+    /// Whether the response is private to the client's credentials. False for anonymous requests and for bodies shared between users.
     pub(crate) fn is_personal(&self) -> bool {
         self.credentials.is_some() && !matches!(self.step, MirrorStep::Body(_))
     }
@@ -191,7 +196,7 @@ impl MirrorStep {
     }
 }
 
-/// Creates a hasher that verifies a whole body against the digest in `fields`. Returns `None` if there is no digest.
+/// Creates a hasher that verifies a whole body against the digest in `fields`. Returns `None` if there is no usable digest.
 pub(crate) fn hasher(fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
     parsed::<Digest>(fields, &DIGEST)?.hasher(len.or_else(|| parsed(fields, &LENGTH))).map(Box::new)
 }
@@ -203,7 +208,7 @@ pub(crate) fn set(fields: &mut HeaderMap, name: HeaderName, text: String) {
     }
 }
 
-/// Parses the value of a field. `None` if it is missing or invalid.
+/// Parses the value of the header `name`. Returns `None` if the header is missing or invalid.
 pub(crate) fn parsed<T: std::str::FromStr>(fields: &HeaderMap, name: &HeaderName) -> Option<T> {
     fields.get(name)?.to_str().ok()?.parse().ok()
 }

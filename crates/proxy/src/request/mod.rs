@@ -1,4 +1,4 @@
-//! [`ProxyRequest`]: a client's request, and the one place where it is changed for the origin.
+//! [`ProxyRequest`]: a client's request, and its conversion into an origin request.
 mod client;
 pub(crate) mod listed;
 pub(crate) mod mirrored;
@@ -32,7 +32,7 @@ use crate::upstream::{
     ForwardedFor, LastRedirect, OriginBody, OriginError, RequestBody, fields, no_body, signs_in,
 };
 
-/// The fields that make a request conditional.
+/// The headers that make a request conditional.
 pub(crate) static CONDITIONS: [HeaderName; 4] =
     [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE];
 /// The client request headers that are copied to a background revalidation. They do not identify the user.
@@ -48,7 +48,7 @@ const MAX_HOST_BYTES: usize = 260;
 
 /// Handles the cache misses of a mirror's internal requests, which are not sent directly to the route's origins.
 pub(crate) trait StepOrigin: std::fmt::Debug + Send + Sync {
-    /// Sends a request. Returns when the head of the response is here.
+    /// Sends `outgoing`, and returns once the response headers have arrived.
     fn send(
         self: Arc<Self>,
         request: &ProxyRequest,
@@ -63,14 +63,14 @@ pub struct ProxyRequest {
     pub(crate) target: Target,
     pub(crate) original: OriginalTarget,
     pub(crate) method: Method,
-    /// The target URI, by which references in responses are resolved.
+    /// The request URI, used as the base for resolving relative URLs in the response.
     pub(crate) uri: Uri,
     /// The client's request headers, without proxy headers such as `X-Forwarded-For`, which the client could forge.
     pub(crate) headers: HeaderMap,
     pub(crate) client: ClientInfo,
-    /// Whether a signature may cover the range and the conditions, so that they must not be changed.
+    /// Whether the request is signed. If so, changing its `Range` or conditional headers could invalidate the signature.
     pub(crate) is_signed: bool,
-    /// The cookies and rate limits from all responses that this request has caused.
+    /// The `Set-Cookie` and rate-limit headers collected from all origin responses to this request.
     pub(crate) own_fields: OwnFields,
     /// Set if a mirror makes the request on behalf of a client.
     pub(crate) mirrored: Option<Box<MirrorRequest>>,
@@ -81,15 +81,15 @@ pub struct ProxyRequest {
     /// Whether a member will read and verify the whole body before this ranged download completes. If so, this range request need not
     /// trigger hashing of the body.
     pub(crate) precedes_whole: bool,
-    /// The mirror that answers this request's misses. `None`: the servers of the route are asked.
+    /// The mirror that handles a cache miss for this request. If `None`, a miss goes directly to the route's origins.
     origin: Option<Arc<dyn StepOrigin>>,
     /// Where the origin has last redirected this request.
     pub(crate) redirect: LastRedirect,
-    /// The fields for the origin. They are made on first use, because most hits do not need them.
+    /// The headers to send to the origin. Built lazily, because most cache hits do not need them.
     upstream: OnceLock<UpstreamFields>,
 }
 
-/// The target of a request before its route changed it.
+/// The host, path and query that the client requested, before they were mapped to the origin.
 #[derive(Debug, Clone)]
 pub(crate) struct OriginalTarget {
     pub(crate) path_and_query: PathAndQuery,
@@ -99,7 +99,7 @@ pub(crate) struct OriginalTarget {
 #[derive(Debug)]
 struct UpstreamFields {
     forwarded: HeaderMap,
-    /// The forwarded fields after the route's `request_headers`, if it has any.
+    /// A copy of `forwarded` with the route's `request_headers` setting applied. `None` if that setting is empty.
     changed: Option<HeaderMap>,
 }
 
@@ -166,7 +166,7 @@ impl ProxyRequest {
         &self.route
     }
 
-    /// The host and the target, as the client has named them.
+    /// Returns the `(host, path and query)` that the client requested.
     pub fn client_url(&self) -> (&str, &str) {
         (self.original.host.to_str().unwrap_or_default(), self.original.path_and_query.as_str())
     }
@@ -181,7 +181,7 @@ impl ProxyRequest {
         signs_in(&self.headers)
     }
 
-    /// The request that revalidates a stored response in the background, for no client.
+    /// Builds a `GET` that revalidates `stale` in the background. Copies only generic headers and those listed in `Vary`.
     pub(crate) fn for_background(&self, stale: &Stored) -> Self {
         let selecting = stale.selecting();
         let is_kept =
@@ -209,7 +209,7 @@ impl ProxyRequest {
         }
     }
 
-    /// The same request with another method and other fields.
+    /// Creates a request for the same URL and client, with the given `method` and `headers`.
     pub(crate) fn derived(&self, method: Method, headers: HeaderMap) -> Self {
         Self {
             route: self.route.clone(),
@@ -231,7 +231,7 @@ impl ProxyRequest {
         }
     }
 
-    /// Whether the origin would get both requests for the same URL, and with the same credentials.
+    /// Whether this request and `other` have the same origin path, query, credentials and [`StripeRole`].
     pub(crate) fn asks_like(&self, other: &Self) -> bool {
         let credentials = |request: &Self| {
             request.mirrored.as_ref().and_then(|mirrored| mirrored.credentials.clone())
@@ -258,13 +258,13 @@ impl ProxyRequest {
             && (self.is_signed || self.head().has_credentials() || query.is_some_and(looks_signed))
     }
 
-    /// The mirror that answers the request in place of its route's servers, if any.
+    /// Returns the mirror that handles a cache miss for this request, or `None` if a miss goes directly to the route's origins.
     pub(crate) fn origin(&self) -> Option<Arc<dyn StepOrigin>> {
         self.origin.clone()
     }
 
-    /// Whether this is a mirror's internal cache request. The cache can then assume that there are no long polls, that every response
-    /// states its lifetime, and that an error does not predict the next response.
+    /// Whether a mirror made this request internally. Such a request is never a long poll, and its response always has an explicit
+    /// freshness lifetime. An error response to it does not imply that the next request will fail.
     pub(crate) fn is_step(&self) -> bool {
         self.origin.is_some()
     }
@@ -288,7 +288,7 @@ impl ProxyRequest {
         self.mirrored.as_ref().is_some_and(|mirrored| matches!(mirrored.step, MirrorStep::Body(_)))
     }
 
-    /// Whether a mirror asks for a response that is for one client's credentials alone.
+    /// Whether this is a mirror request whose response is private to the client's credentials.
     pub(crate) fn is_personal(&self) -> bool {
         self.mirrored.as_ref().is_some_and(|mirrored| mirrored.is_personal())
     }
@@ -303,7 +303,7 @@ impl ProxyRequest {
         }
     }
 
-    /// As [`Self::placement`], but each slice of a striped body has an owner of its own.
+    /// Returns the key that selects the cluster member for this request. For a single slice, the key includes the slice index.
     pub(crate) fn owner_key(&self) -> Cow<'_, str> {
         match self.stripe {
             StripeRole::Slice { index, .. } => format!("{}#{index:x}", self.placement()).into(),
@@ -345,12 +345,12 @@ impl ProxyRequest {
         self.client_head().sent_as(self.sent())
     }
 
-    /// As [`Self::head`], with the method `GET`.
+    /// Returns the request head for the caching policy, with the method replaced by `GET`.
     pub(crate) fn as_get(&self) -> RequestHead<'_> {
         RequestHead::new(&Method::GET, &self.uri, &self.headers).sent_as(self.sent())
     }
 
-    /// The request as the client sent it, for its own directives, conditions and range.
+    /// Returns the client's method, URI and headers, without the headers added for the origin.
     pub(crate) fn client_head(&self) -> RequestHead<'_> {
         RequestHead::new(&self.method, &self.uri, &self.headers)
     }
@@ -360,13 +360,13 @@ impl ProxyRequest {
         self.policy().select(self.sent_for(head), &[head]).is_some()
     }
 
-    /// A cheaper [`Self::head`], valid only for checking whether the stored response `head` may answer this request.
+    /// Returns a request head for matching against the cached response `head`. May omit origin headers that cannot affect the match.
     pub(crate) fn head_for(&self, head: &Stored) -> RequestHead<'_> {
         self.client_head().sent_as(self.sent_for(head))
     }
 
-    /// Like [`Self::sent`], but returns only the scheme header if nothing else matters for matching `head`. Most hits thus avoid building
-    /// the origin request headers.
+    /// Returns the origin request headers needed to match the cached response `head`. Usually only `X-Forwarded-Proto` is needed, so most
+    /// cache hits avoid building the full set.
     fn sent_for(&self, head: &Stored) -> &HeaderMap {
         static SCHEMES: LazyLock<[HeaderMap; 2]> = LazyLock::new(|| {
             ["http", "https"].map(|scheme| {
@@ -392,14 +392,14 @@ impl ProxyRequest {
         self.refusal_of(head).is_none()
     }
 
-    /// Returns why [`Self::may_store`] is false, or `None` if the response may be stored.
+    /// Returns why the caching policy forbids storing `head` as the response to a `GET`, or `None` if storing is allowed.
     pub(crate) fn refusal_of(&self, head: &Stored) -> Option<NotStored> {
         let whole = ResponseHead { status: head.status(), headers: head.headers() };
         let at = head.times().requested;
         self.policy().store(&self.as_get(), &whole, at, at).err()
     }
 
-    /// The fields that the origin gets.
+    /// Returns the headers to send to the origin, with the route's `request_headers` applied.
     pub(crate) fn sent(&self) -> &HeaderMap {
         let upstream = self.upstream();
         upstream.changed.as_ref().unwrap_or(&upstream.forwarded)
@@ -445,8 +445,8 @@ impl ProxyRequest {
         fields::forward(fields, &from);
     }
 
-    /// Whether the client's `Host` is a listen address or part of the cache key, so that a response containing it may be cached for other
-    /// clients. This matters because requests with unsafe methods always pass that host to the origin.
+    /// Whether the client's `Host` cannot poison the cache, because it is a listen address or part of the cache key. Requests such as
+    /// `POST` always pass that host to the origin, which may echo it in the response.
     pub(crate) fn has_trusted_host(&self) -> bool {
         self.client.names_listener
             || fields::is_host_in_key(&self.original.host, &self.route.settings)
@@ -465,7 +465,7 @@ impl ProxyRequest {
         }
     }
 
-    /// The range that the origin would be asked for.
+    /// Returns the `Range` header to send to the origin. Always `None` for methods other than `GET`.
     pub(crate) fn range(&self) -> Option<&HeaderValue> {
         self.sent().get(RANGE).filter(|_| self.method == Method::GET)
     }
@@ -480,7 +480,7 @@ impl ProxyRequest {
         self.headers.contains_key(WARMING)
     }
 
-    /// The request for the origin, with these fields.
+    /// Builds a request for the origin's path and query, with the given method, headers and body.
     pub(crate) fn to_origin(
         &self,
         method: Method,
@@ -494,12 +494,12 @@ impl ProxyRequest {
         request
     }
 
-    /// The request for the origin, unchanged and without a body.
+    /// Builds a bodiless origin request with the client's method and the forwarded headers.
     pub(crate) fn as_outgoing(&self) -> Request<RequestBody> {
         self.to_origin(self.method.clone(), self.forwarded(), no_body())
     }
 
-    /// The same request for another member of the cluster.
+    /// Converts the origin request `request` into a bodiless request to another cluster member, using the client's original URL.
     pub(crate) fn to_member(&self, request: &Request<RequestBody>) -> Request<RequestBody> {
         let mut copy =
             self.to_origin(request.method().clone(), request.headers().clone(), no_body());
@@ -552,7 +552,7 @@ pub(crate) fn looks_signed(query: &str) -> bool {
     })
 }
 
-/// Whether a request has a signature of an object store, or one of RFC 9421.
+/// Whether a request carries an object store signature (such as S3's) or an HTTP message signature (RFC 9421).
 fn is_signed(headers: &HeaderMap, query: Option<&str>) -> bool {
     const SCHEMES: [&str; 6] = ["AWS", "GOOG", "OSS", "SharedKey", "Signature", "HMAC"];
     const PARAMETERS: [&str; 2] = ["X-Amz-Signature=", "X-Goog-Signature="];

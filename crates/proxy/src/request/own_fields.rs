@@ -15,7 +15,7 @@ const MAX_LINES: usize = 64;
 pub(crate) struct OwnFields(Mutex<Vec<(HeaderName, HeaderValue)>>);
 
 impl OwnFields {
-    /// Keeps the cookies of a response that the client has caused.
+    /// Saves the `Set-Cookie` headers of `response` for this client, replacing saved cookies with the same name.
     pub(crate) fn note_cookies(&self, response: &HeaderMap) {
         let mut kept = self.0.lock();
         let new = response.get_all(SET_COOKIE);
@@ -25,8 +25,7 @@ impl OwnFields {
         add(&mut kept, &SET_COOKIE, new);
     }
 
-    /// Moves the rate limits out of a response that the client has caused. If stored, they would be wrong for every
-    /// later client.
+    /// Removes the rate-limit headers from `response` and saves them for this client. If cached, they would be wrong for later clients.
     pub(crate) fn take_rate_limits(&self, response: &mut HeaderMap) {
         while let Some(field) = response.keys().find(|field| is_rate_limit(field)).cloned() {
             let mut kept = self.0.lock();

@@ -5,7 +5,7 @@ use http::{HeaderMap, Method, Uri};
 
 use crate::route::{MirrorRouting, Route};
 
-/// The parameters of a URL with Signature Version 2.
+/// The query parameters of a URL presigned with AWS Signature Version 2.
 const OF_VERSION_2: [&str; 3] = ["AWSAccessKeyId=", "Signature=", "Expires="];
 
 /// Removes an S3 signature from a request's headers and query, so that the hub mirror treats the request as anonymous.
@@ -30,7 +30,7 @@ pub(super) fn remove(route: &Route, method: &Method, uri: &mut Uri, fields: &mut
     }
 }
 
-/// Removes the parameters of an S3 signature from a URL. `None`: the URL has no signature.
+/// Returns the path and query of `uri` without S3 signature parameters, or `None` if the URL is not signed.
 fn without_signature(uri: &Uri) -> Option<Uri> {
     let parameters = uri.query()?.split('&');
     let is_of_version_4 = |parameter: &str| begins_with(parameter.as_bytes(), "X-Amz-");

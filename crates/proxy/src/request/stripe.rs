@@ -1,4 +1,4 @@
-//! What members say to each other about a *striped* body, whose slices are spread over them.
+//! The headers that cluster members exchange about a *striped* body, whose slices are spread across members.
 use http::{HeaderName, HeaderValue};
 
 /// The header that carries the [`StripeRole`] in requests between members. It has the `x-forwarded-` prefix because earlier releases strip
@@ -17,7 +17,7 @@ pub(crate) enum StripeRole {
     /// An ordinary request for the body, regardless of which members store its slices.
     #[default]
     None,
-    /// The requesting member reads a striped body by itself, and needs only the head.
+    /// Asks for only the response headers if the body is spread across members, because the requester fetches the slices itself.
     TakesHead,
     /// Requests bytes from the slice `index`. If `is_use` is true, a hit counts as an access for the eviction policy.
     Slice { index: u64, is_use: bool },

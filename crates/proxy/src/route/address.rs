@@ -1,4 +1,4 @@
-//! Reads where an origin is: a URL, a host with a port, or a folder.
+//! Parses an origin address: a URL, a host with a port, or a folder.
 use std::net::IpAddr;
 use std::str::FromStr;
 

@@ -35,7 +35,8 @@ impl Route {
         names.iter().map(|name| format!("{route_path}{name}")).collect()
     }
 
-    /// As [`Self::aliases`], for a request that is forwarded, such as an upload: the origin is sent its path as it is.
+    /// Returns all paths on this node that are equivalent to the path of `uri`, for a request that is forwarded unchanged, such as an
+    /// upload. The path always refers to the origin, never to another host. Empty unless the route is a mirror.
     pub fn aliases_as_forwarded(&self, uri: &Uri) -> Vec<String> {
         let route_path = &self.settings.path;
         let names = self.aliases_at_origin(uri.path().strip_prefix(route_path).unwrap_or_default());
@@ -75,7 +76,7 @@ impl Route {
     }
 }
 
-/// The host of a URL without a final dot, a default port, or zeros before its port.
+/// Returns the normalized `host[:port]` of `url`, without a trailing dot, a default port or leading zeros in the port.
 pub(super) fn plain_host(url: &Uri) -> String {
     let name = url.host().unwrap_or_default().trim_end_matches('.');
     let host = url.port_u16().map_or_else(|| name.to_owned(), |port| format!("{name}:{port}"));

@@ -1,4 +1,4 @@
-//! Which hosts a route may ask besides its origins: those that redirects, links and token services name.
+//! Decides which hosts other than its origins a route may contact for redirects, links and token requests.
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
@@ -16,7 +16,7 @@ pub(crate) enum ServerTrust {
     Origin,
     /// `allow_hosts` names the server.
     Named,
-    /// The server speaks HTTPS. Only its [public](is_public) addresses may be connected to.
+    /// The server is not configured, but uses HTTPS. The node may connect only to its [public](is_public) IP addresses.
     Public,
 }
 
@@ -61,7 +61,7 @@ impl RouteSettings {
 }
 
 impl OriginAddress {
-    /// The URL of a path and query at this server.
+    /// Builds the absolute URL for the path and query of `target` on this origin. Returns `None` for a folder origin.
     pub(crate) fn url_of(&self, target: &Uri) -> Option<Uri> {
         let Self::Server { scheme, authority, .. } = self else { return None };
         let url = Uri::builder().scheme(scheme.clone()).authority(authority.clone());

@@ -1,7 +1,7 @@
-//! Routes to buckets: which requests the node signs, and how they are spelled.
+//! Validates and encodes the requests that the node signs for an S3 bucket.
 //!
-//! The node's key may allow far more than reading, and S3 takes the operation from the method, the path, the query and the fields. So all
-//! four are limited here.
+//! The node's access key may allow far more than reading. S3 selects the operation by the method, path, query and headers, so all four are
+//! restricted.
 use std::fmt;
 
 use http::uri::PathAndQuery;
@@ -14,6 +14,7 @@ use super::{Route, spelling};
 
 /// The bytes that AWS Signature Version 4 percent-encodes. All servers decode this form the same way, even if the text contains `+`.
 const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The bytes that AWS Signature Version 4 percent-encodes in a path, where `/` stays literal.
 const IN_PATH: &AsciiSet = &IN_QUERY.remove(b'/');
 /// The client request headers allowed on a bucket route, in addition to `straightway-*` headers.
 const KEPT_FIELDS: [&str; 12] = [
@@ -94,7 +95,8 @@ impl Route {
         sent.parse().map_err(|_| NoObject::Path)
     }
 
-    /// As [`Self::object_at`], for the URL that a redirect leads to.
+    /// Returns the canonical path and query to sign for the redirect target `url`. Returns `None` unless `url` refers to an object inside
+    /// one of this route's bucket origins.
     pub(crate) fn object_of_url(&self, url: &Uri) -> Option<PathAndQuery> {
         self.settings.bucket.as_ref()?;
         let scheme = url.scheme()?;

@@ -7,7 +7,8 @@ use super::{Route, ServerTrust};
 const MAX_WARNINGS: usize = 32;
 
 impl Route {
-    /// Like [`Self::path_for`], for a URL that clients will follow. If clients would bypass the node, logs a warning once per server.
+    /// Maps an upstream link or redirect `url` to a path on this node. Returns `None` if the mirror would not serve the URL, so clients
+    /// will bypass the node. If the server is missing from `allow_hosts`, that case logs a warning once per server.
     pub(crate) fn path_for_client(&self, url: &Uri) -> Option<String> {
         let path = self.path_for(url);
         if path.is_none()

@@ -18,7 +18,7 @@ const FINDING_LIFETIME: Duration = Duration::from_mins(1);
 /// The two addresses of a *centre*: another node's mirror that is this mirror's origin. Both end with a slash.
 #[derive(Debug)]
 pub(crate) struct Centre {
-    /// The origin that has answered the probe.
+    /// The configured origin URL at which the upstream mirror was detected.
     pub(crate) origin: Uri,
     /// The base URL that the upstream mirror uses in its links. This node never connects to that address.
     pub(crate) public: Uri,
@@ -30,13 +30,14 @@ pub(super) struct OriginFinding {
     centre: Option<Centre>,
     /// When a response last showed whether the origin is another Straightway mirror.
     noted: Option<Instant>,
-    /// When the last slow probe ended, or the last background probe started.
+    /// The time of the last attempt to detect an upstream mirror, used to rate-limit attempts. Set when a slow probe ends or a background
+    /// probe starts.
     attempted: Option<Instant>,
 }
 
 impl Centre {
-    /// Maps a `link` under the upstream mirror's public address to the configured origin address. Returns `None` for other links. A link
-    /// that was relative already has the origin's host, but still has the public path.
+    /// Rewrites a `link` from the upstream mirror's public base URL to its configured origin URL. Also accepts the public path on the
+    /// origin's host, which results from resolving a relative link. Returns `None` for other links.
     fn at_origin(&self, link: &Uri) -> Option<Uri> {
         let target = link.path_and_query()?.as_str();
         let rest = target.strip_prefix(self.public.path())?;
@@ -66,8 +67,9 @@ impl Route {
             && self.finding.lock().noted.is_none_or(|noted| noted.elapsed() >= FINDING_LIFETIME)
     }
 
-    /// Records the result of a check for an upstream Straightway mirror. `None` does not clear a known [`Centre`], because a reverse proxy
-    /// may have responded while that mirror was down.
+    /// Records whether the origin is itself a Straightway mirror. `centre` holds that mirror's addresses, or `None` if none was detected.
+    ///
+    /// A mirror detected earlier is not forgotten on `None`. It may just be down, with its reverse proxy responding in its place.
     pub(crate) fn note_centre(&self, centre: Option<Centre>) {
         let mut finding = self.finding.lock();
         finding.noted = Some(Instant::now());
@@ -89,13 +91,14 @@ impl Route {
         self.finding.lock().centre = centre;
     }
 
-    /// Removes and returns the route's [`Centre`]. Call this when the origin turns out to be an ordinary service again.
+    /// Forgets that the origin is a Straightway mirror, and returns that mirror's addresses. Call this when the origin turns out to be an
+    /// ordinary service again.
     pub(crate) fn take_centre(&self) -> Option<Centre> {
         self.finding.lock().centre.take()
     }
 
-    /// Whether a request for another host should wait for the check of whether the origin is a Straightway mirror. False once any check has
-    /// been conclusive or slow.
+    /// Whether requests for non-origin hosts should wait until the node has checked if its origin is another Straightway mirror, through
+    /// which they would be sent. False once any check has been conclusive or slow.
     pub(crate) fn waits_for_probe(&self) -> bool {
         let finding = self.finding.lock();
         finding.noted.is_none() && finding.attempted.is_none()

@@ -1,4 +1,4 @@
-//! Names of hosts: those of the node, and those that a route is for.
+//! The node's host names, and the host patterns that routes match.
 use std::fmt;
 use std::str::FromStr;
 

@@ -25,8 +25,8 @@ impl Routes {
 }
 
 impl Route {
-    /// Like [`Self::key`], but without normalizing the URL. Earlier releases stored mirror responses under this key. [`Routes::identities`]
-    /// converts it to the current key.
+    /// Returns the cache key for a request without normalizing its URL. Earlier releases stored mirror responses under this key.
+    /// [`Routes::identities`] converts it to the normalized key.
     pub fn spelled_key(&self, host: &str, uri: &Uri) -> String {
         let MirrorRouting::Cached(located) = self.locate(uri, "") else {
             return self.key(host, uri);

@@ -7,12 +7,12 @@ use super::settings::HostHeader;
 /// The origin and path that a mirror uses in its keys. They stay the same when the route's origin or path changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MirrorKeys {
-    /// The prefix of the keys, in place of the origin's URL.
+    /// The prefix of the mirror's cache keys. It stands in for the current origin URL, which may have changed.
     pub root: String,
     /// The host and path that identify the route in cache keys that are private to it.
     pub path: String,
-    /// The other host and path combinations that the route has had since `path`. Documents with rewritten links may be cached under each of
-    /// them.
+    /// Other `host/path` prefixes at which the route was served after [`Self::path`] was recorded. Cached documents may contain links to
+    /// any of them.
     pub former_paths: Vec<String>,
 }
 
@@ -32,7 +32,7 @@ impl Route {
         self.inherited_keys.as_ref().map_or(&[], |keys| &keys.former_paths)
     }
 
-    /// The route's former paths, with which the links in its kept documents may still begin.
+    /// Returns the path prefixes that this route had before it was reconfigured. Links in cached documents may still use them.
     pub(crate) fn former_link_paths(&self) -> impl Iterator<Item = &str> {
         let with_hosts = self
             .inherited_keys

@@ -1,10 +1,10 @@
-//! The mirrors of one kind, which a name such as `pypi:PROJECT` stands for.
+//! Looks up mirrors by service type, such as `pypi` in the artifact name `pypi:PROJECT`.
 use straightway_mirrors::Preset;
 
 use super::{Route, Routes};
 
 impl Routes {
-    /// The kinds of the mirrors, each once.
+    /// Returns the distinct service types of the configured mirrors, sorted by name.
     pub fn kinds(&self) -> Vec<&'static dyn Preset> {
         let mut kinds: Vec<_> = self.all.iter().filter_map(|route| route.preset()).collect();
         kinds.sort_by_key(|kind| kind.about().name);
@@ -18,7 +18,8 @@ impl Routes {
         mirrors.filter_map(|route| Some((route.settings.path.clone(), route.root()?))).collect()
     }
 
-    /// The key prefixes of all mirrors of a kind. No prefix begins with another.
+    /// Returns non-overlapping key prefixes that cover all responses of the mirrors of `kind`. Except for model hubs, these are just
+    /// `http://` and `https://`, because files may come from any server.
     pub(crate) fn key_starts_of(&self, kind: &'static dyn Preset) -> Vec<String> {
         // Layers and packages may lie on any server.
         if !kind.is_hub() {

@@ -11,7 +11,7 @@ pub(crate) struct FileListing {
     /// The file's digest in the index.
     pub(crate) digest: Option<String>,
     pub(crate) rule: LifetimeRule,
-    /// The index, if it is worth reading again before the file is fetched.
+    /// The package index page to read again before the file is fetched. `None` if that is unnecessary.
     pub(crate) index: Option<IndexPage>,
     /// A stable ID that replaces a signed link's query in the cache key. Set only if the index contains exactly the requested link,
     /// including its query.

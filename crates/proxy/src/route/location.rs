@@ -1,4 +1,4 @@
-//! Maps a `Location` that names an origin back to the route.
+//! Rewrites `Location` headers that point to an origin, so that they point to this node.
 use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Uri};
 use straightway_caching::resolve_reference;

@@ -33,7 +33,7 @@ pub(crate) struct LocatedResource {
     /// The origin request target. Its path and query keep the client's encoding, because a signature may cover them. Its key is the
     /// normalized URL, to which cache entries may append a `#` suffix.
     pub(crate) target: Target,
-    /// The prefix of the service's keys, below which its blobs are stored.
+    /// The cache key prefix of the upstream service. Bodies that are cached by digest are stored under this prefix.
     pub(crate) root: String,
     /// The resource's full URL, if the request path selects an upstream host. `None` for the route's origin.
     pub(crate) elsewhere: Option<Uri>,
@@ -120,10 +120,11 @@ impl RouteSettings {
         ))
     }
 
-    /// A mirror with its defaults. Without `origins`, it asks the preset's public service.
+    /// Creates the default settings for a mirror. If `origins` is empty, uses the preset's public service, or a placeholder address if the
+    /// preset has none.
     ///
     /// # Errors
-    /// A message for the operator, if an origin is a folder.
+    /// Returns a user-facing message if an origin is a folder.
     #[doc(hidden)]
     pub fn for_mirror(
         preset: &'static dyn Preset,
@@ -210,7 +211,8 @@ impl Route {
         }
     }
 
-    /// Like [`Self::locate`], but uses `read` to parse the path and query.
+    /// Resolves a route-relative path and query to a mirror resource. `read` parses them into an upstream host, path and query. Returns
+    /// `None` if `read` rejects them.
     fn locate_by(
         &self,
         mirror: &MirrorSettings,
@@ -287,7 +289,7 @@ impl Route {
             || !named.is_empty() && mirror.preset.base(named).trim_end_matches('/') == named
     }
 
-    /// Returns the resource `located` at a different `path`, with the same host and query.
+    /// Returns a copy of the resource `located` with its path replaced by `path`, and its cache key recomputed.
     pub(crate) fn moved(&self, located: &LocatedResource, path: String) -> Option<LocatedResource> {
         let place = Place { path, ..located.place.clone() };
         self.located(self.settings.mirror.as_ref()?, place, located.resource.clone())
@@ -384,8 +386,8 @@ impl Route {
         is_same.then_some(path)
     }
 
-    /// The rest of a URL after the base path of one of the origins. The scheme does not count, because a server behind
-    /// a proxy may not know its own.
+    /// Returns the path and query of `url` relative to an origin's base path, or `None` if `url` is outside all origins. Ignores the
+    /// scheme, because a server behind a reverse proxy may put the wrong scheme in its links.
     pub(super) fn below_origin<'a>(&self, url: &'a Uri) -> Option<&'a str> {
         let scheme = url.scheme()?;
         let target = url.path_and_query()?.as_str();

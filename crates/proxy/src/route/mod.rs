@@ -1,7 +1,7 @@
-//! Which requests go to which origin, and under which key their responses are stored.
+//! Matches requests to routes, and computes their origin URLs and cache keys.
 //!
-//! A path is matched byte for byte as the client sent it. Origins decode and resolve paths, each in its own manner
-//! ([`reading`]), so `/public/%2e%2e/private` may mean another route's `/private`. Such a request goes to no route.
+//! A path is matched byte for byte as the client sent it. But origins decode and resolve paths in different ways ([`reading`]), so
+//! `/public/%2e%2e/private` may mean another route's `/private`. Such ambiguous requests are rejected.
 mod address;
 mod aliases;
 mod allow;
@@ -86,7 +86,7 @@ const MAX_KEY_BYTES: usize = straightway_cache::MAX_KEY_BYTES - 100;
 #[derive(Debug, Clone, Default)]
 pub struct Routes {
     all: Vec<Arc<Route>>,
-    /// Identifies this set of routes in the threads' caches ([`hot`](crate::cache::hot)).
+    /// A unique ID for this routing table. The per-thread response caches ([`hot`](crate::cache::hot)) use it to tell routing tables apart.
     pub(crate) number: u64,
     /// The maximum number of leading path bytes that can affect route selection.
     longest_path: usize,
@@ -113,7 +113,7 @@ pub struct Route {
     id: RouteId,
     /// The [`Routes::number`] of the routing table that contains this route.
     pub(crate) routes: u64,
-    /// The route's path under each interpretation of [`reading::all`].
+    /// The route's path prefix, decoded and resolved in each way that an origin server might use, in the order of [`reading::all`].
     readings: Vec<Vec<u8>>,
     /// The host and base path of each origin, in the order of the origins.
     places: Vec<Place>,
@@ -143,9 +143,9 @@ struct Place {
 /// The origin request target and the cache key for a routed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// Path and query for the first origin; [`Route::path_at`] has those for the others.
+    /// The path and query to send to the route's first origin. Use [`Route::path_at`] for a fallback origin.
     pub path_and_query: PathAndQuery,
-    /// The host that the first origin is sent; [`Route::host_at`] has those for the others.
+    /// The `Host` header to send to the route's first origin. Use [`Route::host_at`] for a fallback origin.
     pub host: HeaderValue,
     /// The cache key: the scheme, `Host`, path and query as sent to the origin.
     ///
@@ -213,7 +213,7 @@ impl Routes {
         self.all.iter().filter_map(|route| route.settings.max_object).max().unwrap_or(0)
     }
 
-    /// The number of routes that lead to an origin.
+    /// Returns the number of routes that have at least one origin.
     pub fn to_origins(&self) -> usize {
         self.all.iter().filter(|route| !route.settings.origins.is_empty()).count()
     }
@@ -292,7 +292,8 @@ impl Route {
         self.id
     }
 
-    /// What operators call the route: a mirror's name, such as `pypi`, or else its host and path, such as `example.org/api/` or `/`.
+    /// The route's display name. A mirror at its default location uses the service name, such as `pypi`. Other routes use their host and
+    /// path, such as `example.org/api/` or `/`.
     pub fn name(&self) -> &Arc<str> {
         &self.name
     }
@@ -395,7 +396,7 @@ impl Route {
         self.places.iter().any(|place| place.is_confined)
     }
 
-    /// The rest of a path after the route's path, including that path's final slash.
+    /// Strips the route's prefix from `path`, but not the prefix's trailing slash. For the route `/files/`, `/files/a` becomes `/a`.
     fn rest<'a>(&self, path: &'a str) -> &'a str {
         let route_path = &self.settings.path;
         path.get(route_path.strip_suffix('/').unwrap_or(route_path).len()..).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! `allow` and `deny`: the one place that says which repositories a mirror serves.
+//! The `allow` and `deny` rules, which decide which repositories a mirror serves.
 use straightway_mirrors::{ArtifactName, Origin, Place, Preset};
 
 use super::pattern::PathPattern;

@@ -1,4 +1,4 @@
-//! Numbers for the names of routes, so that a request can say which route it took without touching shared memory.
+//! Numeric IDs for route names, so that a request can record its route without touching shared memory.
 use std::sync::Arc;
 
 /// Maximum number of distinct route names that get a [`RouteId`] while the node runs.

@@ -21,7 +21,7 @@ pub struct KeyOwners<'a> {
     candidates: Vec<(usize, String)>,
     /// Maps each non-origin server to the index of the mirror route that fetches from it, if any.
     mirrors: HashMap<String, Option<usize>>,
-    /// A buffer for a client's path.
+    /// A reusable buffer for the request path that is reconstructed from a cache key.
     path: String,
 }
 
@@ -34,7 +34,7 @@ pub struct KeyOwner<'a> {
     pub route: &'a Route,
     /// The length of the upstream base URL at the start of the key. The rest of the key starts with the resource's relative path.
     pub base: usize,
-    /// Whether the key names another server than the origin.
+    /// Whether the key's URL is on a server other than the route's origin.
     pub is_elsewhere: bool,
 }
 
@@ -197,7 +197,7 @@ fn host_in(root: &str) -> &str {
     root.split('/').nth(2).unwrap_or_default()
 }
 
-/// The scheme, host and port of a URL with a path.
+/// Returns the `scheme://host[:port]` prefix of `url`, or `None` if the URL has no scheme or no path.
 fn server_of(url: &str) -> Option<&str> {
     let host = url.find("://")? + "://".len();
     Some(&url[..host + url[host..].find('/')?])

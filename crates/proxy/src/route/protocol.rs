@@ -1,11 +1,11 @@
-//! Protocols of build tools, which expect other answers than those of a plain cache.
+//! Remote cache protocols of build tools that need different responses than a plain HTTP cache gives.
 use std::str::FromStr;
 
 /// A build tool's remote cache protocol that needs different responses than a plain HTTP cache gives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Protocol {
-    /// The remote cache of Nx: an entry is stored once, and answered 200; a second `PUT` is answered 409.
+    /// The Nx remote cache. Entries are write-once: the first `PUT` returns 200, and a later one returns 409.
     Nx,
     /// Bazel's HTTP cache. An action result is served only while all of its outputs are still cached.
     Bazel,

@@ -30,7 +30,7 @@ impl Route {
         below.and_then(|below| self.preset()?.whoami(below, "")).is_some()
     }
 
-    /// The Git operation that a `POST` to this path asks of a model hub, if any.
+    /// Parses a request as a Git operation on a model hub. Returns `None` unless it is a `POST` to a Git endpoint of a hub mirror.
     pub(crate) fn git_post<'a>(&self, method: &Method, path: &'a str) -> Option<GitPost<'a>> {
         self.xet_from().filter(|_| method == Method::POST)?;
         GitPost::of(path.strip_prefix(&self.settings.path)?)
@@ -41,7 +41,8 @@ impl Route {
         self.xet_from().and_then(|_| LfsObject::of(path))
     }
 
-    /// The length above which files are offered by Xet. `None`: the route mirrors no model hub.
+    /// Returns the size in bytes above which files are offered through Xet, Hugging Face's chunked download protocol. Returns `None` if the
+    /// route is not a model hub mirror.
     pub fn xet_from(&self) -> Option<u64> {
         let mirror = self.settings.mirror.as_ref().filter(|mirror| mirror.preset.is_hub())?;
         Some(mirror.xet_from.unwrap_or(XET_FROM))

@@ -21,7 +21,7 @@ const TAKES_BACKSLASHES: u8 = 4;
 const DROPS_PARAMETERS: u8 = 8;
 const ALL_MANNERS: u8 = 16;
 
-/// Every interpretation that a server may give a path.
+/// Returns `path` decoded and resolved in each of the ways that servers use. The results may contain duplicates.
 pub fn all(path: &str) -> impl Iterator<Item = PathReading> {
     (0..ALL_MANNERS).map(move |manner| read(path.as_bytes(), manner))
 }

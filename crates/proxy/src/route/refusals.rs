@@ -9,10 +9,10 @@ use super::settings::{MirrorSettings, OriginAddress, RouteSettings};
 use super::{Route, reading, spelling};
 
 impl RouteSettings {
-    /// Reads an entry of `allow` or `deny`.
+    /// Parses a repository pattern from the `allow` or `deny` setting.
     ///
     /// # Errors
-    /// A message for the operator.
+    /// Returns a user-facing message if the pattern is invalid or the route is not a mirror.
     #[doc(hidden)]
     pub fn name_pattern(&self, typed: &str) -> Result<NamePattern, String> {
         let of_mirror =
@@ -87,7 +87,7 @@ fn origin_of<'a>(route: &'a RouteSettings, mirror: &'a MirrorSettings) -> Option
     Some(Origin { host: authority.as_str(), path: &mirror.origin_path })
 }
 
-/// Every interpretation that a server may give a path below the mirror's route.
+/// Returns the normalized paths that a server could resolve the route-relative path `below` to.
 fn readings(preset: &dyn Preset, below: &str) -> Vec<String> {
     let mut paths =
         if spelling::is_simple(below) && !below.contains("//") && !below.starts_with('/') {

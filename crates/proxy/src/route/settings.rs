@@ -21,11 +21,11 @@ use super::transport::{NoProxy, OutgoingProxy, RouteTls};
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub struct RouteSettings {
-    /// The host that a request must name. `None`: any.
+    /// The pattern that the request's host must match. `None` matches any host.
     pub host: Option<HostPattern>,
     /// The path prefix that a request must have. An empty prefix matches any path.
     pub path: String,
-    /// The origins, of which the first reachable one is asked. If empty, the route serves the node's own objects.
+    /// The origins, in failover order. If empty, the route serves objects stored directly on the node.
     pub origins: Vec<OriginAddress>,
     /// Whether objects stored directly on the node are served as a static website (`--web`). `None` uses the node-wide setting. Applies
     /// only to routes without origins.
@@ -35,7 +35,7 @@ pub struct RouteSettings {
     pub protocol: Option<Protocol>,
     /// Whether responses are stored and shared. If not, requests are only passed through.
     pub cache: bool,
-    /// Whether a `Location` that names the origin is mapped back to the route.
+    /// Whether a `Location` header that points to the origin is rewritten to point to this node.
     pub rewrite_location: bool,
     /// The caching policy, which decides how long responses stay usable.
     pub policy: Policy,
@@ -43,12 +43,11 @@ pub struct RouteSettings {
     pub host_header: HostHeader,
     /// Which query parameters are part of the cache key.
     pub query: QueryRule,
-    /// Changes to the fields of requests, made before they are sent to the origin.
+    /// Changes to request headers, applied before the request is sent to the origin.
     pub request_headers: FieldChanges,
     /// Changes to response headers. They are applied on arrival, so the caching policy sees the changed headers.
     pub response_headers: FieldChanges,
-    /// The maximum length of a stored body in bytes. Larger responses are passed on without being stored. `None`: the
-    /// limit of the node.
+    /// Maximum size in bytes of a cached body. Larger responses are served without being stored. `None` uses the node-wide limit.
     pub max_object: Option<u64>,
     /// Timeout for connecting to an origin.
     pub connect_timeout: Duration,
@@ -80,13 +79,13 @@ pub struct RouteSettings {
     /// Query parameters that are sent to the origin but left out of the cache key. A trailing `*` matches any suffix.
     #[doc(hidden)]
     pub unkeyed_query: Vec<String>,
-    /// The route's own TLS settings. `None`: the TLS settings of the node.
+    /// The route's TLS settings. `None` uses the node-wide settings.
     #[doc(hidden)]
     pub tls: Option<Arc<RouteTls>>,
     /// The proxy through which servers are reached.
     #[doc(hidden)]
     pub proxy: Option<Arc<OutgoingProxy>>,
-    /// The servers that are reached without the proxy. `None`: as the node's settings say.
+    /// The servers to connect to directly, bypassing the outgoing proxy. `None` uses the node-wide setting.
     #[doc(hidden)]
     pub no_proxy: Option<Vec<NoProxy>>,
     /// The response statuses that trigger a failover to the next origin.
@@ -178,10 +177,10 @@ pub struct MirrorSettings {
     pub preset: &'static dyn Preset,
     /// The path of the first origin, as the operator wrote it.
     pub(super) origin_path: String,
-    /// Whether the origin is the preset's public service.
+    /// True if no origin was configured, so the mirror uses the preset's public service, or a placeholder address if the preset has none.
     pub(super) is_public: bool,
-    /// The length in bytes above which a model hub's files are offered by Xet. `None` offers only the files that need
-    /// Xet.
+    /// The size in bytes above which a model hub's files are offered through Xet, Hugging Face's chunked download protocol. With `None`,
+    /// only files that require Xet are offered that way.
     pub xet_from: Option<u64>,
     /// The `allow` and `deny` rules. With `None`, the mirror serves all repositories and passes on all other paths.
     pub rules: Option<NameRules>,
@@ -215,7 +214,8 @@ pub enum HostHeader {
     Fixed(HeaderValue),
 }
 
-/// Which query parameters are part of the cache key. Only those parameters are sent to the origin.
+/// Selects the query parameters that are part of the cache key and are sent to the origin. Other parameters are dropped, unless the route
+/// lists them in `unkeyed_query`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum QueryRule {
     /// All parameters, unchanged.
@@ -232,9 +232,9 @@ pub enum QueryRule {
 /// Headers to remove from, or set on, a request or response.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FieldChanges {
-    /// Names of the fields to remove.
+    /// The names of the headers to remove.
     pub remove: Vec<HeaderName>,
-    /// Fields to add, in place of those with the same name.
+    /// The headers to set, replacing any existing headers with the same name.
     pub set: Vec<(HeaderName, HeaderValue)>,
 }
 
@@ -254,7 +254,7 @@ impl FieldChanges {
 enum KeyHosts {
     /// Only the origin's address.
     Origin,
-    /// The origin's address, and any host that fits this pattern. `None` fits all hosts.
+    /// Keys contain both the origin's address and a `Host` that matches this pattern. `None` matches any host.
     Named(Option<HostPattern>),
 }
 
@@ -279,12 +279,12 @@ fn policy() -> Policy {
 }
 
 impl RouteSettings {
-    /// Maximum number of requests at a time for the slices of one body.
+    /// Maximum number of concurrent origin requests for the slices of one body.
     pub(crate) fn fill_connections(&self) -> usize {
         self.fill_connections.unwrap_or(16)
     }
 
-    /// Whether `allow_clients` has this client. `None`: the route has no such list.
+    /// Whether the `client` address is in the route's `allow_clients` networks. Returns `None` if that setting is absent.
     #[doc(hidden)]
     pub fn lists_client(&self, client: Option<IpAddr>) -> Option<bool> {
         let networks = self.allow_clients.as_ref()?;
@@ -298,7 +298,7 @@ impl RouteSettings {
         self.host.as_ref().is_none_or(|pattern| pattern.fits(host))
     }
 
-    /// Whether the route is for requests to this host with this path.
+    /// Whether the route matches a request for `host` and `path`.
     pub fn takes(&self, host: &str, path: &str) -> bool {
         path.starts_with(&self.path)
             && self.is_for(host)
@@ -326,7 +326,7 @@ impl RouteSettings {
                 || !self.request_headers.set.is_empty())
     }
 
-    /// The proxy through which a host is reached.
+    /// Returns the outgoing proxy to use for `authority`, or `None` to connect directly.
     pub(crate) fn proxy_for(&self, authority: &Authority) -> Option<&Arc<OutgoingProxy>> {
         let is_direct =
             || self.no_proxy.iter().flatten().any(|pattern| pattern.fits(authority.host()));

@@ -8,7 +8,7 @@ use super::{Route, reading};
 const MAX_NAME_BYTES: usize = 120;
 
 impl Route {
-    /// Whether `--origin` or `--mirror` could have made the route.
+    /// Whether the route looks like one created by the `--origin` or `--mirror` flag, rather than by a configuration file.
     pub fn may_be_of_flags(&self) -> bool {
         let settings = &self.settings;
         let path = settings.mirror.as_ref().map_or("", |mirror| mirror.preset.about().path);

@@ -1,4 +1,4 @@
-//! Work that goes on without a client, within one limit.
+//! Runs a limited number of background tasks, which continue without a client.
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -21,7 +21,7 @@ impl Default for BackgroundTasks {
 }
 
 impl BackgroundTasks {
-    /// Runs the work in a task, or drops it if too many run already or the thread is ending.
+    /// Spawns `work` as a task. Drops it instead if [`MAX_TASKS`] tasks are running or this thread has no runtime.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         if let (Ok(permit), Ok(runtime)) =
             (self.0.clone().try_acquire_owned(), Handle::try_current())
@@ -38,7 +38,7 @@ impl BackgroundTasks {
     }
 }
 
-/// A future that runs in its client's task. If the client leaves, the unfinished future is given to `on_leave`.
+/// Wraps a future so that it can outlive its client. If the wrapper is dropped early, it passes the unfinished future to a callback.
 pub(crate) struct DetachableFuture<F, L: FnOnce(Pin<Box<F>>)>(Option<(Pin<Box<F>>, L)>);
 
 impl<F, L: FnOnce(Pin<Box<F>>)> DetachableFuture<F, L> {

@@ -1,4 +1,4 @@
-//! What several clients share while a response is under way, and who may get it. Nothing here asks an origin.
+//! State that clients share while a response is in flight, and the rules for sharing it. This module never contacts an origin.
 pub(crate) mod background;
 pub(crate) mod collapse;
 pub(crate) mod sharing;

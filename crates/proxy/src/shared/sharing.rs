@@ -56,12 +56,12 @@ impl AsRef<Stored> for CachedResponse {
 }
 
 impl CachedResponse {
-    /// A striped body whose head another member has sent.
+    /// Creates a response from headers sent by another member, for a body whose slices are spread across the cluster.
     pub(crate) fn striped(head: Stored, stripes: StripeLayout) -> Self {
         Self { head: Arc::new(head), body: CachedBody::Striped(stripes) }
     }
 
-    /// The same body with another head.
+    /// Replaces the response's status and headers with `head`, keeping the body.
     pub(crate) fn with_head(self, head: Stored) -> Self {
         Self { head: Arc::new(head), ..self }
     }
@@ -74,7 +74,7 @@ impl CachedResponse {
         }
     }
 
-    /// Whether the body is still being received.
+    /// Whether the body is read from an origin download, which may have finished by now, rather than from a cache entry.
     pub(crate) fn is_arriving(&self) -> bool {
         matches!(self.body, CachedBody::Arriving(_))
     }
@@ -89,7 +89,8 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
-    /// Grants `request` a response that was fetched for another request, if the caching rules allow sharing it.
+    /// Permits serving `response`, which was fetched for another request, to `request`. Returns `None` if the caching rules forbid sharing
+    /// it.
     pub(crate) fn shared(
         response: &CachedResponse,
         request: &ProxyRequest,
@@ -105,7 +106,7 @@ impl Grant {
         may_share.then(|| Self { response: response.clone(), client_fields: None })
     }
 
-    /// Grants `stale` after an origin failure, if its age and the caching rules allow that.
+    /// Permits serving the `stale` response after an origin failure. Returns `None` if its age or the caching rules forbid that.
     pub(crate) fn on_error(
         stale: &CachedResponse,
         request: &ProxyRequest,
@@ -117,7 +118,8 @@ impl Grant {
         Self::shared(stale, request, Occasion::Later, now).filter(|_| is_usable)
     }
 
-    /// Grants a kept (eviction-protected) response of any age after an origin failure, if the caching rules allow sharing it.
+    /// Permits serving a kept (eviction-protected) response of any age after an origin failure. Returns `None` if the caching rules forbid
+    /// sharing it.
     pub(crate) fn kept(stale: &CachedResponse, request: &ProxyRequest) -> Option<Self> {
         // A bucket sees only the node's own key, so all clients count as the one that has fetched it.
         let is_of_bucket = request.route.settings.bucket.is_some();
@@ -129,7 +131,7 @@ impl Grant {
         Self::shared(stale, request, occasion, now())
     }
 
-    /// Grants `response` to the request that fetched or revalidated it. `message` holds the origin's response headers.
+    /// Permits serving `response` to the request that fetched or revalidated it. `message` holds the origin's response headers.
     pub(crate) fn caused(response: CachedResponse, message: HeaderMap) -> Self {
         Self { response, client_fields: Some(message) }
     }

@@ -1,4 +1,4 @@
-//! Keys that can only give wrong signatures.
+//! Detects malformed S3 access keys, which could only produce invalid signatures.
 
 /// Checks an S3 access key for obvious mistakes. Returns a fragment of an error message, such as `lacks its ID or its secret`. The check is
 /// lenient, because stores other than AWS allow almost any secret.

@@ -1,4 +1,4 @@
-//! [`KeyCache`]: the current key of one route, for all network threads.
+//! [`KeyCache`]: a route's current S3 access key, shared by all network threads.
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -8,7 +8,7 @@ use reqsign_core::time::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// How long the loading of a key may take, and so how long a request waits for one.
+/// Timeout for loading an S3 access key.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum delay between two attempts to load the access key.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -28,12 +28,12 @@ pub(crate) struct KeyCache(watch::Sender<KeyState>);
 #[derive(Debug, Default)]
 struct KeyState {
     key: Option<Arc<Credential>>,
-    /// When the next attempt may begin. `None`: at once.
+    /// The earliest time at which the access key is loaded again. `None` means immediately.
     due: Option<Instant>,
     is_loading: bool,
-    /// When the last attempt ended. `None`: the bucket has refused the key since.
+    /// When the last attempt to load the access key ended. `None` before the first attempt, or if the bucket has rejected the key since.
     loaded: Option<Instant>,
-    /// The last warning, which is not repeated.
+    /// The last warning logged, used to suppress duplicates.
     warned: String,
 }
 

@@ -1,4 +1,4 @@
-//! AWS Signature Version 4, and the keys for it. It knows neither routes nor connections.
+//! Signs requests with AWS Signature Version 4, and loads the access keys. Independent of routes and connections.
 mod flaws;
 mod key_cache;
 mod signer;

@@ -22,8 +22,8 @@ impl RequestSignature {
         Self { signer: RequestSigner::new("s3", region), key }
     }
 
-    /// Adds the signature to a request without a body. It covers `Host` and the `x-amz-` fields, as S3 demands, and no field that a
-    /// proxy on the way may change.
+    /// Signs a bodiless request. The signature covers only the headers that S3 requires (`Host` and `x-amz-*`), because a proxy may change
+    /// the others.
     pub(crate) async fn add_to(&self, head: &mut Parts) -> Result<(), Error> {
         static CONTEXT: LazyLock<Context> = LazyLock::new(|| Context::new().with_crypto(Hashes));
         let (mut signed, ()) = Request::new(()).into_parts();

@@ -1,6 +1,7 @@
-//! Where a key comes from if the route names no file: variables, a web identity, or a profile.
+//! Loads an S3 access key from environment variables, a web identity or an AWS profile, for routes without a credentials file.
 //!
-//! The library's default chain is not used, because it also asks the metadata addresses of instances and containers, and runs programs.
+//! The signing library's default credential chain is not used, because it also queries instance and container metadata endpoints, and runs
+//! programs.
 use reqsign_aws_v4::{
     AssumeRoleWithWebIdentityCredentialProvider, Credential, EnvCredentialProvider,
     ProfileCredentialProvider,
@@ -62,8 +63,8 @@ async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, Str
     })
 }
 
-/// Reads the `AWS_` environment variables. The library's own reader panics at a variable that is not UTF-8, and takes
-/// an empty one for a value.
+/// Reads the non-empty `AWS_*` environment variables. Replaces the signing library's reader, which panics on invalid UTF-8 and treats an
+/// empty variable as set.
 fn variables() -> StaticEnv {
     let all = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));

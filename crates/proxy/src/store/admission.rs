@@ -1,8 +1,10 @@
-//! Whether a large body may take its space in the cache now.
+//! Admission control: decides whether a large body may be cached.
 //!
-//! Eviction protects hot objects from a scan, because each scanned object makes room for the next one. A body that takes most of the
-//! cache needs all its space at once. So it is admitted only if it fits into the free space, or leaves ample room for the objects
-//! that were hit lately. The space that keeps claim does not count as part of the cache here, and a kept body has its space already.
+//! The eviction policy protects hot objects from a scan of small objects, because each scanned object replaces the previous one. A very
+//! large body defeats that, because it needs all its space at the same time. So it is admitted only if it fits into the free space, or
+//! leaves ample room for recently hit objects.
+//!
+//! Space reserved for kept (eviction-protected) content does not count as available. A kept body is always admitted.
 use std::time::{Duration, Instant};
 
 use crate::request::ProxyRequest;
@@ -10,16 +12,16 @@ use crate::store::responses::ResponseStore;
 
 /// Objects hit within this period count as the working set, which a large body must not displace.
 const LATELY: Duration = Duration::from_hours(1);
-/// A large body must leave room for this many times the recently hit bytes. A working set is larger than its hits so
-/// far, because new objects need time in the cache to be hit, and a body that is hit itself does not give its space
-/// back.
+/// A large body is cached only if it leaves room for `HEADROOM * recently hit bytes`. The margin is needed because hits underestimate the
+/// working set: new objects must stay cached for a while before their first hit.
 const HEADROOM: u64 = 4;
 /// An unsliced body that is too large to cache may temporarily use `capacity / JOINABLE_PART` bytes, so that more clients can join its
 /// download.
 const JOINABLE_PART: u64 = 64;
 
 impl ResponseStore {
-    /// Whether a body of `len` bytes is large enough to need the [`Self::admits`] check. Never true if the operator has set a size limit.
+    /// Whether a body of `len` bytes is so large that it must pass admission control ([`Self::admits`]) to be cached. Always false for
+    /// `warm` requests, for kept (eviction-protected) keys, and if the operator has set a size limit.
     pub(crate) fn needs_admission(&self, request: &ProxyRequest, len: u64) -> bool {
         let Some(kept) = self.cache.kept_beside(request.key()) else { return false };
         len > self.max_object().max(self.capacity() / 4).saturating_sub(kept / 4)

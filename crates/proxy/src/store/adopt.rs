@@ -1,7 +1,8 @@
-//! Adds the imported slices of a body to those that this member has of the same body.
+//! Merges imported slices into this member's existing copy of the same body.
 //!
-//! A new head would discard the stored slices. They may be replicas that a keep counts on, while the import brings only this member's
-//! share, and may stop before the other members have theirs. And an import that mends a kept body needs room only for what is missing.
+//! Replacing the response would discard its stored slices, which may be required replicas of kept (eviction-protected) content. The import
+//! cannot make up for them: it brings only this member's share, and may stop before other members get theirs. Merging also lets an import
+//! repair a kept body with space for only the missing slices.
 use futures_util::StreamExt as _;
 use straightway_cache::CacheError;
 use straightway_caching::Policy;
@@ -52,8 +53,8 @@ impl ResponseStore {
         Ok(true)
     }
 
-    /// Whether an import can skip slice `index`, because a verified copy is stored and protected from eviction. The reserved space may not
-    /// fit a second copy. An unprotected copy does not count, because it could be evicted.
+    /// Whether an import can skip slice `index`, because a verified copy is already stored and protected from eviction. Skipping matters
+    /// because the space reserved for the body may not fit the slice twice.
     pub(super) async fn has_same_slice(&self, imported: &SlicedBody, index: u64) -> bool {
         let Ok(Some((_, stored))) = self.same_body(imported).await else { return false };
         self.is_kept(&stored.head_key) && self.has_sound_slice(&stored, index).await
@@ -69,7 +70,7 @@ impl ResponseStore {
         Ok(entry.sliced().filter(is_same).map(|stored| (entry, stored)))
     }
 
-    /// Whether another task has completed `body`, or made it part of a striped body, since its head was read.
+    /// Whether all slices of `body` are now stored locally, or another task has changed its layout to spread it across members.
     pub(super) async fn is_adopted(&self, body: &SlicedBody) -> bool {
         let is_changed = |entry: StoredResponse| entry.slices != Some(body.slices);
         self.has_each_slice(body)

@@ -1,4 +1,4 @@
-//! The attributes that are stored with the bodies of responses: their heads, and how to find variants.
+//! Encodes the metadata (attributes) stored with cached objects: response headers, slice layouts and links to `Vary` variants.
 use std::cell::RefCell;
 use std::hash::{Hash, Hasher};
 use std::ops::Range;
@@ -10,13 +10,14 @@ use straightway_caching::Stored;
 
 use crate::store::variants::{VARIANTS, VariantList};
 
-/// First byte of the attributes of a response; the rest is [`Stored::to_bytes`]. Attributes of other objects begin with 1.
+/// The type byte that starts the attributes of an unsliced response. [`Stored::to_bytes`] follows. Objects unrelated to responses use 1.
 const RESPONSE: u8 = 0xc1;
-/// First byte of the attributes of an object that names a variant by its language. The rest of the variant's key follows.
+/// The type byte that starts the attributes of an alias, which maps a language to a `Vary` variant. The variant's key suffix follows.
 pub(crate) const ALIAS: u8 = 0xc3;
 /// The type byte that starts the attributes of a sliced response. The body's ID, the slice length and the head follow.
 const SLICES: u8 = 0xc4;
-/// As [`SLICES`], for a body whose slices are spread over the members of a cluster.
+/// The type byte that starts the attributes of a response whose slices are spread across cluster members. The body's ID, the slice length
+/// and the response head follow.
 const STRIPES: u8 = 0xc5;
 /// The number of decoded heads that each network thread caches. A power of two.
 const SLOTS: usize = 1024;
@@ -24,7 +25,7 @@ const SLOTS: usize = 1024;
 /// The layout of a large body's slices, of which some may be missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SliceLayout {
-    /// The random number in the keys of this body's slices.
+    /// The body's random ID, which is part of each slice's cache key.
     pub(crate) number: u64,
     /// The length in bytes of each slice but the last.
     pub(crate) len: u64,
@@ -57,7 +58,7 @@ thread_local! {
     static RECENT: RefCell<Box<[Recent]>> = RefCell::new((0..SLOTS).map(|_| None).collect());
 }
 
-/// Whether an object with these attributes is a response of an origin, or belongs to one.
+/// Whether these attributes belong to a cached origin response, or to a helper object such as a list of `Vary` variants.
 pub fn is_response(attributes: &[u8]) -> bool {
     matches!(attributes.first(), Some(&(RESPONSE | VARIANTS | ALIAS | SLICES | STRIPES)))
 }
@@ -82,7 +83,7 @@ pub(crate) fn describe(object: &Object) -> Option<DecodedAttributes> {
     })
 }
 
-/// As [`describe`], from the attributes themselves.
+/// Decodes an object's raw attributes. Returns `None` if they are malformed or do not belong to an origin response.
 pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
     Some(match bytes.try_get_u8().ok()? {
         RESPONSE => DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), None),

@@ -10,14 +10,14 @@ use tokio::time::timeout;
 use super::replace::replace_file;
 use super::timed::DISK_TIMEOUT;
 
-/// Maximum number of entries. Only an origin in the settings adds one.
+/// Maximum number of upstream Straightway nodes to remember. Only configured origins are recorded.
 const MAX_CENTRES: usize = 1024;
 
 /// A persistent map from origin URL to public address, for origins that are themselves Straightway nodes (centres).
 #[derive(Debug, Default)]
 pub(crate) struct CentreFile {
     addresses: Mutex<BTreeMap<String, String>>,
-    /// The file's path, locked during a write. `None`: a restart loses the entries.
+    /// The file's path, locked during a write. If `None`, the entries are held only in memory.
     path: Mutex<Option<PathBuf>>,
 }
 
@@ -33,7 +33,7 @@ impl CentreFile {
         self.addresses.lock().clone()
     }
 
-    /// Sets or removes the entry of an origin, and writes the file if that is a change.
+    /// Sets the public address of `origin`, or removes it if `public` is `None`. Rewrites the file if the entry has changed.
     pub(crate) async fn set(self: &Arc<Self>, origin: String, public: Option<String>) {
         if self.change(origin, public) {
             let file = self.clone();

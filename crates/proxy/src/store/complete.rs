@@ -20,7 +20,7 @@ use crate::request::mirrored::VERIFIED;
 
 /// The disk timeout for imports and exports. It is long because no client is waiting and there is no origin to fall back to.
 pub(super) const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
-/// Bytes that are read at a time.
+/// The chunk size for reading a stored body.
 const READ_BYTES: u64 = 1 << 20;
 
 /// A response that is being written to the cache. It stays invisible until [`Self::finish`], and any previous response is served until
@@ -31,7 +31,7 @@ pub(crate) struct ResponseUpload<'a> {
     head: Arc<Stored>,
     /// The slices of a large body. They are discarded on drop unless the upload was committed.
     sliced: Option<SlicedBody>,
-    /// The writer for the body, or for the current slice unless that is stored already.
+    /// The writer for the body, or for its current slice. `None` between slices, and while an already stored slice is skipped.
     writer: Option<TimedWriter>,
     /// The checksum of the bytes in `writer`.
     sum: SliceSum,
@@ -41,7 +41,7 @@ pub(crate) struct ResponseUpload<'a> {
 }
 
 impl<'a> ResponseUpload<'a> {
-    /// Begins to store a response with a body of `len` bytes. The head has to state `len`, and must not vary.
+    /// Starts storing a response with a body of `len` bytes. `head` must have a matching `Content-Length` and no `Vary` header.
     pub(crate) async fn begin(
         store: &'a ResponseStore,
         request: &'a ProxyRequest,
@@ -69,7 +69,7 @@ impl<'a> ResponseUpload<'a> {
         })
     }
 
-    /// Begins to store one slice, or the head, of a striped body of `len` bytes.
+    /// Starts storing one slice, or the response headers, of a `len`-byte body that is spread across cluster members.
     pub(crate) fn striped(
         store: &'a ResponseStore,
         request: &'a ProxyRequest,
@@ -190,7 +190,7 @@ impl Drop for ResponseUpload<'_> {
 }
 
 impl ResponseStore {
-    /// Whether no slice of a response is missing.
+    /// Whether the whole body of `entry` is stored locally. Opens each slice to check.
     pub(crate) async fn has_all_of(&self, entry: &StoredResponse) -> bool {
         let Some(body) = entry.sliced() else { return true };
         for index in 0..body.count() {
@@ -219,8 +219,9 @@ struct BodyReader {
     sliced: Option<SlicedBody>,
     next_slice: u64,
     open: Option<Object>,
-    /// The read offset in the open object. `ahead` is the end of the read-ahead.
+    /// The read offset in the open object.
     at: u64,
+    /// The offset in the open object up to which read-ahead has been requested.
     ahead: u64,
 }
 

@@ -48,7 +48,7 @@ impl ResponseStore {
         Ok(found)
     }
 
-    /// Whether a response that was found has been replaced or removed since.
+    /// Whether `entry` has been replaced or removed since it was looked up.
     pub(crate) fn has_replaced(&self, entry: &StoredResponse) -> bool {
         !self.cache.is_current(&entry.object.known())
     }

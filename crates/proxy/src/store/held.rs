@@ -15,12 +15,12 @@ pub(crate) struct HeldSlices {
     version: Option<String>,
     len: u64,
     slice_len: u64,
-    /// One bit for each slice, from the lowest bit of the first word on.
+    /// A bitmap of the slices in the set. Slice `i` is bit `i % 64` of word `i / 64`.
     bits: Vec<u64>,
 }
 
 impl HeldSlices {
-    /// The empty set.
+    /// Creates an empty set for the body version that the response headers in `head` identify.
     pub(crate) fn none(head: &Stored, stripes: StripeLayout) -> Self {
         let version =
             [DIGEST, ETAG, LAST_MODIFIED].iter().find_map(|name| parsed(head.headers(), name));
@@ -63,7 +63,7 @@ impl HeldSlices {
 }
 
 impl ResponseStore {
-    /// The slices of a body that are stored here. Only the index is asked.
+    /// Returns the slices of `body` that this node stores. Checks only the cache index, without reading the slices.
     pub(crate) fn held_slices(&self, body: &SlicedBody) -> HeldSlices {
         let count = body.count().min(MAX_SLICES);
         let word = |first: u64| {
@@ -74,7 +74,7 @@ impl ResponseStore {
         HeldSlices { bits, ..HeldSlices::none(&body.head, body.stripes()) }
     }
 
-    /// Whether no slice of a body is missing here. Only the index is asked.
+    /// Whether this node stores every slice of `body`. Checks only the cache index, without reading the slices.
     pub(crate) fn has_each_slice(&self, body: &SlicedBody) -> bool {
         (0..body.count()).all(|index| self.has_slice(body, index))
     }

@@ -1,4 +1,4 @@
-//! Lets the readers of an arriving body read what the cache has of it.
+//! Lets clients read the already written part of a body that is still being stored.
 use std::time::Duration;
 
 use straightway_arrival::{Copying, Written};

@@ -30,12 +30,13 @@ impl ResponseStore {
         Some((StoredResponse::of(object)?, body))
     }
 
-    /// Whether the index alone shows that a body of `len` bytes is stored whole.
+    /// Whether the object under `key` is large enough to hold a whole body of `len` bytes, judging by the cache index alone. Always false
+    /// for an object so small that it might hold only headers.
     pub(crate) fn has_whole_body(&self, key: &str, len: u64) -> bool {
         self.cache.untimed().disk_of(key).longest_body(key) >= Some(len.max(MAX_HEAD_BYTES))
     }
 
-    /// Whether the index has a slice.
+    /// Whether the cache index lists slice `index` of `body`.
     pub(crate) fn has_slice(&self, body: &SlicedBody, index: u64) -> bool {
         let key = body.key(index);
         self.cache.untimed().disk_of(&key).longest_body(&key).is_some()
@@ -54,7 +55,7 @@ impl ResponseStore {
         })
     }
 
-    /// Whether the object of a key was evicted lately. A restart forgets that.
+    /// Whether the object under `key` was recently evicted. Evictions before the last restart are not remembered.
     pub(crate) fn was_evicted(&self, key: &str) -> bool {
         self.cache.untimed().each().any(|disk| disk.was_evicted(key))
     }

@@ -1,6 +1,7 @@
-//! [`JournalFile`]: carries the recent changes of a table over a restart or a crash, as lines of JSON behind their times.
+//! [`JournalFile`]: an append-only log that preserves a table's recent changes across a restart or crash. Each line is `TIMESTAMP JSON`.
 //!
-//! Clients wait for each entry, and some give up after a second. So nothing is flushed, and a power failure loses the newest entries.
+//! The file is never synced, because clients wait for each entry and some time out after a second. A power failure therefore loses the
+//! newest entries.
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -21,8 +22,8 @@ use crate::clock::now_ms;
 const MAX_FILE_BYTES: u64 = 32 << 20;
 /// Maximum number of bytes that wait to be written. Further entries are lost while the disk stalls.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
-/// How long a client waits for its entry to be written. After a timeout, clients stop waiting until the disk responds. One request may wait
-/// for two journals.
+/// How long a request waits for its journal entry to be written. It is short because one request may wait for two journals. After a
+/// timeout, requests skip the wait until the disk responds again.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
@@ -115,7 +116,7 @@ impl JournalFile {
     }
 }
 
-/// The age of an entry, and its JSON.
+/// Parses a `TIMESTAMP JSON` journal line into the entry's age and its JSON text.
 fn split_line(line: &[u8], now_ms: u64) -> Option<(Duration, &str)> {
     let (time, json) = str::from_utf8(line).ok()?.split_once(' ')?;
     Some((Duration::from_millis(now_ms.saturating_sub(time.parse().ok()?)), json))

@@ -1,4 +1,4 @@
-//! Summarizes the responses under a key prefix (stem) that a keep protects from eviction.
+//! Inspects and purges kept (eviction-protected) responses. A *stem* is a cache key that also stands for all keys of the form `stem#...`.
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
@@ -13,8 +13,8 @@ use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 
-/// Prepended to a kept (eviction-protected) key prefix on members that hold no replica of it. No key starts with this character, so the
-/// entry protects nothing locally.
+/// Marks a key prefix that only other members protect from eviction. This character is prepended to the prefix in the local list of
+/// protected prefixes. No real key starts with it, so the entry protects nothing on this member.
 pub const KEPT_ELSEWHERE: char = '\u{2}';
 /// Maximum number of derived keys (`URL#...`) examined per URL.
 const MAX_FORMS: usize = 256;
@@ -28,7 +28,7 @@ const MAX_LINK_BYTES: usize = 2048;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StoredPart {
-    /// No successful response, or one that lacks slices.
+    /// No successful response is stored, or its body is incomplete.
     #[default]
     Nothing,
     /// Only a mirror's header entry, which points to a body stored under another key.
@@ -37,12 +37,13 @@ pub enum StoredPart {
     Body,
 }
 
-/// A summary of the successful responses under one key prefix (stem), for any login.
+/// A summary of the successful responses cached for one URL or blob, across all users and variants.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct StemContent {
-    /// The most complete response under this key prefix.
+    /// How much is stored of the most complete response.
     pub part: StoredPart,
-    /// The value for [`Self::opens_path`]. `None` from members on the previous release, which do not send it.
+    /// Whether a request for the URL would find one of the responses. `None` from members on the previous release, which do not send this
+    /// field.
     #[serde(default)]
     opens_path: Option<bool>,
     /// Whether any of the responses has its slices on several members.
@@ -54,16 +55,16 @@ pub struct StemContent {
     /// Whether a cache could not be read, so that the summary may be incomplete.
     #[serde(default)]
     pub is_unknown: bool,
-    /// The length of the longest body, which need not be stored.
+    /// The full length in bytes of the largest body, even if that body is not completely stored.
     pub bytes: u64,
     /// When the newest response was requested, in Unix milliseconds. `digest`, `commit` and `link` describe that
     /// response.
     pub requested_ms: u64,
-    /// The digest that the newest response promises.
+    /// The expected body digest, from the newest response's headers.
     pub digest: Option<String>,
-    /// The commit of a hub that the newest response belongs to.
+    /// The model repository commit that the newest response belongs to.
     pub commit: Option<String>,
-    /// The newest response's `Link`, which leads to the next page of a list.
+    /// The newest response's `Link` header, which points to the next page of a paginated list.
     pub link: Option<String>,
     /// The tags of all the responses. Not sent between members, because tags can be long.
     #[serde(skip)]
@@ -98,12 +99,12 @@ impl StemContent {
 }
 
 impl ResponseStore {
-    /// Whether a keep protects `key` from eviction on this node. Does not wait for the disk.
+    /// Whether `key` is protected from eviction on this node. Does not wait for the disk.
     pub fn is_kept(&self, key: &str) -> bool {
         self.cache.is_kept(key)
     }
 
-    /// Like [`Self::is_kept`], but also true if only other members protect `key` from eviction.
+    /// Whether `key` is protected from eviction on this node or on any other cluster member.
     pub fn is_kept_anywhere(&self, key: &str) -> bool {
         self.is_kept(key) || self.has_keeps() && self.is_kept(&format!("{KEPT_ELSEWHERE}{key}"))
     }
@@ -139,7 +140,7 @@ impl ResponseStore {
         self.cache.kept_bytes() > 0
     }
 
-    /// Summarizes the successful responses under a key prefix (stem).
+    /// Summarizes the successful responses cached under the key `stem` and under keys that start with `{stem}#`.
     pub async fn content_of(&self, stem: &str) -> Result<StemContent, StoreError> {
         let store = self.uncounted();
         // Only its slices lie below a blob.
@@ -160,8 +161,8 @@ impl ResponseStore {
         Ok(content)
     }
 
-    /// Like [`Self::purge`], for the key `stem` and all keys that start with `{stem}#`. Usually purges key by key and adds no prefix rule,
-    /// so thousands of calls are cheap.
+    /// Purges the key `stem` and all keys that start with `{stem}#`. If there are few such keys, they are purged individually instead of by
+    /// prefix, so thousands of calls are cheap.
     pub async fn purge_stem(&self, stem: &str) {
         let prefix = format!("{stem}#");
         let forms = self.cache.try_sorted_keys(&prefix, MAX_PURGED_FORMS).await.ok();

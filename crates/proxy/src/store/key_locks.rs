@@ -1,4 +1,4 @@
-//! [`KeyLocks`]: lets the tasks that read and then replace the object of a key take turns.
+//! [`KeyLocks`]: serializes read-modify-write operations on each cache key.
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
@@ -7,7 +7,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 /// Holds the lock of a key until it is dropped.
 pub(crate) type KeyTurn = OwnedMutexGuard<()>;
 
-/// One lock for each key, because a lock may be held as long as the copy of a large body.
+/// A separate async lock for each cache key. Keys never share a lock, because it may be held while a large body is copied.
 #[derive(Debug, Default)]
 pub(super) struct KeyLocks(parking_lot::Mutex<HashMap<String, Weak<Mutex<()>>>>);
 

@@ -1,4 +1,4 @@
-//! [`KeySecret`]: a secret with which mirrors hash logins into keys.
+//! [`KeySecret`]: a secret with which mirrors hash client credentials into cache keys.
 use std::path::PathBuf;
 
 use arc_swap::ArcSwap;

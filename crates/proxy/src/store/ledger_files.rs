@@ -1,6 +1,7 @@
-//! [`LedgerFiles`]: the folder that carries the ledgers of downloads by Xet over a restart, with one file for each.
+//! [`LedgerFiles`]: persists the state of Xet downloads across restarts, in a folder of small files.
 //!
-//! They are no objects, because a cache that is full or flooded would not keep them. A lost file only ends its downloads at a restart.
+//! The state is not stored in the cache, because a full cache could evict it. If a file is lost, its downloads just cannot continue after a
+//! restart.
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::fs::{self, DirEntry, File};
@@ -17,7 +18,7 @@ use tokio::time::timeout;
 
 use super::replace::replace_file;
 
-/// Above this number, the older half of the files is removed.
+/// Maximum number of download state files. When it is reached, the older half is deleted.
 const MAX_FILES: usize = 2048;
 /// Files older than this are removed at startup, because their clients have long given up.
 const MAX_AGE: Duration = Duration::from_hours(2);
@@ -35,7 +36,7 @@ pub(crate) struct LedgerFiles {
     writers: Arc<Semaphore>,
 }
 
-/// The state of a file after a write, as the next start will find it.
+/// The result of writing a download state file, which determines what the node would read after a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteOutcome {
     Written,
@@ -45,7 +46,7 @@ pub(crate) enum WriteOutcome {
 }
 
 impl LedgerFiles {
-    /// Reads the files of the last run. Blocks.
+    /// Loads the state files in `folder`, and deletes those older than [`MAX_AGE`]. Does blocking I/O.
     pub(super) fn open(folder: PathBuf) -> Self {
         let mut found = HashMap::new();
         for entry in entries(&folder).into_iter().take(2 * MAX_FILES) {
@@ -63,7 +64,8 @@ impl LedgerFiles {
         self.found.lock().remove(name)
     }
 
-    /// Replaces a file durably, or else removes it. Returns only once the file cannot change any more, however long the disk stalls.
+    /// Durably replaces the file `name` with `content`. If that fails, tries to delete the outdated file. A write that has started has no
+    /// timeout, so it cannot change the file after this returns.
     pub(crate) async fn write(&self, name: &str, content: Vec<u8>) -> WriteOutcome {
         let Ok(Ok(permit)) = timeout(WRITE_TIMEOUT, self.writers.clone().acquire_owned()).await
         else {

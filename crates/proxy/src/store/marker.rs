@@ -1,7 +1,7 @@
-//! A file that exists while a purge has been answered and the cache has not made it durable.
+//! A marker file that exists while an acknowledged purge is not yet durable.
 //!
-//! The cache hides the responses of such a purge, but forgets it when the process ends. A node that finds the file at its start purges
-//! all responses but the kept ones. The file is empty, so it can be made where no data can be written.
+//! The cache hides the purged responses, but only until the process exits. A node that finds the marker at startup therefore purges all
+//! responses that are not kept (protected from eviction). The file is empty, so that it can be created even on a full disk.
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,10 +28,10 @@ pub(super) struct PurgeMarker {
 struct State {
     /// The number of purges that have failed since all purges were last durable. The retry task runs while this is nonzero.
     failures: usize,
-    /// The number of failed purges that name a prefix or a tag.
+    /// The number of failed purges by prefix, by tag or of everything. Single-key purges are not counted.
     scopes: usize,
     exists: bool,
-    /// Whether an attempt to make the file has failed.
+    /// Whether the last attempt to create the marker file failed.
     is_refused: bool,
 }
 
@@ -40,7 +40,7 @@ struct State {
 pub(super) struct PurgeDoubt {
     /// The number of times that purges may have been missed since the store was last cleaned up. Zero means that responses may be served.
     pub(super) count: AtomicU64,
-    /// The path of an empty marker file that preserves this state across a restart.
+    /// The path of an empty marker file that records, across a restart, that purges may have been missed.
     pub(super) file: Mutex<Option<PathBuf>>,
 }
 
@@ -78,12 +78,12 @@ impl PurgeMarker {
         self.state.borrow().scopes
     }
 
-    /// Returns once no restart can undo the purges that have failed so far.
+    /// Waits until a restart can no longer undo the failed purges, because the marker file exists or the purges have become durable.
     pub(super) async fn secured(&self) {
         drop(self.state.subscribe().wait_for(|state| state.exists || state.failures == 0).await);
     }
 
-    /// Like [`Self::secured`], but also returns if creating the marker file fails.
+    /// Waits until the marker file exists, creating it has failed, or all purges have become durable.
     pub(super) async fn attempted(&self) {
         let is_over = |state: &State| state.exists || state.is_refused || state.failures == 0;
         drop(self.state.subscribe().wait_for(is_over).await);
@@ -111,7 +111,7 @@ impl PurgeMarker {
         }
     }
 
-    /// Changes the state if the number of failures is still `seen`.
+    /// Applies `change` unless another purge has failed since the failure count was `seen`. Returns whether it was applied.
     fn change_unless_failed(&self, seen: usize, change: fn(&mut State)) -> bool {
         self.state
             .send_if_modified(|state| (state.failures == seen).then(|| change(state)).is_some())

@@ -1,7 +1,8 @@
-//! The one way by which a node drops its responses because it may have missed purges.
+//! Discards cached responses when the node may have missed purges.
 //!
-//! Without keeps, all responses are purged at once. Kept ones may be the only copy, and only the present keeps tell whether they were
-//! purged. So with keeps the responses are *in doubt*, and must not be served, until the program says which of them stay.
+//! Normally all responses are purged immediately. But a kept (eviction-protected) response may be the only copy, so it must survive unless
+//! it really was purged. If there is kept content, the store is therefore marked *in doubt*: no response may be served until the caller has
+//! decided which responses stay.
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,18 +18,18 @@ use super::responses::ResponseStore;
 pub enum MissedPurges {
     /// The purges could not be written to disk.
     Overdue,
-    /// A snapshot has replaced the entries of the cluster's log.
+    /// The member installed a Raft snapshot, and so skipped log entries that may have contained purges.
     Snapshot,
-    /// The cluster has run without this cache.
+    /// The cluster made changes while this cache was not in use, so the cache is out of date.
     OtherCache,
 }
 
 impl ResponseStore {
-    /// Handles possibly missed purges by purging all responses. If some are kept (protected from eviction), instead marks the store as
-    /// unsafe to serve until [`Self::sort_out`] and [`Self::end_doubt`] have run.
+    /// Purges all responses, because the node may have missed purges. If any content is kept (protected from eviction), instead marks the
+    /// store as unsafe to serve until [`Self::sort_out`] and [`Self::end_doubt`] have run.
     ///
     /// # Errors
-    /// The change is in effect, but a restart would undo it.
+    /// Fails if the change cannot be written to disk. It still applies until the next restart.
     pub async fn missed_purges(&self, why: MissedPurges) -> io::Result<()> {
         if !self.has_keeps() {
             if self.cache.untimed().stats().objects > 0 {
@@ -68,7 +69,8 @@ impl ResponseStore {
         Ok(())
     }
 
-    /// Lets the responses be served again, unless further purges were missed since [`Self::doubt`] gave `seen`.
+    /// Marks the store as safe to serve again after missed purges. `seen` is the count that [`Self::doubt`] returned before the cleanup.
+    /// Does nothing if more purges have been missed since.
     pub async fn end_doubt(&self, seen: u64) {
         let file = self.doubt.file.lock().await;
         let ended = self.doubt.count.compare_exchange(seen, 0, Ordering::SeqCst, Ordering::SeqCst);

@@ -1,4 +1,4 @@
-//! Responses of origins in the cache.
+//! Stores origin responses in the cache.
 mod admission;
 mod adopt;
 pub(crate) mod attributes;

@@ -1,6 +1,7 @@
-//! Purges of responses that are answered even if the cache refuses them: those of a cluster, and invalidations by unsafe requests.
+//! Purges that are acknowledged even if the disk write fails: cluster purges, and invalidations by requests such as `PUT`.
 //!
-//! The cache hides the responses of a purge that fails, and repeats it. The [`PurgeMarker`] carries that over a restart.
+//! After a failure, the cache hides the affected responses and retries the purge. The [`PurgeMarker`] keeps them from reappearing after a
+//! restart.
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,8 +23,8 @@ use crate::redact::redacted;
 
 /// The prefixes of response keys.
 const SCHEMES: [&str; 3] = ["http://", "https://", "file://"];
-/// Maximum number of failed prefix and tag purges, because the cache can remember only a limited number. Beyond it, the store acts as if it
-/// had missed purges.
+/// Maximum number of failed prefix and tag purges awaiting a retry, because the cache can remember only a limited number. Beyond it, the
+/// store discards all responses that are not protected from eviction.
 const MAX_FAILURES: usize = 512;
 /// How long a failed cluster purge waits for the marker file to be written. Meanwhile the member applies no log entries, and loses its
 /// lease to serve cached responses.
@@ -48,7 +49,7 @@ impl ResponseStore {
         self
     }
 
-    /// Applies the soft purges in the file at `path`, and records further ones there.
+    /// Loads the soft purges (rules that mark responses as stale) from the file at `path`, and saves later soft purges there.
     #[must_use]
     pub async fn with_soft_purges(mut self, path: PathBuf) -> Self {
         self.soft_purges = Arc::new(SoftPurges::open(path).await);
@@ -58,20 +59,20 @@ impl ResponseStore {
     /// Marks the matching responses as stale, including responses still in flight.
     ///
     /// # Errors
-    /// The purge is in effect, but a restart would undo it.
+    /// Fails if the purge cannot be written to disk. It still applies until the next restart.
     pub async fn purge_softly(&self, what: &Purge) -> io::Result<()> {
         self.soft_purges.add(what).await
     }
 
-    /// The soft purges in force, for [`Self::import_soft_purges`]. `None`: there are none.
+    /// Serializes the active soft purges for [`Self::import_soft_purges`]. Returns `None` if there are none.
     pub fn export_soft_purges(&self) -> Option<Vec<u8>> {
         self.soft_purges.export()
     }
 
-    /// Adds exported soft purges to those in force. If they cannot be read, all responses are stale.
+    /// Adds the soft purges in `exported` to the active ones. If `exported` cannot be parsed, marks all responses as stale.
     ///
     /// # Errors
-    /// The purges are in force, but are not in the file.
+    /// Fails if the purges cannot be written to disk. They still apply until the next restart.
     pub async fn import_soft_purges(&self, exported: &[u8]) -> io::Result<()> {
         self.soft_purges.import(exported).await
     }
@@ -83,7 +84,8 @@ impl ResponseStore {
         }
     }
 
-    /// Purges the responses that a purge of the cluster covers. When this returns they are not served any more, not even after a restart.
+    /// Applies a cluster-wide purge to the cached responses. Once this returns, they are no longer served. The purge survives a restart,
+    /// unless neither the cache nor the marker file for failed purges can be written.
     pub async fn purge(&self, what: &Purge) {
         let varied = match what {
             Purge::Key(key) if self.before_removal(key).await => Some(key),
@@ -110,7 +112,9 @@ impl ResponseStore {
         }
     }
 
-    /// As [`Self::missed_purges`], for a member that installs a snapshot. The wait is bounded by a timeout, as in [`Self::purge`].
+    /// Purges all responses, because this member has skipped purges, for example by installing a snapshot. If any content is kept
+    /// (protected from eviction), instead marks the store as unsafe to serve ([`Self::missed_purges`]). Errors and timeouts are only
+    /// logged.
     pub async fn skip_purges(&self, why: MissedPurges) {
         if !self.has_keeps() {
             return self.purge(&Purge::All).await;
@@ -123,7 +127,7 @@ impl ResponseStore {
         }
     }
 
-    /// Whether a key is that of a response, or of one of its parts.
+    /// Whether `key` belongs to a cached origin response, including its slices and variants. Such keys start with a URL scheme.
     pub fn is_response_key(key: &str) -> bool {
         SCHEMES.iter().any(|scheme| key.starts_with(scheme))
     }
@@ -133,8 +137,8 @@ impl ResponseStore {
         self.start_purges(of_responses(&Purge::All)).await
     }
 
-    /// Removes all responses with a key, because a request has changed what the origin has. No restart brings them back,
-    /// unless neither the cache nor the marker can be written.
+    /// Removes all responses under `key`, because a request has modified the resource at the origin. The removal survives a restart, unless
+    /// neither the cache nor the marker file for failed purges can be written.
     pub(crate) async fn invalidate(&self, key: &str) {
         if self.remove(key).await {
             // Without it, the response may return until it is stale.
@@ -168,7 +172,7 @@ impl ResponseStore {
         removed.inspect_err(hidden).is_ok()
     }
 
-    /// Removes a response and its slices, unless another response has taken its key.
+    /// Removes the slices of `body`. Also removes its response entry, unless another response has replaced that entry.
     pub(crate) async fn remove_sliced(&self, body: &SlicedBody) {
         let turn = self.turn_at_head(body).await;
         if self.has_head_of(body).await {
@@ -178,8 +182,8 @@ impl ResponseStore {
         self.discard_slices(body, 0..body.count()).await;
     }
 
-    /// Removes the head of a body whose remaining slices the origin no longer serves. A kept (eviction-protected) body stays if another
-    /// task has completed or striped it.
+    /// Removes the response entry of an incomplete `body` whose missing slices the origin no longer serves. A kept (eviction-protected)
+    /// body stays if another task has since completed it or spread it across members.
     pub(crate) async fn give_up_body(&self, body: &SlicedBody) {
         let _turn = self.turn_at_head(body).await;
         if self.has_head_of(body).await
@@ -217,7 +221,7 @@ pub fn may_cover_responses(what: &Purge) -> bool {
     !of_responses(what).is_empty()
 }
 
-/// A copy of a purge without secrets, for the log.
+/// Returns a copy of `what` with the secrets in its URL redacted, for logging.
 fn shown(what: &Purge) -> Purge {
     match what {
         Purge::Key(key) => Purge::Key(redacted(key).into_owned()),

@@ -1,4 +1,4 @@
-//! [`Replica`]: what one member has of a kept response.
+//! [`Replica`]: one member's copy of a kept (eviction-protected) response.
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
@@ -24,17 +24,17 @@ const MAX_RESPONSES: usize = 1024;
 /// The timeout for listing replicas from disk.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One response on one member. Its *parts* are its slices, or else its whole body.
+/// Describes one member's copy of a response, which may be incomplete. A *part* is one slice, or the whole body if it is not sliced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
     pub(super) key: String,
-    /// A hash of the response's version. It is equal for replicas whose parts can stand in for each other.
+    /// A hash that identifies the response's version. Replicas with the same hash have interchangeable content.
     pub version: u64,
     /// When the origin sent the response, in Unix seconds, and when it was requested, in Unix milliseconds.
     pub time: (u64, u64),
     /// The length of the body in bytes.
     pub len: u64,
-    /// Whether the parts can be served from several members, so that one member need not hold all.
+    /// Whether the body's slices can be spread across several members, so that no member has to store all of them.
     pub is_divisible: bool,
     pub(super) slices: Option<ReplicaSlices>,
     /// The digest that the service has promised for the body.
@@ -55,7 +55,7 @@ impl Replica {
         as_variant(&self.key).map_or((&self.key, None), |(key, _, variant)| (key, Some(variant)))
     }
 
-    /// Whether a request for the URL finds this response directly. See [`StemContent::opens_path`](super::kept::StemContent::opens_path).
+    /// Whether a request for the URL finds this response directly. False for a body that is reachable only through a separate header entry.
     pub fn opens_path(&self) -> bool {
         ResponseKey::parse(&self.key).opens_path()
     }
@@ -74,12 +74,13 @@ impl Replica {
             .map_or(1, |slices| self.len.div_ceil(slices.len.max(1)).min(MAX_SLICES))
     }
 
-    /// Whether the member has the part with this index.
+    /// Whether this replica includes the slice with the index `part`. Always true for an unsliced body.
     pub fn has(&self, part: u64) -> bool {
         self.slices.as_ref().is_none_or(|slices| slices.held.has(part))
     }
 
-    /// Returns the byte offset used to assign `part` to members. Always 0 for a body that cannot be divided among members.
+    /// Returns the byte offset of slice `part`, which determines the members that store it. Always 0 for a body that cannot be divided
+    /// among members.
     pub fn place_of(&self, part: u64) -> u64 {
         self.slices
             .as_ref()
@@ -94,7 +95,7 @@ impl Replica {
 }
 
 impl ResponseStore {
-    /// Lists this member's responses under each key prefix (stem), except error responses. Reads only heads.
+    /// Lists this member's non-error responses for each key in `stems`, including those under `{stem}#...`. Reads no bodies.
     pub async fn replicas(&self, stems: &[String]) -> Result<Vec<Vec<Replica>>, StoreError> {
         if self.is_stalled() {
             return Err(CacheError::Stalled.into());
@@ -208,8 +209,8 @@ impl ResponseStore {
     }
 }
 
-/// The [`Replica::version`] of a response. `None` for an error response, which a replica may replace. A model hub's response that a branch
-/// lacks the file does not count as an error.
+/// Computes the hash that identifies the response's version ([`Replica::version`]). Returns `None` for error responses, except for a model
+/// hub's "file not found in this branch" response.
 pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
     let status = entry.head.status();
     let fields = entry.head.headers();

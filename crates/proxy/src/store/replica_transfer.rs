@@ -1,4 +1,4 @@
-//! Copies a [`Replica`] between members as it is stored, with its key and its age. That needs no route, login or origin.
+//! Copies a [`Replica`] between members, preserving its key and age. Needs no route, credentials or origin.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,12 +22,12 @@ use crate::checksums::SliceSum;
 /// The disk timeout for copying a replica. It is long because no client is waiting.
 const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Names one object of a replica.
+/// Identifies one cache object to fetch from another member's replica: a slice, or the main entry with the response headers.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReplicaObject {
     key: String,
     version: u64,
-    /// The index of the slice. `None`: the head, with the body unless that lies in slices.
+    /// The slice index. `None` selects the main entry, which holds the response headers and, if the response is not sliced, the body.
     slice: Option<u64>,
 }
 
@@ -40,17 +40,18 @@ pub struct ReplicaHeader {
     len: u64,
     /// The encoded [`VariantList`], if the response is a `Vary` variant.
     variants: Option<Vec<u8>>,
-    /// The checksum, if the object is a slice. `is_right` says whether the slice is verified.
+    /// The slice's stored checksum. `None` if the object is not a slice or has no checksum.
     sum: Option<u32>,
+    /// Whether the object is a slice that has passed the body's digest check.
     is_right: bool,
 }
 
-/// An object of a replica. Its bytes end early if they cannot be read.
+/// The metadata and byte stream of a cache object that is copied between members. The stream ends early on a read error.
 pub type ReplicaStream = (ReplicaHeader, BoxStream<'static, Bytes>);
 
 /// Fetches the objects of a replica from other members.
 pub trait ReplicaSource: Sync {
-    /// Begins to fetch an object.
+    /// Starts fetching `object` from `member`. Returns `None` if the member does not send it.
     fn pull(&self, member: u64, object: ReplicaObject) -> BoxFuture<'_, Option<ReplicaStream>>;
     /// The log index of the latest purge that this member has started to apply.
     fn last_purge(&self) -> u64;
@@ -59,7 +60,7 @@ pub trait ReplicaSource: Sync {
 /// Why a replica was not completed.
 #[derive(Debug, Error)]
 pub enum ReplicaError {
-    /// No member has sent a part, or it has arrived damaged.
+    /// Some of the response could not be fetched from any member, or arrived corrupt.
     #[error("no member has sent all of it")]
     NotSent,
     /// The response may have been purged or replaced during the copy.
@@ -71,7 +72,7 @@ pub enum ReplicaError {
 }
 
 impl Replica {
-    /// The object that has the bytes of a part.
+    /// Identifies the cache object that holds slice `part`, or the whole body if the response is not sliced.
     pub fn object(&self, part: u64) -> ReplicaObject {
         ReplicaObject {
             key: self.key.clone(),
@@ -80,7 +81,7 @@ impl Replica {
         }
     }
 
-    /// The length of a part in bytes.
+    /// Returns the length in bytes of slice `part`, or of the whole body if the response is not sliced.
     pub fn part_len(&self, part: u64) -> u64 {
         let Some(slices) = &self.slices else { return self.len };
         slices.len.min(self.len.saturating_sub(slices.len.saturating_mul(part)))
@@ -179,7 +180,8 @@ impl ReplicaCopy<'_> {
         Err(ReplicaError::NotSent)
     }
 
-    /// The key of the copy on this member. A variant is filed under this member's own list.
+    /// Returns the local cache key for the copied response. A `Vary` variant's key contains the ID of this member's variant list, so it can
+    /// differ from the sender's key.
     async fn key_for(&self, header: &ReplicaHeader) -> Result<String, ReplicaError> {
         let (key, variant) = self.sources.first().ok_or(ReplicaError::NotSent)?.1.name();
         let Some(variant) = variant else { return Ok(key.to_owned()) };

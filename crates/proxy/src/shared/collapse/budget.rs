@@ -6,28 +6,29 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// Memory for all responses that are being stored, in units of [`UNIT_BYTES`]: 384 MiB.
+/// The memory budget for all responses that are being stored: 384 MiB, expressed in units of [`UNIT_BYTES`].
 const ALL_UNITS: usize = 128 * MOST_UNITS as usize;
+/// The unit in which memory is reserved. One semaphore permit stands for this many bytes.
 pub(crate) const UNIT_BYTES: u64 = 64 * 1024;
 /// Maximum number of memory units per response. Covers the last MiB received plus the bytes being written to disk.
 const MOST_UNITS: u32 = 48;
 
-/// Memory for prefetched slices, in units of [`UNIT_BYTES`] (64 MiB). The budget is separate, so that stalled clients cannot prevent other
-/// responses from being stored.
+/// The memory budget for prefetched slices: 64 MiB, expressed in units of [`UNIT_BYTES`]. It is separate from the main budget, so that
+/// stalled clients cannot prevent other responses from being stored.
 const AHEAD_UNITS: usize = 1024;
 
-/// Maximum bytes of received bodies queued for the disk before new responses must wait. Clients do not wait for writes, so this is the only
-/// backpressure. Without it, every byte would need newly allocated memory.
+/// Maximum bytes queued for the disk before new large responses must wait. Clients do not wait for disk writes, so without this
+/// backpressure the queue would keep allocating memory instead of reusing buffers.
 const MAX_BACKLOG_BYTES: u64 = 8 << 20;
-/// Maximum number of complete bodies that may wait for the device: twice what the cache takes for one write. Each keeps
-/// its request and both heads in memory, and thousands of short ones would not fit into the processor's caches.
+/// Maximum number of bodies queued for the disk before new responses must wait. Equals two of the cache's write batches. Each queued body
+/// holds its request and headers in memory, so thousands of small bodies would overflow the CPU caches.
 const MAX_BACKLOG_BODIES: u64 = 512;
 
-/// How long a response waits for memory. A device that is slower than the origins frees some within this time.
+/// Timeout for reserving memory for a response. If the disk is the bottleneck, pending writes free some memory within this time.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(5);
-/// How long to stop waiting for memory after a wait has timed out. A timeout means that slow origins hold the memory, so waiting for the
-/// disk does not help.
+/// After a memory reservation times out, further reservations do not wait for this long. A timeout means that downloads from slow origins
+/// hold the memory, so it will not be freed soon.
 const PAUSE: Duration = Duration::from_secs(10);
 /// How long shutdown waits for responses that are not yet queued for the disk, and whose last bytes may still be arriving.
 const LAST_BYTES_WAIT: Duration = Duration::from_secs(2);
@@ -109,8 +110,8 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// Reserves memory for storing a response of `len` bytes, if known. Hold the permit until the response is stored. Returns `None` if the
-    /// budget is exhausted, and the response must then not be stored.
+    /// Reserves memory for storing a response of `len` bytes, or the per-response maximum if `len` is `None`. Hold the permit until the
+    /// response is stored. Returns `None` if the budget is exhausted, in which case the response must not be stored.
     pub(crate) async fn take(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
         // Short responses take little of the device's time, and should not wait for long ones.
         let is_long = len.is_none_or(|len| len >= UNIT_BYTES);
@@ -130,8 +131,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Like [`Self::take`], but reserves memory only for the first [`UNIT_BYTES`] if `len` is unknown. Many streams never send more, and
-    /// must not exhaust the budget.
+    /// Reserves the initial memory for storing a response, or returns `None` if the budget is exhausted. If `len` is unknown, covers only
+    /// the first [`UNIT_BYTES`], because many streams never send more.
     pub(crate) async fn take_first(&self, len: Option<u64>) -> Option<OwnedSemaphorePermit> {
         self.take(len.or(Some(UNIT_BYTES - 1))).await
     }
@@ -152,7 +153,7 @@ impl MemoryBudget {
         WriteBacklog { budget: self, bytes }
     }
 
-    /// Returns once the bodies that have arrived are stored.
+    /// Waits until the disk write backlog is empty. Also waits up to [`LAST_BYTES_WAIT`] for bodies that are still arriving.
     pub(crate) async fn stores_finished(&self) {
         let begun = tokio::time::Instant::now();
         while self.backlog_bodies.amount.load(Ordering::SeqCst) > 0
@@ -170,8 +171,8 @@ impl MemoryBudget {
         self.waited_in_vain.lock().is_none_or(|since| since.elapsed() >= PAUSE)
     }
 
-    /// Polls for memory until the wait times out. The semaphore's own queue is fair: there, a long response would hold
-    /// up short ones that fit.
+    /// Polls until `units` of memory are free, or returns `None` on timeout. Avoids the semaphore's FIFO queue, where one large reservation
+    /// would block smaller ones that fit.
     async fn wait(&self, units: u32) -> Option<OwnedSemaphorePermit> {
         let begun = Instant::now();
         while begun.elapsed() < self.max_wait {

@@ -1,29 +1,29 @@
-//! What recent responses have shown about a URL, so that later requests do not try in vain.
+//! Remembers how the origin recently behaved for each URL, so that later requests skip optimizations that would fail.
 use std::time::Duration;
 
 use crate::bounded_table::BoundedTable;
 
-/// How long a hint holds.
+/// The time after which a [`UrlHint`] expires.
 const LIFETIME: Duration = Duration::from_mins(2);
 /// Maximum number of hints in one table.
 const MAX_HINTS: usize = 64 * 1024;
 
-/// A fact about the responses with one key.
+/// An observation about a URL's recent responses that changes how later requests for the URL are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum UrlHint {
     /// The last response was uncacheable, so requests are not collapsed. Tracked separately for requests with and without credentials.
     HitForPass { with_credentials: bool },
-    /// Like `HitForPass`, but after an error response. Ignored while another member owns the key, because the owner may have a stale copy
-    /// to serve.
+    /// The last response was an uncacheable error, so requests are not collapsed into one fetch. Ignored while another member owns the key,
+    /// because the owner may have a stale copy to serve.
     ErrorForPass { with_credentials: bool },
-    /// Ranges go to the origin as the client sent them.
+    /// The origin mishandled a range chosen by the node, so clients' `Range` headers are forwarded unchanged.
     KeepRange,
-    /// A range request returned a different version. The next body is therefore downloaded by one member from its first response, instead
-    /// of being striped.
+    /// A range request returned a different version of the file. The next download therefore uses a single response on one member, instead
+    /// of range requests from several members.
     NoStripes,
-    /// The origin fails on the conditions that revalidate a response.
+    /// The origin returned an error for a conditional request, so the node adds no conditional headers of its own.
     NoConditions,
-    /// The origin refuses a `HEAD`, and answers a `GET`.
+    /// The origin rejects `HEAD` requests but accepts `GET`.
     NoHead,
     /// A body failed its digest check, so a client may hold a corrupt partial download.
     WrongDigest,
@@ -39,7 +39,7 @@ impl UrlHint {
 /// The recent [`UrlHint`]s, indexed by a keyed hash. A collision only causes extra origin requests or an unhonoured range.
 #[derive(Debug, Default)]
 pub(crate) struct UrlHints {
-    /// The hints that only save requests. Any client can fill this table.
+    /// The hints that merely avoid wasted origin requests. Clients can flood this table, so it holds no hints needed for correctness.
     savings: Table,
     /// The [`UrlHint::WrongDigest`] hints, which stop clients from completing a corrupt file. Stored separately so that other hints cannot
     /// evict them.

@@ -23,13 +23,13 @@ pub(crate) enum FetchState {
     Waiting,
     /// The body is on its way, and is being stored.
     Arriving(Arc<SharedBody>),
-    /// The origin has confirmed this response, or has sent its head with a first slice.
+    /// The response can be read through the cache. Either it was revalidated, or its headers are stored and its body is fetched in slices.
     Stored(CachedResponse, CacheStatus),
     /// The response cannot be shared, and goes only to the client that started the fetch.
     Unshared,
     /// The response does not apply to the waiting clients. They repeat the lookup, and may share a new fetch.
     Retry,
-    /// The origin has failed, with this error if there is no response.
+    /// The fetch failed. The [`OriginError`] is set if the origin sent no response at all.
     Failed(Failure, Option<Arc<OriginError>>),
 }
 
@@ -38,14 +38,15 @@ pub(crate) enum FetchState {
 pub(crate) struct InFlight {
     /// The client request that started this fetch.
     pub(crate) cause: Arc<ProxyRequest>,
-    /// A moment before the request is sent. `None`: the fetch entered the table with its response.
+    /// The time just before the origin request was sent. `None` if the fetch was registered only after its response had arrived.
     pub(crate) began: Option<Instant>,
     state: watch::Sender<FetchState>,
     mark: Arc<PurgeMark>,
 }
 
 impl InFlight {
-    /// Waits for the head of the response. The fetch counts the caller as a follower meanwhile.
+    /// Waits until the response headers arrive or the fetch ends, and returns the new state. The caller counts as a waiting client until
+    /// then.
     pub(crate) async fn state(&self) -> FetchState {
         let mut state = self.state.subscribe();
         let known = state.wait_for(|state| !matches!(state, FetchState::Waiting)).await;
@@ -68,7 +69,7 @@ impl InFlight {
         matches!(*self.state.borrow(), FetchState::Waiting)
     }
 
-    /// The body, while it is being stored.
+    /// Returns the response body if it is currently being written to the cache.
     pub(crate) fn arriving(&self) -> Option<Arc<SharedBody>> {
         match &*self.state.borrow() {
             FetchState::Arriving(body) if !body.is_settled() => Some(body.clone()),
@@ -81,7 +82,7 @@ impl InFlight {
 #[derive(Debug, Default)]
 pub(crate) struct InFlightTable {
     flights: Mutex<HashMap<Arc<str>, Vec<Arc<InFlight>>>>,
-    /// Purges and invalidations so far. Only changed while `flights` is locked.
+    /// The number of purges and invalidations so far. Only changed while `flights` is locked.
     purges: AtomicU64,
 }
 
@@ -96,13 +97,13 @@ pub(crate) enum CollapseRole {
 }
 
 impl InFlightTable {
-    /// The number of purges so far. Read it before looking for a stored response.
+    /// Returns the number of purges so far. Read it before a cache lookup and pass it to [`Self::enter`], which detects purges in between.
     pub(crate) fn purges(&self) -> u64 {
         self.purges.load(Ordering::Acquire)
     }
 
-    /// Joins a fetch that `fits`, or begins one. `purges` is the purge count before the client looked for a stored
-    /// response.
+    /// Joins an in-flight fetch of `key` that `fits` accepts, or registers a new fetch. `purges` is the purge count from before the cache
+    /// lookup. Returns [`CollapseRole::Outdated`] if the count has changed.
     pub(crate) fn enter(
         self: &Arc<Self>,
         key: &str,
@@ -113,7 +114,8 @@ impl InFlightTable {
         self.enter_as(Some(Instant::now()), key, request, purges, fits)
     }
 
-    /// As [`Self::enter`], with the value for [`InFlight::began`].
+    /// Joins an in-flight fetch of `key` that `fits` accepts, or registers a new fetch with the start time `began`. Returns
+    /// [`CollapseRole::Outdated`] if the purge count no longer equals `purges`.
     pub(crate) fn enter_as(
         self: &Arc<Self>,
         began: Option<Instant>,
@@ -139,7 +141,7 @@ impl InFlightTable {
         CollapseRole::Leader(LeaderGuard { table: self.clone(), key, flight })
     }
 
-    /// The newest body with this key that is being stored and whose head `fits`.
+    /// Finds the newest unpurged body for `key` that is still being stored and whose response headers satisfy `fits`.
     pub(crate) fn arriving(
         &self,
         key: &str,
@@ -197,7 +199,7 @@ impl LeaderGuard {
         self.flight.mark.learn_tags(&[head]);
     }
 
-    /// As [`Self::learn_tags`], for a response that the origin has confirmed. Purges of its former tags cover it too.
+    /// Records the tags of a revalidated response, from both its `former` and its new headers, so that purging any of them applies to it.
     pub(crate) fn learn_renewed_tags(&self, former: &Stored, head: &Stored) {
         self.flight.mark.learn_tags(&[former, head]);
     }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The shortest time over which a speed is measured.
+/// Minimum duration of a throughput measurement.
 const MIN_SAMPLE: Duration = Duration::from_millis(200);
-/// How long further connections may take to show a gain, because TCP starts slowly.
+/// How long to wait for added connections to improve throughput before undoing the increase. Allows for TCP slow start.
 const MAX_SAMPLE: Duration = Duration::from_secs(2);
 /// How long to wait before trying more connections again, after an increase did not improve throughput.
 const PAUSE: Duration = Duration::from_secs(30);
@@ -14,6 +14,7 @@ const PAUSE: Duration = Duration::from_secs(30);
 const MIN_TIME_LEFT: Duration = Duration::from_secs(1);
 /// The factor by which the connection limit is raised. The increase is undone unless throughput grows by the factor [`MIN_GAIN`].
 const STEP: usize = 4;
+/// The factor by which throughput must grow for an increase of the connection limit to be retained.
 const MIN_GAIN: f64 = 1.5;
 /// The initial concurrency for range requests. Two requests overlap, so the origin is not idle between slices.
 const MIN_FOR_RANGES: usize = 2;
@@ -25,7 +26,7 @@ pub(crate) struct FillProgress {
     pub(crate) received: u64,
     /// Bytes that are still wanted.
     pub(crate) left: u64,
-    /// Responses whose bodies are arriving.
+    /// The number of origin responses whose bodies are being received.
     pub(crate) responses: usize,
 }
 
@@ -42,7 +43,8 @@ pub(crate) struct ConnectionLimit {
 }
 
 impl ConnectionLimit {
-    /// Starts with the lowest limit. `has_whole_response`: one response brings the whole body.
+    /// Creates a limit that can grow up to `ceiling`. It starts at 1 if one response is delivering the whole body (`has_whole_response`),
+    /// and at [`MIN_FOR_RANGES`] otherwise.
     pub(crate) fn new(ceiling: usize, has_whole_response: bool) -> Self {
         let current = if has_whole_response { 1 } else { MIN_FOR_RANGES };
         Self { current, ceiling: ceiling.max(1), before: None, sample: None, paused_until: None }
@@ -58,7 +60,7 @@ impl ConnectionLimit {
         self.ceiling
     }
 
-    /// Permanently lowers the hard limit to `running`, the number of requests still in progress.
+    /// Permanently lowers the hard concurrency limit to `running`, the number of requests still in progress, but not below 1.
     pub(crate) fn lower_to(&mut self, running: usize) {
         self.ceiling = running.clamp(1, self.ceiling);
     }

@@ -34,7 +34,7 @@ pub(crate) struct SliceFill {
     pub(crate) transient: Option<TransientBody>,
     /// Maximum number of slices prefetched ahead of a reader. Also limits how far a reader may run ahead of the digest check.
     pub(crate) window: u64,
-    /// Maximum number of slices that stay pinned ahead of a reader. A faster reader may have had more fetched.
+    /// Maximum number of downloaded slices ahead of each reader that stay pinned against eviction.
     pub(crate) reach: u64,
     pub(crate) state: Mutex<FillState>,
     /// Notified after each change of the state.
@@ -47,7 +47,7 @@ pub(crate) struct FillState {
     /// Each reader's request and the runtime that owns its connections, by reader ID.
     pub(crate) requesters: BTreeMap<u64, (Arc<ProxyRequest>, Handle)>,
     pub(crate) next_reader: u64,
-    /// The slices that this fill has fetched, until the readers have passed them.
+    /// The slices that this download has fetched, by index. An entry is dropped once the readers have passed it.
     pub(crate) fetched: BTreeMap<u64, FetchedSlice>,
     /// Total bytes received for slices whose transfer has ended.
     pub(crate) received: u64,
@@ -62,11 +62,11 @@ pub(crate) struct FetchedSlice {
     pub(crate) body: Arc<SharedBody>,
     /// The slice's bytes and their memory permit, if the slice is buffered so that readers need no disk read.
     pub(crate) kept: Option<(KeptBytes, OwnedSemaphorePermit)>,
-    /// The stored slice, pinned against eviction. A later refetch could return a different version.
+    /// A handle that pins the stored slice against eviction, because fetching it again could return a different version of the file.
     pub(crate) object: Option<Object>,
     /// Whether the attempt to store the slice has ended.
     pub(crate) is_settled: bool,
-    /// When the slice began to arrive. `None` once it no longer arrives.
+    /// When the slice's transfer started. `None` once the transfer has ended.
     pub(crate) began: Option<Instant>,
     /// Notified to request the rest of a slow slice on a new connection. `None` once used.
     pub(crate) repeat: Option<Arc<Notify>>,
@@ -97,7 +97,7 @@ impl FillState {
 }
 
 impl SliceFill {
-    /// Changes the state, and wakes all that wait for a change.
+    /// Applies `change` to the download's state, and wakes all waiting tasks.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut FillState) -> T) -> T {
         let result = change(&mut self.state.lock());
         self.changed.notify_waiters();
@@ -162,8 +162,8 @@ impl FillTable {
         self.fills.lock().get(&number).cloned()
     }
 
-    /// Whether `request` should ignore a body that is only being shared and will then be discarded. True if no reader is left, or if
-    /// `request` comes from `warm` and may store the body.
+    /// Whether `request` should not join the download of a body that is too large to cache and is stored only temporarily. True if that
+    /// download has no readers left, or if `request` comes from `warm`, which needs a lasting copy. False for all other bodies.
     pub(crate) fn is_useless_to(
         &self,
         request: &ProxyRequest,

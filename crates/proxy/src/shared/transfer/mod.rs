@@ -1,4 +1,4 @@
-//! A response on its way from the origin into the cache, as its readers see it.
+//! The state of responses that clients read while they are being downloaded into the cache.
 mod connection_limit;
 pub(crate) mod fill_table;
 pub(crate) mod purge_mark;

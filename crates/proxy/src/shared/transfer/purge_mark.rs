@@ -13,7 +13,7 @@ pub(crate) struct PurgeMark(Mutex<MarkState>);
 
 #[derive(Debug)]
 enum MarkState {
-    /// The head is not here yet, and these tags were purged meanwhile.
+    /// The response's tags are unknown, because its headers have not arrived. Holds the tags purged since the fetch started.
     Unknown(Vec<String>),
     /// The response has these tags.
     Tagged(Vec<String>),

@@ -8,26 +8,28 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// The bytes that one checksum covers. A range is widened to whole blocks.
+/// The size of a block, the unit that one checksum covers. Requested ranges are widened to block boundaries.
 pub(crate) const BLOCK_BYTES: u64 = 256 << 10;
 /// Maximum number of checksums per call between members, so that the JSON fits the message size limit.
 pub(crate) const MAX_SUMS: usize = 2048;
 /// How long range requests are refused after corruption is found. Long enough that a client retrying an aborted response is refused, which
 /// makes it give up.
 pub(super) const REFUSAL: Duration = Duration::from_mins(2);
-/// The period of refusing ranges is extended only by more than this amount. Otherwise network latency would let members extend each other's
-/// periods forever.
+/// After corruption, members refuse range requests until a deadline that they share. Extensions of that deadline up to this length are
+/// ignored. Otherwise network latency would push it back with every exchange.
 const MIN_EXTENSION: Duration = Duration::from_secs(30);
 /// A file counts as idle after this long without a range request.
 pub(super) const IDLE: Duration = Duration::from_mins(10);
 /// The number of checksums per page, the unit of allocation.
 pub(super) const PAGE_SUMS: u8 = 64;
-/// An unchanged ledger is saved again after this time, so that a restart knows it to be in use.
+/// How often a file's unchanged state is written to the journal again, so that the file does not appear idle after a restart.
 const RESAVE_AFTER: Duration = Duration::from_mins(1);
-/// How long a quorum's replies stay valid for sending the file's last byte to more clients. Shorter than the timeout of a call that fails
-/// to reach this member.
+/// Before sending a file's last byte, a member asks a quorum whether unverified bytes were sent. The replies are reused for this long.
+///
+/// This is shorter than the timeout of a call between members, so the replies expire before another member gives up on notifying this one.
 const ANSWERS_LAST: Duration = Duration::from_secs(1);
-/// The value of [`RangeLedger::claim`] once a member has started verifying the file. It beats every other bid.
+/// Members elect the one that verifies a file by the highest bid ([`RangeLedger::claim`]). A member that is already verifying bids this
+/// value, so that it cannot be outbid.
 pub(crate) const READING: u64 = u64::MAX;
 
 #[derive(Debug)]
@@ -35,11 +37,13 @@ pub(crate) struct RangeLedger {
     pub(crate) stage: LedgerStage,
     /// This member's bid in the election of the member that verifies the file. Drops to 0 when outbid. `None` if no local task is bidding.
     pub(crate) claim: Option<u64>,
-    /// Whether a client has got the file's last byte by a range, so that any other range may complete its download.
+    /// Whether a range with the file's last byte has been sent. From then on, any range could be the one that completes a client's
+    /// download.
     pub(crate) has_sent_end: bool,
-    /// Set from a restart until a quorum has answered. The journal lacks what other members have sent meanwhile.
+    /// True if this state was restored from the journal and no quorum has been consulted since. Other members may have sent unverified
+    /// bytes while this member was down.
     is_restored: bool,
-    /// The start time of the last call that a quorum answered.
+    /// When this member last asked the other members about the file and got replies from a quorum.
     consulted_at: Option<Instant>,
     blocks: u64,
     /// The block checksums, by page number. Zero means that a block has no checksum.
@@ -49,7 +53,7 @@ pub(crate) struct RangeLedger {
     /// All blocks before this index have verified checksums.
     confirmed: u64,
     pub(super) used_at: Instant,
-    /// The stage and `has_sent_end` in the journal, and when they were written.
+    /// The `(stage, has_sent_end, time)` of the last journal entry, used to skip redundant entries.
     saved: (LedgerStage, bool, Instant),
 }
 
@@ -61,7 +65,7 @@ pub(crate) enum LedgerStage {
     Open,
     /// The file is verified, and the checksum of every block is known.
     Settled,
-    /// Clients may have corrupt bytes, so ranges are refused until this time. A new ledger then replaces this one.
+    /// Clients may have received corrupt bytes, so range requests are refused until this time. The file's state is reset afterwards.
     Refusing(Instant),
 }
 
@@ -70,17 +74,17 @@ pub(crate) enum LedgerStage {
 pub(crate) struct BlockSums {
     pub(crate) first: u64,
     pub(crate) sums: Vec<u64>,
-    /// Whether the checksums come from a read that matched the digest. An empty list behind the last block says that
-    /// all members have compared them.
+    /// Whether the checksums come from a read that matched the file's digest. If true and `first` equals the file's block count, the list
+    /// is an end marker: all members have compared the checksums.
     pub(crate) are_right: bool,
 }
 
-/// The state of a member's ledger, as it is sent to the other members.
+/// A summary of a file's [`RangeLedger`], without the checksums. It is sent to other members and written to the journal.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct LedgerNews {
     pub(crate) is_open: bool,
     has_sent_end: bool,
-    /// How much longer ranges are refused, or zero.
+    /// The remaining time for which range requests are refused because of possible corruption. Zero if they are accepted.
     refusal: Duration,
     claim: Option<u64>,
 }
@@ -111,13 +115,13 @@ impl RangeLedger {
         self.used_at = self.used_at.max(now);
     }
 
-    /// Whether the ledger was refusing ranges, and that period is over.
+    /// Whether range requests were refused because of possible corruption, and the refusal period has expired.
     pub(super) fn has_ended(&self, now: Instant) -> bool {
         matches!(self.stage, LedgerStage::Refusing(until) if until <= now)
     }
 
-    /// Whether the ledger is worth keeping. A client may resume its download at any time, so checksums stay while there
-    /// is room.
+    /// Whether this file's state is worth retaining. Checksums of sent blocks never expire, because a client may resume its download at any
+    /// time.
     pub(super) fn is_needed(&self, now: Instant) -> bool {
         match self.stage {
             LedgerStage::Open | LedgerStage::Settled => true,
@@ -171,7 +175,7 @@ impl RangeLedger {
         self.consulted_at = Some(asked_at);
     }
 
-    /// The checksums of all blocks, if they are known to be right.
+    /// Returns the checksums of all blocks, or `None` if the file has not been verified.
     pub(crate) fn right_sums(&self) -> Option<Vec<u64>> {
         let sums = self.pages.values().flat_map(|page| **page).take_while(|sum| *sum != 0);
         (self.stage == LedgerStage::Settled).then(|| sums.collect())
@@ -185,7 +189,8 @@ impl RangeLedger {
         is_admitted
     }
 
-    /// Marks an unused ledger as open. Call it before sending unverified bytes.
+    /// Records that clients are receiving unverified bytes of the file. Call it before sending them. Does nothing if the file is already
+    /// verified or its ranges are being refused.
     pub(crate) fn open(&mut self) {
         if self.stage == LedgerStage::Unused {
             self.stage = LedgerStage::Open;
@@ -294,7 +299,7 @@ impl RangeLedger {
     }
 }
 
-/// The page of a block's checksum, and its index there.
+/// Returns the `(page number, index within the page)` at which the checksum of `block` is stored.
 fn place_of(block: u64) -> (u64, usize) {
     let slot = block % u64::from(PAGE_SUMS);
     (block / u64::from(PAGE_SUMS), usize::try_from(slot).unwrap_or_default())

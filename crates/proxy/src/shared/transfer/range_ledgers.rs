@@ -1,4 +1,5 @@
-//! [`RangeLedgers`]: the ledgers of all files, in bounded memory and in a journal.
+//! [`RangeLedgers`]: tracks, for each file, the checksums of blocks sent to clients before verification. Memory is bounded, and a journal
+//! preserves the state across restarts.
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -13,17 +14,16 @@ use tokio::time::Instant;
 use super::range_ledger::{BlockSums, LedgerNews, LedgerStage, PAGE_SUMS, RangeLedger};
 use crate::store::journal_file::JournalFile;
 
-/// Maximum number of pages in all ledgers: 32 MiB of checksums, for 1 TiB of files.
+/// Maximum number of checksum pages across all files. They take 32 MiB, and cover 1 TiB of file content.
 const MAX_PAGES: usize = 65_536;
-/// Maximum number of ledgers. Each takes less than 1 KiB beside its pages.
+/// Maximum number of files tracked by a [`RangeLedger`]. Each takes less than 1 KiB, excluding its checksums.
 const MAX_LEDGERS: usize = 8192;
-/// The limits are enforced after this many new pages or ledgers.
+/// [`MAX_PAGES`] and [`MAX_LEDGERS`] are enforced each time this many checksum pages or files have been added.
 const SWEEP_AFTER: usize = 512;
-/// The age beyond which entries of the journal are ignored. No download of one file lasts longer, so a start need not
-/// parse older entries of the journal.
+/// Journal entries older than this are skipped at startup, because no download is expected to last longer.
 const MAX_AGE: Duration = Duration::from_hours(24);
 
-/// Identifies a file's [`RangeLedger`] by the hash of its cache key and its length.
+/// Identifies a file's [`RangeLedger`], as `(hash of the cache key, file length)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LedgerName(u64, u64);
 
@@ -36,7 +36,7 @@ pub(crate) struct RangeLedgers {
 #[derive(Debug, Default)]
 struct LedgerTable {
     ledgers: BTreeMap<LedgerName, watch::Sender<RangeLedger>>,
-    /// An upper bound on the pages and ledgers added since the size limits were last enforced.
+    /// An upper bound on the number of checksum pages and files added since the size limits were last enforced.
     growth: usize,
 }
 
@@ -48,7 +48,7 @@ impl LedgerName {
 }
 
 impl RangeLedgers {
-    /// Takes the ledgers of the last run from this file, and saves further changes there. Blocks.
+    /// Restores each file's [`RangeLedger`] from the journal at `path`, and appends later changes to that journal. Does blocking I/O.
     pub(crate) fn open_journal(&self, path: PathBuf) {
         let now = Instant::now();
         let replay = |(name, news, list): (LedgerName, LedgerNews, BlockSums), age| {
@@ -76,8 +76,8 @@ impl RangeLedgers {
         new
     }
 
-    /// Queues a ledger's change for the journal. Call it for all checksums that a ledger takes, and after each change
-    /// of its stage.
+    /// Queues a journal entry with the state of `ledger` and any unverified checksums in `list`. Call it whenever checksums are added to
+    /// `ledger` or its [`LedgerStage`] changes.
     pub(crate) fn save(
         &self,
         name: LedgerName,
@@ -97,7 +97,7 @@ impl RangeLedgers {
         });
     }
 
-    /// Waits until the saved changes would outlast a crash.
+    /// Waits until the queued journal entries would survive a process crash. Gives up if the disk fails or stalls.
     pub(crate) async fn written(&self) {
         if let Some(journal) = self.journal.get() {
             journal.written().await;
@@ -120,8 +120,8 @@ impl LedgerTable {
         }
     }
 
-    /// Evicts ledgers until the limits are met, least recently used first. Ledgers of active downloads with unverified bytes go last. A
-    /// ledger still used by a response loses only its checksums.
+    /// Evicts per-file checksum records until the limits are met, least recently used first. Active downloads with unverified bytes go
+    /// last. A record that a response still uses stays in the table, but may lose its checksums.
     fn sweep(&mut self, max_pages: usize, max_ledgers: usize, now: Instant) {
         self.ledgers
             .retain(|_, ledger| ledger.sender_count() > 1 || ledger.borrow().is_needed(now));

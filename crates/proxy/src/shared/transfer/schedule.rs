@@ -10,19 +10,22 @@ use tokio::time::Instant;
 
 use super::connection_limit::{ConnectionLimit, FillProgress};
 
-/// After this many consecutive throttled requests with none running, range requests stop and each reader contacts the origin itself.
+/// Maximum number of consecutive times that the origin may throttle a download's only running request. At this count, the download gives up
+/// on range requests.
 const MAX_REFUSALS: u32 = 3;
-/// The longest `Retry-After` for which readers wait while no request runs.
+/// Maximum `Retry-After` to wait for if giving up on range requests is cheap: no slice has arrived yet, or an open whole-body response will
+/// soon reach the readers.
 const MAX_IDLE_PAUSE: Duration = Duration::from_secs(5);
-/// The maximum `Retry-After` that readers wait for in mid-download, when no whole-body response will reach their position soon. Their own
-/// requests would be throttled too, which would abort their downloads.
+/// Maximum `Retry-After` to wait for in the middle of a download. It is long because giving up makes each reader contact the origin itself,
+/// where it would be throttled too and fail.
 const MAX_PAUSE_UNDER_WAY: Duration = Duration::from_mins(1);
-/// Maximum number of retries for a failed slice. `RETRY_PAUSE` is the delay before each retry.
+/// Maximum number of retries for a failed slice request.
 const MAX_RETRIES: u32 = 3;
+/// The delay before a failed slice request is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
 /// The number of recent slice download times whose median is used to detect a slow slice.
 const TIMED_SLICES: usize = 15;
-/// The minimum delay of a slice, beyond the median time, that justifies a new connection.
+/// A slice must take at least this much longer than the median before it is retried on a new connection.
 const MIN_DELAY: Duration = Duration::from_millis(500);
 
 /// The download state of one slice.
@@ -65,13 +68,13 @@ pub(crate) enum SliceFailure {
     Overloaded(Duration),
     /// The origin or the cache has failed.
     Unavailable,
-    /// The origin sends no range of this version.
+    /// The origin did not return a cacheable range of the version being downloaded, for example because the file has changed.
     OtherVersion,
 }
 
 #[derive(Debug)]
 struct Stream {
-    /// The index of the next slice in the stream, after any that it is receiving.
+    /// The index of the next slice that the whole-body response will deliver, not counting a slice that is already arriving.
     next: u64,
     /// Whether this response stays open, unread, after range requests take over. It is the fallback if ranges are rejected or return
     /// another version.
@@ -82,7 +85,7 @@ struct Stream {
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct SliceSchedule {
-    /// The states that are known, by the index of the slice.
+    /// The download state of each slice, by index. Slices that have not been looked up yet are absent.
     states: BTreeMap<u64, SliceState>,
     /// The slices that each reader has yet to read, by the reader's number.
     pub(crate) interests: BTreeMap<u64, ReaderInterest>,
@@ -103,7 +106,7 @@ pub(crate) struct SliceSchedule {
     has_begun: bool,
     /// The number of failed requests for each slice that is still missing.
     failures: BTreeMap<u64, u32>,
-    /// Whether the schedule has changed by itself since [`Self::take_news`].
+    /// Whether waiting tasks must be woken, because slice states or reader positions have changed. Reset by [`Self::take_news`].
     has_news: bool,
     times: Vec<Duration>,
 }
@@ -259,13 +262,13 @@ impl SliceSchedule {
         time_per_slice.saturating_mul(behind).clamp(MAX_IDLE_PAUSE, MAX_PAUSE_UNDER_WAY)
     }
 
-    /// Notes that a range is requested for a slice.
+    /// Records the start of a range request for slice `index`.
     pub(crate) fn begin_request(&mut self, index: u64) {
         self.set(index, SliceState::Requested);
         self.ranges += 1;
     }
 
-    /// Notes that a request for a range is over.
+    /// Records the end of a range request.
     pub(crate) fn end_request(&mut self) {
         self.ranges -= 1;
     }
@@ -365,12 +368,14 @@ impl SliceSchedule {
         })
     }
 
-    /// The number of requests that occupy the origin.
+    /// Returns the number of origin requests in progress: all range requests, plus the whole-body response if it is still delivering
+    /// slices.
     pub(crate) fn running(&self) -> usize {
         self.ranges + usize::from(self.is_streaming() || self.is_stream_receiving())
     }
 
-    /// The number of requests that count against the node's limit. A whole-body response that waits for a slow client does not.
+    /// Returns the number of requests that count against the node-wide concurrency limit. Excludes a whole-body response that is paused,
+    /// for example for a slow client.
     pub(crate) fn active(&self) -> usize {
         self.ranges + usize::from(self.is_stream_receiving())
     }
@@ -401,7 +406,7 @@ impl SliceSchedule {
         self.was_throttled.then(|| self.limit.ceiling())
     }
 
-    /// Notes how long a slice of the full length took.
+    /// Records the download time of a full-length slice, for detecting unusually slow slices.
     pub(crate) fn note_time(&mut self, time: Duration) {
         if self.times.len() == TIMED_SLICES {
             self.times.remove(0);
@@ -424,7 +429,7 @@ impl SliceSchedule {
     }
 }
 
-/// The first `window` of these slices.
+/// Truncates the range `slices` to at most `window` slices.
 fn ahead(slices: &Range<u64>, window: u64) -> Range<u64> {
     slices.start..slices.end.min(slices.start.saturating_add(window))
 }

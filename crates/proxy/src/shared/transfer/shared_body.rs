@@ -1,4 +1,4 @@
-//! A body on its way from the origin to the cache, as its readers see it.
+//! [`SharedBody`]: a body that clients read while it is being downloaded into the cache.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -50,12 +50,13 @@ impl SharedBody {
         self.arrival.reader(start, end)
     }
 
-    /// See [`Arrival::whole`].
+    /// Returns the whole body if it is complete and buffered as a single chunk.
     pub(crate) fn whole(&self) -> Option<Bytes> {
         self.arrival.whole()
     }
 
-    /// See [`Arrival::keep`].
+    /// Returns a guard that holds the buffered bytes and all future bytes in memory for a later reader. The buffer is unbounded, so the
+    /// caller must limit the body's length.
     pub(crate) fn keep(&self) -> KeptBytes {
         self.arrival.keep()
     }
@@ -69,7 +70,7 @@ impl SharedBody {
         at > self.arrived().saturating_add(FAR_BYTES)
     }
 
-    /// Whether all bytes are here, or the body broke off.
+    /// Whether the transfer has ended, either completely or with an error.
     pub(crate) fn has_ended(&self) -> bool {
         self.arrival.has_ended() || self.len == Some(self.arrived())
     }
@@ -89,7 +90,7 @@ impl SharedBody {
         self.is_refused.load(Ordering::Acquire)
     }
 
-    /// Makes eviction take other objects before this body, once it is stored.
+    /// Gives this body priority in the cache, so that other objects are evicted first. Has no effect before the body is stored.
     pub(crate) fn favor(&self) {
         self.store.favor(&self.own_key);
     }
@@ -98,7 +99,7 @@ impl SharedBody {
         self.mark.is_purged()
     }
 
-    /// Waits until it is known whether the body is in the cache.
+    /// Waits for the cache write to end, and returns whether the body was stored.
     pub(crate) async fn is_stored(&self) -> bool {
         self.store.hurry();
         self.arrival.is_stored().await

@@ -1,4 +1,4 @@
-//! [`StripeChecks`]: lets the readers of a striped body on one member share one check of its digest.
+//! [`StripeChecks`]: lets a member's readers share one digest check of a striped body (one spread across cluster members).
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use crate::bounded_table::BoundedTable;
 
-/// The digest check state of the last 1,024 striped bodies read on this member, indexed by key and by `(key, version)`. Losing an entry
-/// only causes another check.
+/// The digest check state of about 1,024 recently read striped bodies (bodies spread across members). Each body has two entries, by key and
+/// by `(key, version)`. Losing an entry only causes another check.
 #[derive(Debug, Default)]
 pub(crate) struct StripeChecks(Mutex<BoundedTable<watch::Sender<CheckProgress>, 2048>>);
 
@@ -18,15 +18,16 @@ pub(crate) struct StripeChecks(Mutex<BoundedTable<watch::Sender<CheckProgress>, 
 pub(crate) struct CheckProgress {
     /// The number of readers that are hashing the whole body as they send it.
     pub(crate) whole_readers: usize,
-    /// The number of checks requested. `answered` counts the requests that a finished check has covered.
+    /// The number of digest checks requested so far.
     pub(crate) asked: u64,
+    /// The number of requested digest checks that finished checks have covered.
     pub(crate) answered: u64,
     /// Whether a task is running the requested checks.
     pub(crate) is_running: bool,
     pub(crate) stage: CheckStage,
     /// Whether a reader has caused a slice to be stored since the last check began.
     pub(crate) has_new_slice: bool,
-    /// Whether a slice has come from the origin since the whole body was last checked, and its reader has not verified it.
+    /// Whether an unverified slice has been fetched from the origin since the body's last digest check.
     pub(crate) has_unhashed_slice: bool,
     /// The end of the cooldown after a check. Until then, only a newly stored slice triggers another check.
     pub(crate) rests_until: Option<Instant>,
@@ -43,13 +44,13 @@ pub(crate) enum CheckStage {
     Surveying,
     /// Waiting to poll the members again, because a slice was missing.
     Pausing,
-    /// The body is complete, and another member may be the one to verify it.
+    /// All slices are stored, and the task waits in case another member verifies the body.
     Waiting,
     Verifying,
 }
 
 impl CheckProgress {
-    /// Whether a check is under way that may find the stored slices wrong.
+    /// Whether a digest check is in progress that could still find the stored slices corrupt.
     pub(crate) fn expects_verdict(&self) -> bool {
         self.is_running && (self.has_unhashed_slice || self.stage != CheckStage::Surveying)
     }
