@@ -1,11 +1,11 @@
-//! The mirrors of a node with the setting that a client needs, for the start, `GET /` and `/api/mirrors`.
+//! Lists a node's mirrors with their client configuration, for the startup output, `GET /` and `/api/mirrors`.
 use serde::Serialize;
 use straightway_proxy::{PublicUrl, redacted};
 
 use crate::auth::Tokens;
 use crate::config::settings::{HostPattern, OriginAddress, RouteSettings};
 
-/// One mirror, as a client reaches it.
+/// A mirror's URL and client configuration, as shown to users.
 #[derive(Debug, Serialize)]
 pub(crate) struct ListedMirror {
     pub(crate) kind: &'static str,
@@ -22,7 +22,8 @@ pub(crate) struct ListedMirror {
 }
 
 impl ListedMirror {
-    /// Describes the mirror of a route. `node` is the address by which the client reaches the node. `None`: the route is no mirror.
+    /// Builds the listing entry for `route`, or returns `None` if the route is not a mirror. `node` is the node's URL as seen by the
+    /// client.
     pub(crate) fn of(route: &RouteSettings, tokens: &Tokens, node: &PublicUrl) -> Option<Self> {
         let preset = route.mirror.as_ref()?.preset;
         let (host, port) = split_port(node.authority());
@@ -50,7 +51,8 @@ impl ListedMirror {
         })
     }
 
-    /// The mirror as text: a line with its origins, one with the setting, and one for the token if it is private.
+    /// Formats the mirror for display: one line for its origins, one for the client configuration and, if it is private, one for the login
+    /// instructions.
     pub(crate) fn lines(&self) -> Vec<String> {
         let login = self.login.iter().map(|login| format!("  with a token: {login}"));
         [format!("mirror {} of {}", self.kind, self.origin), format!("  {}", self.setting)]

@@ -32,7 +32,7 @@ impl Default for Filter {
 }
 
 impl Filter {
-    /// The filter that a subscription describes.
+    /// Validates the subscription `wanted` and builds its event filter.
     pub fn of(wanted: &Subscribe) -> Result<Self, BadFilter> {
         let mut kinds = 0;
         for name in &wanted.kinds {
@@ -98,8 +98,8 @@ impl Filter {
     }
 }
 
-/// Reads a subscription from a query: `kind` (several, or comma-separated), `prefix`, `tag`, `from`, `epoch`, `on_lag`.
-/// With `requests=true` it also returns the filter that `prefix`, `status` and `result` describe.
+/// Parses a subscription from a URL query. The parameters are `kind` (repeated or comma-separated), `prefix`, `tag`, `from`, `epoch` and
+/// `on_lag`. With `requests=true`, also returns a filter for HTTP request events, built from `prefix`, `status` and `result`.
 pub(crate) fn from_query(query: &str) -> Result<(Subscribe, Option<RequestFilter>), BadFilter> {
     let mut wanted = Subscribe::default();
     let mut wants_requests = false;

@@ -45,7 +45,7 @@ pub enum FeedError {
     /// The codec could not register its types or create its buffers.
     #[error("the feed's types or buffers cannot be set up")]
     Codec(#[from] CodecError),
-    /// The system refused a socket or a thread.
+    /// The feed's poller or thread could not be created.
     #[error("the system refused a resource for the feed's thread")]
     Io(#[from] std::io::Error),
 }
@@ -93,12 +93,12 @@ impl Feed {
         Arc::new(FeedObserver(self.shared.clone()))
     }
 
-    /// Publishes an event. Does not block, because encoding takes less than a microsecond.
+    /// Publishes an event without waiting for any subscriber. Encoding the event takes less than a microsecond.
     pub fn publish(&self, event: &EventRef<'_>) {
         self.shared.publish(event, OBJECT_PRIORITY, 0);
     }
 
-    /// Like [`Self::publish`], for an event that expires after `ttl_ms` milliseconds or has a higher priority.
+    /// Publishes an event with the given delivery `priority`. The event expires after `ttl_ms` milliseconds, or never if `ttl_ms` is 0.
     pub fn publish_with(&self, event: &EventRef<'_>, priority: u8, ttl_ms: u32) {
         self.shared.publish(event, priority, ttl_ms);
     }
@@ -108,7 +108,7 @@ impl Feed {
         self.shared.publish_stats(stats);
     }
 
-    /// Whether there are subscribers or event streams.
+    /// Whether any WebSocket subscriber or server-sent event stream is connected.
     pub(crate) fn has_listeners(&self) -> bool {
         self.shared.seats.taken() > 0 || self.shared.head.receiver_count() > 0
     }
@@ -160,7 +160,7 @@ pub(crate) struct EventBatch {
 }
 
 impl Feed {
-    /// Up to `max_events` events from `cursor` on.
+    /// Reads up to `max_events` events from the ring buffer, starting at the offset `cursor`.
     pub(crate) fn read(&self, cursor: u64, max_events: usize) -> EventBatch {
         let ring = self.shared.ring.read();
         let oldest = ring.oldest();
@@ -174,7 +174,8 @@ impl Feed {
         EventBatch { slots, next, gap }
     }
 
-    /// The newest statistics, if they are newer than version `seen`.
+    /// Returns the node's latest statistics and stores their version in `seen`. Returns `None` if that version was already seen or has
+    /// expired.
     pub(crate) fn newer_stats(&self, seen: &mut u64) -> Option<Arc<EventSlot>> {
         let version = self.shared.stats_version.load(Ordering::Acquire);
         if version == *seen {
@@ -195,17 +196,18 @@ impl Feed {
         self.shared.stopping.load(Ordering::Acquire)
     }
 
-    /// The offset that the next event gets.
+    /// Returns the offset (sequence number) that the next published event will get.
     pub(crate) fn head(&self) -> u64 {
         self.shared.ring.read().next()
     }
 
-    /// Identifies this run of the feed. Offsets of other runs are meaningless here.
+    /// Returns the feed's start time in Unix milliseconds. Event offsets begin again at each restart, so an offset is valid only together
+    /// with this value.
     pub(crate) fn epoch(&self) -> u64 {
         self.shared.epoch
     }
 
-    /// The limits in force.
+    /// Returns the feed's configured limits.
     pub(crate) fn limits(&self) -> &FeedLimits {
         &self.shared.limits
     }
@@ -228,7 +230,7 @@ impl Feed {
     }
 
     /// Reserves capacity for a subscriber from `address`, which will receive the events published from now on. Returns `Ok(None)` if a
-    /// subscriber limit is reached.
+    /// subscriber limit is reached or the feed is stopping.
     ///
     /// # Errors
     /// The filter is invalid.
@@ -240,7 +242,8 @@ impl Feed {
         Ok(self.reserve_for(Filter::of(wanted)?, address))
     }
 
-    /// Like [`Self::reserve`], with a checked filter.
+    /// Reserves capacity for a subscriber from `address`, whose `filter` is already validated. Returns `None` if a subscriber limit is
+    /// reached or the feed is stopping.
     pub(crate) fn reserve_for(&self, filter: Filter, address: Option<IpAddr>) -> Option<Reserved> {
         if self.is_stopping() {
             return None;

@@ -30,7 +30,7 @@ use crate::clock::now_ms;
 pub(super) const WAKE: Token = Token(usize::MAX);
 /// Interval at which the timeouts of all subscribers are checked.
 pub(super) const SWEEP: Duration = Duration::from_secs(1);
-/// Subscribers served between two polls of the sockets.
+/// Maximum number of subscribers served before the sockets are polled again.
 const STEP: usize = 128;
 /// Maximum number of events in one write.
 const BURST_EVENTS: usize = 64;
@@ -40,11 +40,11 @@ const BURST_BYTES: usize = 64 * 1024;
 const FLATTEN_BYTES: usize = 16 * 1024;
 /// Maximum number of consecutive writes to one subscriber.
 const BURSTS: usize = 16;
-/// Maximum number of urgent events that may be delivered to a subscriber ahead of its cursor.
+/// Maximum number of urgent events, such as purges, that a lagging subscriber may receive out of order, ahead of its backlog.
 const MAX_AHEAD: usize = 32;
 /// Timeout for receiving the rest of a subscriber's message, as a number of [`SWEEP`] intervals.
 const MAX_PARTIAL: u16 = 10;
-/// Time for the closing handshakes when the node stops.
+/// The timeout for the WebSocket closing handshakes at shutdown.
 const DRAIN: Duration = Duration::from_secs(1);
 
 /// The state of the feed's thread.
@@ -61,15 +61,15 @@ pub(super) struct FeedHub {
     /// Whether new events have arrived that need another delivery round over all subscribers.
     dirty: bool,
     bursts: Vec<Burst>,
-    /// Connections that reached their limit of consecutive reads or writes with work left. They are served again before the next delivery
-    /// round.
+    /// The indexes of connections that still had work when they reached the limit on consecutive reads or writes. They are served again in
+    /// the next iteration of the event loop.
     pub(super) talkative: Vec<usize>,
     pub(super) scratch: Vec<u8>,
     next_sweep: Instant,
     pub(super) drained_by: Option<Instant>,
 }
 
-/// Consecutive events, encoded for all subscribers whose cursor is at `start`.
+/// A batch of encoded events for one write. Subscribers with the same position (`start`), filter and encoding share the batch.
 struct Burst {
     start: u64,
     filter: u32,
@@ -247,7 +247,7 @@ impl FeedHub {
         Ok(())
     }
 
-    /// Queues `conn` to be served again before the next delivery round over all subscribers.
+    /// Queues `conn` to be served again in the next iteration of the event loop.
     pub(super) fn hear_again(&mut self, conn: &mut SubscriberConnection) {
         if !std::mem::replace(&mut conn.talkative, true) {
             self.talkative.push(conn.index);
@@ -292,8 +292,8 @@ impl FeedHub {
         conn.queue_frame(slot.frame(conn.form(), forms).clone())
     }
 
-    /// Sends the next urgent event out of order, if the backlog before it exceeds one write. Returns `true` if such an event was processed,
-    /// even if the subscriber's filter rejected it.
+    /// Sends a lagging subscriber the next urgent event, such as a purge, ahead of its backlog. Does so only if that event is more than
+    /// [`BURST_EVENTS`] events away. Returns `true` if it processed an event, even one that the subscriber's filter rejects.
     fn overtake(&mut self, conn: &mut SubscriberConnection) -> io::Result<bool> {
         let soon = conn.cursor + BURST_EVENTS as u64;
         if self.view.next() <= soon || conn.ahead.len() == MAX_AHEAD {
@@ -354,7 +354,8 @@ impl FeedHub {
         Ok(())
     }
 
-    /// Encodes the events from `start` on that the filter accepts.
+    /// Builds the batch for one write from the events that `filter` accepts, beginning at the offset `start`. Skips expired events, and the
+    /// offsets in `ahead`, which were already sent out of order.
     fn gather(&mut self, start: u64, filter: u32, form: EventEncoding, ahead: &[u64]) -> Burst {
         let mut burst = Burst {
             start,

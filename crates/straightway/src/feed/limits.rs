@@ -1,14 +1,14 @@
 //! The limits of the feed.
 use std::time::Duration;
 
-/// Limits of the feed. A counter for each shows how often it was reached.
+/// The size limits, rate limits and timeouts of the live event feed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FeedLimits {
-    /// Bytes of encoded events kept for subscribers that resume.
+    /// Maximum total size in bytes of the events retained for subscribers that reconnect.
     pub history_bytes: usize,
     /// Maximum number of events that are kept for subscribers that resume.
     pub history_events: usize,
-    /// How long events are kept.
+    /// How long events are retained for subscribers that reconnect.
     pub history_age: Duration,
     /// Maximum number of subscribers at a time.
     pub max_subscribers: usize,
@@ -18,15 +18,15 @@ pub struct FeedLimits {
     pub max_streams: usize,
     /// Maximum length of a message that a subscriber may send, in bytes.
     pub max_message: usize,
-    /// Maximum number of events that a subscriber may be behind.
+    /// Maximum backlog of a subscriber, in events. Beyond that, the subscriber skips events or is disconnected.
     pub max_lag: u64,
-    /// How long events are collected for one write. The first event after a pause is written at once.
+    /// How long events are batched before they are written. The first event after an idle period is written immediately.
     pub flush_window: Duration,
     /// A subscriber that has sent nothing for this long gets a ping.
     pub heartbeat: Duration,
-    /// Time to answer the ping.
+    /// How long a subscriber has to answer a ping before it is disconnected.
     pub pong_timeout: Duration,
-    /// Commands that a subscriber may send in each second, with bursts of twice as many.
+    /// Maximum number of commands per second from one subscriber. Bursts of twice this number are allowed.
     pub commands_per_second: u32,
 }
 

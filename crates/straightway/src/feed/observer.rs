@@ -13,7 +13,7 @@ use crate::validators::etag;
 pub(crate) struct FeedObserver(pub(super) Arc<FeedState>);
 
 impl FeedObserver {
-    /// Publishes an event of this node.
+    /// Publishes `event`, with its `node` field set to this node's name.
     pub(crate) fn tell(&self, event: &EventRef<'_>) {
         let event = EventRef { node: &self.0.node, ..*event };
         self.0.publish(&event, OBJECT_PRIORITY, 0);

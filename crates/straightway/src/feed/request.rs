@@ -26,7 +26,7 @@ pub(crate) struct RequestEvent {
     pub(crate) status: u16,
     pub(crate) result: Option<&'static str>,
     pub(crate) reason: Option<&'static str>,
-    /// Bytes handed to the kernel, as in the access log.
+    /// The number of response bytes written to the socket. The access log reports the same number.
     pub(crate) bytes: u64,
     pub(crate) took_us: u64,
     /// Whether the response was sent completely.
@@ -35,7 +35,8 @@ pub(crate) struct RequestEvent {
     pub(crate) client: Option<IpAddr>,
     /// The name of the access token that the client presented, if this node knows the token.
     pub(crate) token: Option<String>,
-    /// Whether this is the form of the event for admins, which includes `client` and `token`. Each watcher gets only one form.
+    /// Whether this copy of the event is for admins, and so includes `client` and `token`. Other subscribers get a copy without those
+    /// fields.
     #[serde(skip)]
     pub(crate) is_for_admins: bool,
 }
@@ -74,7 +75,7 @@ impl RequestEvent {
     }
 }
 
-/// The requests that a watcher wants. An empty list accepts all.
+/// Selects HTTP request events by path prefix, status and cache result. An empty criterion matches every request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct RequestFilter {
     /// The required prefix of the request target. It is percent-decoded, so that it matches however a client has encoded the path.

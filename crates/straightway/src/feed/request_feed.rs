@@ -10,11 +10,11 @@ use super::limits::FeedLimits;
 use super::request::{RequestEvent, RequestFilter};
 use super::watchers::RequestWatcher;
 
-/// Maximum number of requests that are kept for slow watchers.
+/// Maximum number of HTTP request events buffered for slow subscribers.
 const HISTORY_EVENTS: usize = 8192;
-/// Maximum number of bytes of the requests that are kept for slow watchers.
+/// Maximum total size in bytes of the HTTP request events buffered for slow subscribers.
 const HISTORY_BYTES: usize = 4 << 20;
-/// Maximum number of requests that a watcher may be behind.
+/// Maximum backlog, in events, of a subscriber that watches HTTP requests.
 const MAX_LAG: u64 = 4096;
 
 impl Feed {
@@ -38,7 +38,8 @@ impl Feed {
         Ok(Some(self.requests.get_or_init(|| Arc::new(feed)).clone()))
     }
 
-    /// Registers a watcher, so that the requests that its filter accepts are published. `None` if there are too many watchers.
+    /// Registers a client that watches HTTP requests, so that requests matching `filter` are published. Returns `None` if too many clients
+    /// are watching.
     pub(crate) fn add_watcher(&self, filter: &RequestFilter) -> Option<RequestWatcher> {
         self.watchers.add(filter)
     }
@@ -48,7 +49,7 @@ impl Feed {
         self.watchers.count() > 0
     }
 
-    /// Publishes a request if a watcher wants it. Never waits for a watcher.
+    /// Publishes a finished HTTP request if it matches the filter of any watching client. Never waits for a client.
     pub(crate) fn publish_request(&self, request: RequestEvent) {
         let Some(feed) = self.requests.get() else { return };
         let request = request.fit_to_show();

@@ -17,7 +17,7 @@ use super::request::RequestEvent;
 
 /// The delivery priority of object events, which is above the priority of statistics messages.
 pub(super) const OBJECT_PRIORITY: u8 = 1;
-/// Events of this priority, such as purges, overtake others.
+/// The priority of urgent events, such as purges, which may be delivered ahead of a subscriber's backlog.
 pub(super) const URGENT_PRIORITY: u8 = 2;
 
 /// One event in the ring buffer, with a cached WebSocket frame for each encoding that a subscriber has needed. Each frame is built only
@@ -32,23 +32,23 @@ pub(crate) struct EventSlot {
     /// When the event was published, as the time since the feed's start.
     pub(crate) at: Duration,
     frame: SharedPacket,
-    /// The offset of the message in `frame`.
+    /// The length of the WebSocket header at the start of `frame`. The message follows that header.
     head: usize,
     json: OnceLock<Text>,
     /// The compressed JSON for connections with permessage-deflate. `None` if compression does not help.
     deflated: OnceLock<Option<SharedPacket>>,
     zstd: OnceLock<Option<SharedPacket>>,
-    /// The same event, marked as urgent for early delivery.
+    /// A copy of this event that is flagged for out-of-order delivery. Built on first use.
     ahead: OnceLock<Box<EventSlot>>,
     weight: Weight,
 }
 
-/// What a slot holds.
+/// The type of event stored in a ring buffer entry.
 #[derive(Debug)]
 pub(super) enum SlotContent {
-    /// An event of this kind, whose rkyv archive is in the slot's frame.
+    /// An event of the given kind. Its rkyv encoding is stored in the entry's `frame` field.
     Archive(Kind),
-    /// A request. Its only encoding is JSON, and the slot's frame is empty.
+    /// A finished HTTP request. Such events are sent only as JSON, so they have no rkyv frame.
     Request(Box<FinishedRequest>),
 }
 
@@ -119,7 +119,7 @@ impl EventEncoder {
 const DEFLATE_FROM: usize = 1024;
 
 impl EventSlot {
-    /// Makes a slot from an encoded message and its header.
+    /// Creates a ring buffer entry by wrapping the rkyv-encoded `message` in a WebSocket frame. `at` is the time since the feed started.
     pub(crate) fn new(
         message: PooledBuffer,
         kind: Kind,
@@ -178,7 +178,7 @@ impl EventSlot {
         }
     }
 
-    /// The message in rkyv, without a frame around it.
+    /// Returns the rkyv-encoded message, without the WebSocket frame header.
     pub(crate) fn message(&self) -> &[u8] {
         &self.frame[self.head..]
     }
@@ -188,7 +188,7 @@ impl EventSlot {
         &self.message()[HEADER_BYTES..]
     }
 
-    /// The JSON text, without a frame around it.
+    /// Returns the event as JSON, without the WebSocket frame header.
     pub(crate) fn text(&self, forms: &EventEncoder) -> SharedPacket {
         let text = self.json.get_or_init(|| self.make_json(forms));
         text.frame.slice(text.head..)
@@ -308,7 +308,8 @@ impl EventSlot {
         Ok(Text { head: buffer.len() - text, frame: buffer.share() })
     }
 
-    /// The fields of the event that filters use.
+    /// Returns the event's key, tags and purge scope, for matching against filters. Returns `None` for statistics, gap notices and HTTP
+    /// request events.
     pub(crate) fn subject(&self) -> Option<EventSubject<'_>> {
         if matches!(
             self.content,
@@ -387,10 +388,10 @@ struct GapLine {
     body: Gap,
 }
 
-/// The newest events, in order, bounded in number, bytes and age.
+/// A ring buffer of the most recent events, limited by count, total size and age.
 #[derive(Debug)]
 pub(crate) struct EventRing {
-    /// The offset that the next event gets.
+    /// The offset (sequence number) that the next event will get.
     next: u64,
     slots: VecDeque<Arc<EventSlot>>,
     bytes: usize,
@@ -411,7 +412,7 @@ impl EventRing {
         }
     }
 
-    /// The offset that the next event gets.
+    /// Returns the offset (sequence number) that the next event will get.
     pub(crate) fn next(&self) -> u64 {
         self.next
     }
@@ -440,18 +441,18 @@ impl EventRing {
         }
     }
 
-    /// The events from an offset on.
+    /// Iterates over the buffered events, starting at `offset`.
     pub(crate) fn from(&self, offset: u64) -> impl Iterator<Item = &Arc<EventSlot>> {
         let skip = offset.saturating_sub(self.oldest());
         self.slots.iter().skip(usize::try_from(skip).unwrap_or(usize::MAX))
     }
 
-    /// Bytes of events kept.
+    /// Returns the total size in bytes of the buffered events, excluding lazily built encodings.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Events kept.
+    /// Returns the number of buffered events.
     pub(crate) fn len(&self) -> usize {
         self.slots.len()
     }

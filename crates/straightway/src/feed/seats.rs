@@ -21,7 +21,7 @@ pub(super) struct SubscriberSeats {
     pub(super) refused: AtomicU64,
 }
 
-/// Tells an open feed whether its token is still valid.
+/// Tracks whether a subscriber's access token is still valid. The weak reference expires when the token is revoked.
 #[derive(Debug)]
 pub(crate) struct FeedPermit(pub(crate) std::sync::Weak<()>);
 

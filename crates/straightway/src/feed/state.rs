@@ -45,7 +45,7 @@ pub(super) struct FeedState {
 }
 
 impl FeedState {
-    /// Wakes the hub's thread, unless it has been woken already and has not run since.
+    /// Wakes the feed's thread, unless a wake-up is already pending.
     pub(super) fn wake(&self) {
         if !self.woken.swap(true, Ordering::AcqRel)
             && let Err(error) = self.waker.wake()
@@ -54,7 +54,7 @@ impl FeedState {
         }
     }
 
-    /// Encodes, frames and appends an event. Does not block: encoding takes less than a microsecond.
+    /// Encodes `event`, appends it to the ring buffer and wakes the readers. Never waits for a subscriber.
     pub(super) fn publish(&self, event: &EventRef<'_>, priority: u8, ttl_ms: u32) {
         let mut ring = self.ring.write();
         let offset = ring.next();

@@ -1,6 +1,6 @@
-//! Subscribers on their way from an HTTP connection to the feed's thread.
+//! Hands new subscribers over from an HTTP connection to the feed's thread.
 //!
-//! A seat is reserved before the connection is upgraded, and taken together with the socket.
+//! Capacity for a subscriber is reserved before the WebSocket upgrade, and the reservation is handed over together with the socket.
 use std::net::TcpStream as StdTcpStream;
 
 use bytes::Bytes;
@@ -18,7 +18,7 @@ pub struct Subscriber {
     pub stream: StdTcpStream,
     /// Bytes already read from the socket after the end of the upgrade request.
     pub unread: Bytes,
-    /// Encoding and compression.
+    /// The negotiated encoding and compression.
     pub agreed: Agreed,
     /// Whether permessage-deflate was negotiated.
     pub deflate: bool,
@@ -30,7 +30,8 @@ pub struct Subscriber {
 pub(super) struct JoiningSubscriber {
     pub(super) subscriber: Subscriber,
     pub(super) filter: Filter,
-    /// The feed's next offset at the time the subscriber was admitted. The subscriber gets all events from that offset on.
+    /// The offset of the first event published after the subscriber was admitted. Delivery starts there, unless the subscriber requests
+    /// another offset.
     pub(super) since: u64,
     pub(super) seat: SubscriberSeat,
 }

@@ -1,4 +1,5 @@
-//! The hub's own copy of the ring, and the filters. Both are read for every subscriber, so they need no lock.
+//! The feed thread's private copy of the ring buffer, and its table of filters. Both are read for every subscriber, so the thread owns them
+//! to avoid locking.
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use straightway_codec::event::Kind;
 use super::filter::Filter;
 use super::ring::{EventRing, EventSlot, URGENT_PRIORITY};
 
-/// The events that the ring held at the last [`Self::catch_up`].
+/// The feed thread's private copy of the event ring buffer, which it reads without locking. [`Self::catch_up`] updates the copy.
 #[derive(Debug, Default)]
 pub(super) struct RingView {
     slots: VecDeque<Arc<EventSlot>>,
@@ -54,7 +55,7 @@ impl RingView {
         self.slots.range(usize::try_from(skip).unwrap_or(usize::MAX).min(self.slots.len())..)
     }
 
-    /// The first urgent event after this offset.
+    /// Returns the first high-priority event, such as a purge, after `offset`.
     pub(super) fn urgent_after(&self, offset: u64) -> Option<&Arc<EventSlot>> {
         let at = self.urgent.partition_point(|slot| slot.offset <= offset);
         self.urgent.get(at)
@@ -75,7 +76,7 @@ pub(super) struct FilterTable {
 struct SharedFilter {
     filter: Filter,
     users: usize,
-    /// The offset of the event that the first entry of `verdicts` is about.
+    /// The offset of the first event whose filter result is cached in `verdicts`.
     from: u64,
     verdicts: VecDeque<bool>,
 }

@@ -9,7 +9,7 @@ use super::request::{RequestEvent, RequestFilter};
 /// Maximum number of clients that watch requests at once. Every request is checked against each watcher's filter.
 const MAX_WATCHERS: usize = 64;
 
-/// The filters of all watchers.
+/// The filters of all clients that are watching live HTTP requests.
 #[derive(Debug, Default)]
 pub(super) struct RequestWatchers {
     /// A copy of the length of `filters`, so that every request can check for watchers without locking.
@@ -29,7 +29,7 @@ impl RequestWatchers {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Adds a watcher. `None` if the limit is reached.
+    /// Registers the filter of a client that watches HTTP requests. Returns `None` if [`MAX_WATCHERS`] are already registered.
     pub(super) fn add(self: &Arc<Self>, filter: &RequestFilter) -> Option<RequestWatcher> {
         let mut filters = self.filters.write();
         if filters.len() == MAX_WATCHERS {
@@ -40,7 +40,7 @@ impl RequestWatchers {
         Some(RequestWatcher { watchers: self.clone(), filter: filter.clone() })
     }
 
-    /// Whether any watcher wants this request.
+    /// Whether `request` matches the filter of any watching client.
     pub(super) fn want(&self, request: &RequestEvent) -> bool {
         self.filters.read().iter().any(|filter| filter.accepts(request))
     }

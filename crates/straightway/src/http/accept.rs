@@ -8,7 +8,8 @@ pub(crate) fn quality(headers: &HeaderMap, media_type: &str) -> u16 {
     named(headers, media_type).unwrap_or(0)
 }
 
-/// Whether a client accepts a media type, also by a wildcard. The most specific range counts.
+/// Whether the `Accept` header allows `media_type`, by name or by a wildcard. The most specific match decides. A request without the header
+/// allows every type.
 pub(crate) fn allows(headers: &HeaderMap, media_type: &str) -> bool {
     let all_of_kind = format!("{}/*", media_type.split('/').next().unwrap_or_default());
     let ranges = [media_type, &all_of_kind, "*/*"];

@@ -1,4 +1,4 @@
-//! Whether a request is answered at all: limits for each client, lists of clients, and private paths.
+//! Admission checks for requests: per-client rate limits, `allow_clients` lists and private paths.
 use std::sync::Arc;
 
 use http::header::{HOST, RETRY_AFTER};
@@ -16,9 +16,9 @@ use crate::auth::GuardedAction;
 use crate::state::NodeState;
 use straightway_proxy::{FROM_MEMBER, Route};
 
-/// Identifies the client, and checks its limits and its right to read. Returns the refusal, if any.
+/// Identifies the client, and checks its rate limit and read permission. Returns the error to send if the request is rejected.
 ///
-/// This is the first step for every request. Rights to change objects are checked by the handlers of the methods.
+/// Runs before any handler of the data listeners. Write permissions are checked later, by the handler of each method.
 pub(super) fn examine(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem> {
     let node = exchange.node();
     let needs_client = !node.requests.trust_proxy.is_empty()
@@ -32,15 +32,14 @@ pub(super) fn examine(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem
     too_many(exchange).or_else(|| check_reader(exchange, parts))
 }
 
-/// Identifies the client and checks its rate limit. Unlike [`examine`], this skips the read permission, which the caller must check once it
-/// has translated the request into paths.
+/// Identifies the client, and returns a 429 error if it exceeds its rate limit. The caller must check read permissions separately.
 pub(super) fn examine_client(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     identify(exchange, parts);
     too_many(exchange)
 }
 
-/// Detects whether another cluster member sent the request, and for which client, in case [`examine`] skipped that. This is a separate step
-/// because only proxied requests need it, and plain hits should not pay for it.
+/// Records in `exchange` whether another cluster member forwarded the request, and for which client. The admission check ([`examine`])
+/// skips this work when it can, to keep cache hits fast, so proxied requests do it here.
 pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
     let node = exchange.node();
     if node.cluster().is_some() && node.requests.trust_proxy.is_empty() && node.rates.is_none() {
@@ -66,7 +65,7 @@ fn identify(exchange: &Exchange, parts: &Parts) {
     exchange.client.identify(forwarded, is_member);
 }
 
-/// 429 if the client sends more requests than the node allows.
+/// Counts the request against the client's rate limit, and returns a 429 error if the limit is exceeded.
 fn too_many(exchange: &Exchange) -> Option<Problem> {
     let node = exchange.node();
     let wait = node.rates.as_ref()?.ask(exchange.client.limited()?, node.now_ns()).err()?;
@@ -100,17 +99,18 @@ pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem
     (!is_health).then_some(problem)
 }
 
-/// Whether the request is a `whoami` with a token of this node. Every token of the node may ask `whoami`, also one that is limited to other
-/// paths.
+/// Whether this is a request to a mirror's `whoami` endpoint with one of this node's tokens. Such a request is allowed even if the token is
+/// restricted to other paths.
 fn asks_about_its_token(node: &NodeState, parts: &Parts) -> bool {
     node.tokens.name_in(&parts.headers).is_some()
         && route_of(node, parts)
             .is_some_and(|route| route.is_whoami(&parts.method, parts.uri.path()))
 }
 
-/// Whether this is a read that another cluster member relays to a model hub mirror. Such a read needs no permission check here, because the
-/// relaying member has checked its client. It may also need auxiliary paths, such as a branch's commit, which a single node would not check
-/// either.
+/// Whether another cluster member sent this `GET` or `HEAD` to a model hub mirror.
+///
+/// Such a request skips the token check, because that member has already authorized its client. The member may also need paths that the
+/// client's token does not cover, for example to resolve a branch to a commit.
 fn is_relayed_hub_read(node: &NodeState, parts: &Parts) -> bool {
     matches!(parts.method, Method::GET | Method::HEAD)
         && is_member(&parts.headers, node.cluster())
@@ -122,9 +122,10 @@ pub(super) fn route_of(node: &NodeState, parts: &Parts) -> Option<Arc<Route>> {
     proxied::route(node, node.proxied()?, parts).ok()?
 }
 
-/// Checks the client's address against `allow_clients`. `Some(true)`: the route's list admits the client. `Some(false)`: the client is not
-/// listed. `None`: the lists do not decide. Without a route the result is never `Some(true)`, because the node-wide list gives no access to
-/// private objects.
+/// Checks the client's address against the applicable `allow_clients` list.
+///
+/// Returns `Some(true)` if the route's list contains the client, `Some(false)` if the client is not listed, and `None` if there is no list.
+/// A listed client also gets `None` outside all routes, because it still needs a token for private objects there.
 fn listing(exchange: &Exchange, parts: &Parts) -> Option<bool> {
     let node = exchange.node();
     let host = proxied::host_of(&parts.uri, &parts.headers);
@@ -144,7 +145,8 @@ fn not_listed(exchange: &Exchange) -> Problem {
     Problem::new(StatusCode::FORBIDDEN, detail).with_message_field()
 }
 
-/// Whether the request is for a private path. Fails if it is, and has no token that allows reading it.
+/// Checks the request's token if its path is private. Returns `Ok(false)` for a public path, `Ok(true)` for a private path that the token
+/// may read, and an error otherwise.
 fn private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
     if !node.tokens.guard_reads() {
         return Ok(false);
@@ -165,8 +167,8 @@ fn private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
         || aliases.iter().any(|alias| node.tokens.make_private(alias)))
 }
 
-/// Translates a request of Xet, Hugging Face's download protocol, into a plain request for the underlying file. The result carries the node
-/// token for which the Xet token was issued. Returns `None` for other requests.
+/// Converts a Xet request (Hugging Face's download protocol) into a plain request for the same file, for checking access. The Xet token is
+/// replaced by the access token that the client used to obtain it. Returns `None` for other requests.
 fn redeemed(node: &NodeState, parts: &Parts) -> Option<Box<Parts>> {
     let origins = node.proxied().filter(|_| parts.uri.path().contains(XET_FOLDER))?;
     let route = proxied::route(node, origins, parts).ok()??;

@@ -17,7 +17,7 @@ use crate::objects::{
     ArrivingObject, BodySource, ObjectError, RestLocation, RestSearch, SourceStep,
 };
 
-/// A body that is served while it arrives.
+/// A response body that is streamed from an origin, another cluster member or the cache, and can switch sources midway.
 pub struct ArrivingBody {
     exchange: Arc<Exchange>,
     first: Option<Bytes>,

@@ -1,4 +1,4 @@
-//! Refusals of requests whose token does not allow what they ask for, and of changes by foreign web pages.
+//! Authorization: rejects requests whose token lacks the permission, and cross-site writes from web pages.
 use std::net::IpAddr;
 
 use http::header::{HOST, ORIGIN};
@@ -38,7 +38,8 @@ pub(crate) fn requester(
     Requester { token: node.tokens.name_in(headers), client }
 }
 
-/// Like [`requester`], for a request to the admin listener, whose peer may be a trusted proxy.
+/// Returns the token name and client address of an admin request, for the change history. If `peer` is a trusted proxy, the address comes
+/// from the forwarding headers.
 pub(crate) fn admin_requester(
     node: &NodeState,
     headers: &HeaderMap,
@@ -70,8 +71,8 @@ pub(super) fn is_listed(exchange: &Exchange, route: &Route) -> Option<bool> {
     Some(is_listed || exchange.client.is_member())
 }
 
-/// Checks that the request may purge the response stored for `target`. Checking the path is not enough, because the query may select
-/// another host, so the target's aliases are checked too.
+/// Checks that the request may purge the response cached for `target`. Requires write permission for the path and, if the resource has
+/// alias paths, for one of them. The path alone does not identify the resource, because the query may select another upstream host.
 pub(super) fn authorize_purge(
     node: &NodeState,
     headers: &HeaderMap,
@@ -110,8 +111,7 @@ pub(crate) fn may_read(node: &NodeState, headers: &HeaderMap, key: &str) -> bool
         || authorize(node, headers, GuardedAction::Read(&path_of(key))).is_ok()
 }
 
-/// Checks that the client may list the folder `key`, or see the object `key` in a listing. With `--web`, every client may. Otherwise a
-/// client without a token can only read objects whose keys it already knows.
+/// Checks that the client may list the folder `key`, or see the object `key` in a listing. Always succeeds if `--web` applies to `key`.
 pub(super) fn authorize_list(
     node: &NodeState,
     headers: &HeaderMap,

@@ -8,17 +8,17 @@ use http_body::{Frame, SizeHint};
 use super::arriving::ArrivingBody;
 pub use super::object_body::{BodyError, ObjectBody};
 
-/// The body of a response. One concrete type, so that a hit needs no allocation for it.
+/// An HTTP response body. This is an enum instead of a boxed trait object, which saves an allocation on a cache hit.
 #[derive(Debug, Default)]
 pub enum Body {
     /// No bytes.
     #[default]
     Empty,
-    /// Everything in one piece.
+    /// A body that consists of a single buffer.
     Once(Bytes),
-    /// An object in several pieces.
+    /// A cached object that is streamed in chunks.
     Object(Box<ObjectBody>),
-    /// An object on its way here, from another member of the cluster or an origin.
+    /// A body streamed from an origin or another cluster member, or a cached body that can fall back to its origin.
     Arriving(Box<ArrivingBody>),
 }
 

@@ -11,10 +11,10 @@ use thiserror::Error;
 
 use crate::objects::fields::CDN_CACHE_CONTROL;
 
-/// Longest lifetime in seconds. Longer ones are capped to it (RFC 9111 §1.2.2).
+/// Maximum TTL in seconds. Larger values are clamped (RFC 9111 §1.2.2).
 const LONGEST: u64 = 1 << 31;
 
-/// `max-age` or `s-maxage` with a value that is not a number.
+/// The error for a `max-age` or `s-maxage` directive whose value is not a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("max-age is not a number of seconds; send max-age=60, or leave it out")]
 pub(crate) struct MalformedAge;
@@ -31,7 +31,8 @@ pub(crate) fn lifetime(headers: &HeaderMap) -> Result<Option<Duration>, Malforme
     Ok((seconds > 0).then(|| Duration::from_secs(seconds.min(LONGEST))))
 }
 
-/// The lifetime in `CDN-Cache-Control`; `None`: it is absent, empty or malformed.
+/// Returns the TTL in seconds from `CDN-Cache-Control`, or 0 if the header sets no TTL. Returns `None` if the header is absent, empty or
+/// malformed.
 fn targeted(headers: &HeaderMap) -> Option<u64> {
     let lines: Vec<&[u8]> =
         headers.get_all(CDN_CACHE_CONTROL).iter().map(HeaderValue::as_bytes).collect();
@@ -46,7 +47,7 @@ fn targeted(headers: &HeaderMap) -> Option<u64> {
     Some(u64::try_from(seconds).unwrap_or(0))
 }
 
-/// The lifetime that `Cache-Control` sets for a shared cache; 0: none.
+/// Returns the TTL in seconds from `Cache-Control`: `s-maxage`, or else `max-age`, or else 0.
 fn general(headers: &HeaderMap) -> Result<u64, MalformedAge> {
     let lines = headers.get_all(CACHE_CONTROL).iter().map(HeaderValue::as_bytes);
     let Ages { shared, private } = Ages::read(lines)?;

@@ -4,10 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 use parking_lot::Mutex;
 use straightway_proxy::LoginHandshake;
 
-/// The client of a connection: the socket's peer, or the client that a trusted proxy or a member names.
+/// Identifies a connection's client. This is the socket's peer, unless a trusted proxy or cluster member forwards the original client's
+/// address.
 #[derive(Debug)]
 pub(crate) struct ConnectionClient {
-    /// The socket's other end.
+    /// The socket's remote address.
     peer: Option<SocketAddr>,
     /// Information about the client from trusted proxies and members.
     reported: Mutex<ReportedClient>,
@@ -15,24 +16,24 @@ pub(crate) struct ConnectionClient {
 
 #[derive(Debug, Default)]
 struct ReportedClient {
-    /// The client that a PROXY header names for the whole connection.
+    /// The client address from the connection's PROXY protocol header, if any.
     connection: Option<SocketAddr>,
     /// The client address from the current request's forwarding headers, if it differs from the connection's client address.
     request: Option<IpAddr>,
-    /// Whether the client speaks HTTPS to the first proxy. `None`: no proxy says so.
+    /// Whether the original client used HTTPS, according to the forwarding headers. `None` if they do not say.
     is_https: Option<bool>,
     /// Whether another cluster member sent the request. That member has already applied the rate limits to its client.
     is_member: bool,
-    /// Whether a trusted proxy or a member has sent the current request, so that other clients use the connection too.
+    /// Whether the connection may carry requests of several clients, because it comes from a trusted proxy or a cluster member.
     is_shared: bool,
     /// The state of a connection-based authentication handshake with an origin. Created on first use.
     handshake: Option<LoginHandshake>,
 }
 
-/// Information about the client from the headers of a request.
+/// The original client's address and scheme, from a request's forwarding headers.
 pub(super) struct ForwardedClient {
     pub(super) client: IpAddr,
-    /// Whether the client speaks HTTPS to the first proxy. `None`: no proxy says so.
+    /// Whether the original client used HTTPS, according to the forwarding headers. `None` if they do not say.
     pub(super) is_https: Option<bool>,
 }
 
@@ -50,7 +51,7 @@ impl ConnectionClient {
         Self { peer: connection.peer, reported: Mutex::new(reported) }
     }
 
-    /// The socket's other end.
+    /// Returns the socket's remote address.
     pub(super) fn peer(&self) -> Option<SocketAddr> {
         self.peer
     }
@@ -67,7 +68,7 @@ impl ConnectionClient {
         request.or(reported.connection).or(self.peer)
     }
 
-    /// The address of the connection's client: the socket's other end, or the one that a PROXY header names.
+    /// Returns the client address from the PROXY protocol header, or else the socket's remote address. Ignores HTTP forwarding headers.
     pub(super) fn connected(&self) -> Option<IpAddr> {
         self.reported.lock().connection.or(self.peer).map(|peer| peer.ip())
     }
@@ -83,12 +84,12 @@ impl ConnectionClient {
         reported.is_member = is_member;
     }
 
-    /// Whether the client speaks HTTPS, as a trusted proxy or a member says. `None`: neither says so.
+    /// Whether the original client used HTTPS, as reported by a trusted proxy or cluster member. Returns `None` if no scheme was reported.
     pub(super) fn is_https(&self) -> Option<bool> {
         self.reported.lock().is_https
     }
 
-    /// Whether the current request has proved that another member of the cluster sent it.
+    /// Whether the current request was authenticated as coming from another cluster member.
     pub(super) fn is_member(&self) -> bool {
         self.reported.lock().is_member
     }
@@ -100,7 +101,8 @@ impl ConnectionClient {
         (!reported.is_shared).then(|| reported.handshake.get_or_insert_default().clone())
     }
 
-    /// The address that rate limits apply to. `None`: another member has sent the request, or the address is unknown.
+    /// Returns the client address to rate-limit. Returns `None` if the address is unknown, or if the request comes from a cluster member,
+    /// which has already limited its client.
     pub(crate) fn limited(&self) -> Option<IpAddr> {
         if self.reported.lock().is_member {
             None

@@ -1,5 +1,5 @@
-//! Requests of the commands on a node with routes. Their path is that of one of the node's own objects, but the key in it may be a
-//! path, a URL or a key behind a route. Their `PUT` and `DELETE` never reach an origin.
+//! Handles requests from the `straightway` CLI on a node with routes. The request path holds a name, which may be an object key, or the
+//! path or URL of a proxied response. The CLI's `PUT` and `DELETE` requests are never forwarded to an origin.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,11 +27,13 @@ pub(crate) const COMMAND: &str = "straightway-command";
 pub(crate) const NAME: &str = "name";
 /// Value of [`COMMAND`]: the request is for an object uploaded to this node, and must not go to an origin.
 pub(crate) const OWN: &str = "own";
-/// Value of [`COMMAND`] for a dry run: an `OPTIONS` request asks which kept artifacts a `DELETE` with [`NAME`] would remove. A status other
-/// than 200 means that it would remove none.
+/// The [`COMMAND`] header value for a dry run of a deletion, which is sent as `OPTIONS`. A 200 response lists the kept artifacts that the
+/// deletion would remove. Any other status means that it would remove none.
 pub(crate) const PREVIEW: &str = "preview";
-/// The `OPTIONS` response header that says where a plain `PUT` to the path would go: [`TO_CACHE`] or [`TO_ORIGIN`]. A node that sends this
-/// header also rejects a `PUT` or `HEAD` marked [`OWN`] with 409 if the path matches a route.
+/// The `OPTIONS` response header that tells the CLI whether a `PUT` to the path would be stored ([`TO_CACHE`]) or forwarded
+/// ([`TO_ORIGIN`]).
+///
+/// Its presence also shows that the node never forwards a CLI upload: a `PUT` or `HEAD` marked [`OWN`] gets 409 if it matches a route.
 pub(crate) const PUT_GOES: &str = "straightway-put";
 pub(crate) const TO_CACHE: &str = "cache";
 pub(crate) const TO_ORIGIN: &str = "origin";
@@ -150,8 +152,8 @@ async fn explain(
     Some(Response::new(Body::from(Bytes::from(serde_json::to_vec(&finding).ok()?))))
 }
 
-/// Builds a 421 response that tells the CLI to retry its read with the host and target in `found`. The node does not serve that URL
-/// directly, because this could bypass the access rules of a reverse proxy.
+/// Builds a 421 response that tells the CLI to retry its read with the host and target in `found`. Serving that URL directly would hide it
+/// from any reverse proxy in front of the node, and so bypass that proxy's access rules.
 fn send_again(found: &ResolvedKey) -> Result<Response<Body>, Problem> {
     let mut response = empty(StatusCode::MISDIRECTED_REQUEST);
     for (name, text) in [(AT_HOST, &found.host), (AT_TARGET, &found.target)] {

@@ -1,7 +1,7 @@
-//! Access for web pages of other sites to the data listener (the CORS protocol of the Fetch standard).
+//! CORS for the data listeners, as defined by the Fetch standard.
 //!
-//! A browser shows an answer to a script of another site only if the answer names that site. Before a request that a form could not
-//! send, it asks by `OPTIONS` whether it may send it.
+//! A browser exposes a cross-origin response to a script only if the response allows the script's origin. Before a request that an HTML
+//! form could not send, the browser asks for permission with an `OPTIONS` preflight.
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
@@ -22,7 +22,7 @@ const EXPOSED: HeaderValue = HeaderValue::from_static(
 );
 /// The `Access-Control-Max-Age` value: how many seconds a browser may cache a preflight result. Chromium accepts no more than this.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("7200");
-/// The methods allowed for an origin that matches only the `*` wildcard.
+/// The methods allowed for a site that is permitted only by `--allow-origin '*'`.
 const READ: HeaderValue = HeaderValue::from_static("GET, HEAD");
 const ANY: HeaderValue = HeaderValue::from_static("*");
 

@@ -1,7 +1,7 @@
 //! The `Date` header (RFC 9110 §6.6.1).
 //!
-//! hyper's own follows the clock forwards only: after a step back it stays ahead until the time has caught up. One reading
-//! of the clock also serves all dates of an answer, so that `Last-Modified` is never later than `Date`.
+//! hyper's cached date only moves forwards, so it is wrong after the system clock is set back. Setting the header here also lets all dates
+//! in a response use one clock reading, so `Last-Modified` is never later than `Date`.
 use std::cell::RefCell;
 
 use bytes::Bytes;
@@ -12,7 +12,8 @@ use super::conditional::format_date;
 use crate::clock::now_ms;
 
 thread_local! {
-    /// The Unix second that was last formatted, and its `Date` value. Formatting a date costs as much as finding an object.
+    /// Caches the most recently formatted `Date` value with its Unix time in seconds, because formatting a date is as slow as a cache
+    /// lookup.
     static LATEST: RefCell<(u64, HeaderValue)> =
         const { RefCell::new((u64::MAX, HeaderValue::from_static(""))) };
 }

@@ -1,4 +1,4 @@
-//! The description of a body in the headers of its PUT, checked before the first byte is read.
+//! Parses and validates an upload's metadata from its PUT headers, before the body is read.
 use std::time::Duration;
 
 use http::header::{CONTENT_RANGE, CONTENT_TYPE, HeaderMap};
@@ -10,10 +10,10 @@ use super::{cache_control, kept};
 use crate::config::groups::RequestSettings;
 use crate::objects::fields::StoredFields;
 
-/// Tags of the object, comma-separated.
+/// The request header that lists an uploaded object's tags, separated by commas.
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 
-/// The properties of an uploaded object that the headers of its PUT state.
+/// The metadata of an uploaded object, parsed from the headers of its PUT request.
 #[derive(Debug)]
 pub(super) struct UploadDescription {
     pub(super) content_type: Option<String>,

@@ -13,9 +13,9 @@ use sha2::{Digest as _, Sha256};
 use straightway_caching::structured::members;
 use thiserror::Error;
 
-/// The header's name; `http` has no constant for it.
+/// The name of the `Repr-Digest` header, which the `http` crate does not define.
 pub const REPR_DIGEST: HeaderName = HeaderName::from_static("repr-digest");
-/// The header's name; `http` has no constant for it.
+/// The name of the `Content-Digest` header, which the `http` crate does not define.
 pub const CONTENT_DIGEST: HeaderName = HeaderName::from_static("content-digest");
 const DIGEST: HeaderName = HeaderName::from_static("digest");
 const CONTENT_MD5: HeaderName = HeaderName::from_static("content-md5");
@@ -38,12 +38,13 @@ pub struct MalformedDigest;
 #[error("the MD5 is not 16 bytes in base64; send Content-MD5: ...")]
 pub(crate) struct MalformedMd5;
 
-/// The field value for a body with this SHA-256.
+/// Formats a SHA-256 as a digest header value: `sha-256=:BASE64:`.
 pub fn format(digest: &[u8; 32]) -> String {
     format!("sha-256=:{}:", STANDARD.encode(digest))
 }
 
-/// The SHA-256 that a request announces for its body. Other algorithms are ignored, as RFC 9530 §2 and §3 allow.
+/// Returns all SHA-256 values in the `Repr-Digest`, `Content-Digest` and `Digest` headers. Other algorithms are ignored, as RFC 9530 §2 and
+/// §3 allow.
 pub fn announced(headers: &HeaderMap) -> Result<Vec<[u8; 32]>, MalformedDigest> {
     let mut found = Vec::new();
     for value in headers.get_all(REPR_DIGEST).iter().chain(headers.get_all(CONTENT_DIGEST)) {
@@ -59,14 +60,14 @@ pub fn announced(headers: &HeaderMap) -> Result<Vec<[u8; 32]>, MalformedDigest> 
     Ok(found)
 }
 
-/// The MD5 that a request announces for its body.
+/// Returns all MD5 values in the `Content-MD5` and `Digest` headers.
 pub(crate) fn announced_md5(headers: &HeaderMap) -> Result<Vec<[u8; 16]>, MalformedMd5> {
     let whole = headers.get_all(CONTENT_MD5).iter().map(|value| value.as_bytes().trim_ascii());
     let encoded = whole.chain(of_older_field(headers, b"md5"));
     encoded.map(|encoded| decode(encoded).ok_or(MalformedMd5)).collect()
 }
 
-/// The value in `Digest` for an algorithm. Algorithm names are case-insensitive in this header.
+/// Yields the base64 values for `algorithm` in the legacy `Digest` header (RFC 3230), whose algorithm names are case-insensitive.
 fn of_older_field<'a>(
     headers: &'a HeaderMap,
     algorithm: &'static [u8],

@@ -36,8 +36,8 @@ use crate::served::ServedNote;
 use crate::state::NodeState;
 use crate::top::SampledTransfer;
 
-/// Bodies of at least this size always have their send time measured. Smaller ones are only sampled, because reading the clock twice takes
-/// 50 ns.
+/// Sends of bodies this large are timed, to compare the zero-copy methods. Smaller bodies are only sampled, because reading the clock twice
+/// takes 50 ns.
 const ALWAYS_MEASURED_BYTES: u64 = 16 * 1024;
 /// The send time is measured for one in this many small bodies, and also whenever the send method changes.
 const SAMPLE_EVERY: u64 = 8;
@@ -58,7 +58,7 @@ const IDLE_TUNNEL: Duration = Duration::from_hours(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Phase {
-    /// Part of a request head is here, or the connection is new.
+    /// Waiting for the first request, or for the rest of a request's headers.
     Head,
     /// Between requests.
     Idle,
@@ -66,7 +66,7 @@ pub(crate) enum Phase {
     Handling,
     /// Waiting for the client to send more of its body.
     Receiving,
-    /// The response is complete, but not sent completely.
+    /// The handler has produced the whole response, but some bytes still have to be written to the socket.
     Flushing,
     /// The response was sent. The rest of an unwanted request body is discarded.
     Lingering,
@@ -104,7 +104,7 @@ pub(crate) struct Exchange {
     encrypted: bool,
     /// Whether this `Exchange` belongs to a single HTTP/2 stream rather than a whole connection.
     is_stream: bool,
-    /// Set for the connections of the S3 listener.
+    /// The state of the current S3 request. `None` unless the connection belongs to the S3 listener.
     s3: Option<Box<Mutex<s3::S3Note>>>,
     /// The client of the connection.
     pub(crate) client: ConnectionClient,
@@ -112,7 +112,7 @@ pub(crate) struct Exchange {
     since_ms: AtomicU64,
     /// The `clock_ms` time at which writes to the socket began to block, or 0 if they are not blocked.
     stalled_ms: AtomicU64,
-    /// When the latest request began, in nanoseconds since the node's start; 0: there was none.
+    /// When the latest request began, in nanoseconds since the node started, or 0 before the first request.
     started_ns: AtomicU64,
     way: AtomicU8,
     last_way: AtomicU8,
@@ -127,7 +127,7 @@ pub(crate) struct Exchange {
     /// Whether part of the current body had to be read from the disk.
     cold: AtomicBool,
     sending: Mutex<Option<Object>>,
-    /// Whether the sender should release the body's object. See [`Self::is_asked_to_unpin`].
+    /// Whether this stalled response should unpin its cached object, because the cache needs the space.
     unpin: AtomicBool,
     /// The request's access log record, which is published once the response has been sent.
     record: Mutex<Option<Box<RequestRecord>>>,
@@ -138,11 +138,11 @@ pub(crate) struct Exchange {
     transfer: Mutex<Option<SampledTransfer>>,
     /// Whether `transfer` is set, so that most requests need not take its lock.
     has_transfer: AtomicBool,
-    /// Interim responses of an origin that are not sent yet.
+    /// The origin's 1xx responses that are queued for the client.
     pub(crate) interim: InterimResponses,
     pub(crate) presence: SilenceWatch,
     pub(crate) parking: ParkingState,
-    /// The origin's side of the tunnel that the connection becomes after the current answer.
+    /// The upgraded origin connection, if this connection becomes a WebSocket tunnel after the current response.
     tunnel: Mutex<Option<OnUpgrade>>,
     cut: AtomicU8,
     waker: Mutex<Option<Waker>>,
@@ -215,7 +215,7 @@ impl Exchange {
         &self.node
     }
 
-    /// The number of the network thread that the connection lives on.
+    /// Returns the index of the network thread that serves this connection.
     pub(crate) fn worker(&self) -> usize {
         self.worker
     }
@@ -224,7 +224,7 @@ impl Exchange {
         self.node.shard(self.worker)
     }
 
-    /// The reason for copying an object, for the statistics.
+    /// Returns the label under which the statistics count bytes copied out of the cache for this connection.
     pub(crate) fn copy_reason(&self) -> Reason {
         if self.copies() { Reason::Encrypt } else { Reason::SmallRead }
     }
@@ -296,13 +296,13 @@ impl Exchange {
         self.parking.is_due() && self.phase() == Phase::Idle
     }
 
-    /// Records that an idle (parked) connection has allocated its buffers again. If `may_keep` is set and the pause was short, it will keep
-    /// them between requests.
+    /// Records that an idle connection has reallocated the buffers that it had freed. If `may_keep` is set and it was idle for less than
+    /// [`PAUSE`], it now counts as busy and keeps its buffers between requests.
     pub(crate) fn unparked(&self, may_keep: bool) {
         self.parking.set_busy(may_keep && self.had_request() && self.time_in_phase() < PAUSE);
     }
 
-    /// Request extensions that forward an origin's interim responses to the client of this request.
+    /// Returns extensions for an upstream request, with a callback that forwards the origin's 1xx responses to this client.
     pub(crate) fn interim_responses(self: &Arc<Self>) -> Extensions {
         self.interim.open();
         let exchange = Arc::downgrade(self);
@@ -341,15 +341,14 @@ impl Exchange {
         }
     }
 
-    /// Counts the current body as copied (`Pread`) if `bytes` lie outside the cache's in-memory frames. The cache counts copied bytes
-    /// itself.
+    /// Marks the current body as copied rather than zero-copy, unless `bytes` points into the in-memory cache.
     pub(crate) fn note_framed(&self, bytes: &[u8]) {
         if !self.node.storage.is_in_frame(bytes) {
             self.way.store(ReadPath::Pread as u8 + 1, Ordering::Relaxed);
         }
     }
 
-    /// How the current body is sent.
+    /// Returns the method used to send the current body, such as `sendfile`, or `None` if no body is being sent.
     pub(crate) fn way(&self) -> Option<ReadPath> {
         match self.way.load(Ordering::Relaxed) {
             1 => Some(ReadPath::Pread),
@@ -374,7 +373,7 @@ impl Exchange {
         self.measured.load(Ordering::Relaxed)
     }
 
-    /// Records that the kernel took `bytes`, in a call that cost `cost_ns`, or 0 if it was not measured.
+    /// Records a socket write of `bytes` bytes and resets the send timeout. `cost_ns` is the write's duration, or 0 if it was not timed.
     pub(crate) fn sent(&self, bytes: usize, cost_ns: u64) {
         bump(&self.sent, bytes as u64);
         if cost_ns > 0 {
@@ -385,14 +384,14 @@ impl Exchange {
         }
     }
 
-    /// Records that the kernel took no bytes, which starts the send timeout.
+    /// Records that a socket write would block. Starts the send timeout unless it is already running.
     pub(crate) fn refused(&self) {
         if self.stalled_ms.load(Ordering::Relaxed) == 0 {
             self.stalled_ms.store(self.clock_ms.load(Ordering::Relaxed).max(1), Ordering::Relaxed);
         }
     }
 
-    /// Resets the send timeout, because the client has not caused the delay.
+    /// Resets the send timeout. Called for delays that are not the client's fault, such as a disk read.
     pub(crate) fn resumed(&self) {
         self.stalled_ms.store(0, Ordering::Relaxed);
     }
@@ -432,12 +431,12 @@ impl Exchange {
         self.enter(Phase::Idle);
     }
 
-    /// Counts what an HTTP/2 connection has sent so far.
+    /// Adds the bytes that an HTTP/2 connection has sent so far to the statistics.
     pub(crate) fn count_sent(&self) {
         self.settle();
     }
 
-    /// Counts the sent bytes and releases the object.
+    /// Adds the sent bytes to the statistics, and unpins the cached object that was being sent.
     fn settle(&self) {
         self.count_progress(true);
         let sent = self.sent.load(Ordering::Relaxed);
@@ -471,7 +470,7 @@ impl Exchange {
         self.linger.store(true, Ordering::Relaxed);
     }
 
-    /// Whether [`Self::linger`] was asked for.
+    /// Whether the rest of the request body must be read and discarded before the connection is closed.
     pub(crate) fn lingers(&self) -> bool {
         self.linger.load(Ordering::Relaxed)
     }
@@ -509,8 +508,8 @@ impl Exchange {
         }
     }
 
-    /// Ends the connection if it exceeds a time limit, or if the cache needs the space of the object that is being sent.
-    /// `slack_ms` is how far the worker's clock may lag behind, so that no limit applies early.
+    /// Closes the connection if a timeout has expired, or if the cache is reclaiming an object that has no other source. Every timeout is
+    /// extended by `slack_ms`, the maximum lag of the thread's coarse clock, so that none fires early.
     pub(crate) fn check(&self, now_ms: u64, slack_ms: u64) {
         if self.cut().is_some() {
             return;

@@ -64,7 +64,7 @@ fn parameter<'a>(element: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     })
 }
 
-/// An address as proxies write it: with or without a port, brackets and quotes.
+/// Parses an IP address from a forwarding header. Accepts an optional port, brackets and quotes, as in `"[::1]:80"`.
 fn address(text: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(text).ok()?.trim();
     let text = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);

@@ -10,7 +10,7 @@ use crate::state::NodeState;
 /// The conventional path of health checks. An object that is stored under this key takes precedence.
 pub(super) const PATH: &str = "/healthz";
 
-/// 200 while the node takes requests, 503 while it drains.
+/// Handles a health check. Returns 200, or 503 if the node is shutting down.
 pub(super) fn answer(node: &NodeState) -> Result<Response<Body>, Problem> {
     if node.is_draining() {
         return Err(Problem::busy("the node is draining"));

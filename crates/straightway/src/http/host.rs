@@ -13,7 +13,8 @@ use http::{StatusCode, Uri, Version};
 use super::problem::Problem;
 use crate::config::settings::ServedHost;
 
-/// Whether the request target is addressed to this node: it has no host, or its host is this machine or one of the names in `further`.
+/// Whether the request target is addressed to this node. True if it is not an absolute URL, or if its host is this machine or is listed in
+/// `further`.
 pub(crate) fn is_served(target: &Uri, further: &[ServedHost]) -> bool {
     // The target of CONNECT has a host and no scheme: it is no resource.
     let (Some(_), Some(host)) = (target.scheme(), target.host()) else { return true };
@@ -83,7 +84,7 @@ fn is_of_this_machine(address: IpAddr) -> bool {
             && UdpSocket::bind((address, 0)).map_or_else(|error| says_nothing(&error), |_| true)
 }
 
-/// Whether binding failed for another reason than the address, such as too many open files.
+/// Whether `bind` failed for lack of file descriptors or memory. Such an error does not reveal whether the address is local.
 fn says_nothing(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let scarce = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];

@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 /// Maximum number of bytes queued for a client. Further interim responses are dropped, because they are only hints.
 const MAX_BYTES: usize = 16 * 1024;
 
-/// The heads of interim responses that wait to be written to a connection's socket.
+/// A queue of 1xx responses from the origin, waiting to be written to the client's socket.
 #[derive(Debug, Default)]
 pub(crate) struct InterimResponses {
     waits: AtomicBool,
-    /// Whether the response to the request has not begun yet.
+    /// Whether 1xx responses are accepted, which is the case until the final response begins.
     is_open: AtomicBool,
     queue: Mutex<Queue>,
 }
@@ -34,7 +34,7 @@ impl InterimResponses {
         self.is_open.store(true, Ordering::Release);
     }
 
-    /// Whether the response to the request has not begun yet.
+    /// Whether 1xx responses are accepted, which is the case until the final response begins.
     pub(crate) fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
@@ -61,7 +61,7 @@ impl InterimResponses {
         }
     }
 
-    /// Whether there is anything to write.
+    /// Whether any 1xx response is waiting to be written.
     pub(crate) fn waits(&self) -> bool {
         self.waits.load(Ordering::Acquire)
     }
@@ -88,7 +88,7 @@ impl InterimResponses {
         Poll::Ready(Ok(()))
     }
 
-    /// Waits until everything is written. Later interim responses are dropped, because the response begins.
+    /// Stops accepting 1xx responses, and waits until the queued ones are written. Call this before sending the final response.
     pub(crate) async fn sent(&self) {
         self.is_open.store(false, Ordering::Release);
         poll_fn(|cx| {

@@ -26,7 +26,7 @@ static USUAL: [HeaderName; 11] = [
 /// The name prefix of S3's user metadata headers.
 const USER_METADATA: &str = "x-amz-meta-";
 
-/// A content coding that belongs to an upload's framing, not to the object.
+/// The `Content-Encoding` with which S3 clients mark a chunked upload. It describes the transfer, not the stored object.
 const AWS_CHUNKED: &[u8] = b"aws-chunked";
 
 /// Returns the request headers to store with the object, in their original order.

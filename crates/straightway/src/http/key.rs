@@ -9,13 +9,13 @@ use thiserror::Error;
 
 use crate::objects::names::is_object_key;
 
-/// Longest key in bytes, after decoding.
+/// Maximum key length in bytes, after percent-decoding.
 pub const MAX_KEY_BYTES: usize = 2048;
 
 /// The reason why a request path is not a valid object key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum KeyError {
-    /// Nothing follows the slash.
+    /// The path is only `/`, so the key would be empty.
     #[error("the path holds no key; put one after the slash")]
     Empty,
     /// The key is over [`MAX_KEY_BYTES`].
@@ -27,7 +27,7 @@ pub enum KeyError {
     /// The key holds a zero byte.
     #[error("the key holds a NUL byte; leave it out")]
     Nul,
-    /// The key begins with U+0001, which is reserved for the objects of a cluster in the cache.
+    /// The key begins with U+0001, a prefix reserved for the internal keys of cluster objects.
     #[error("the key begins with U+0001, which is reserved; leave it out")]
     Reserved,
     /// A `%` is not followed by two hex digits.
@@ -38,7 +38,7 @@ pub enum KeyError {
     NotUtf8,
 }
 
-/// The key that a request's path and query name. Borrows where nothing had to be decoded.
+/// Converts a request's path and query into an object key. Borrows from `path` if there is no query and nothing to percent-decode.
 ///
 /// ```
 /// use straightway::http::key::{from_target, KeyError};
@@ -65,7 +65,7 @@ pub fn from_target<'a>(path: &'a str, query: Option<&str>) -> Result<Cow<'a, str
 }
 
 /// Normalizes `key` by resolving dot segments (RFC 3986 §5.2.4) and merging repeated slashes. The result is tried when `key` itself has no
-/// object. Returns `None` if `key` is already normalized.
+/// object. Returns `None` if `key` is already normalized, or if the result has an empty path or is a reserved key.
 pub(crate) fn resolved(key: &str) -> Option<String> {
     resolve(key)
         .filter(|other| !other.is_empty() && !other.starts_with('?') && !is_object_key(other))
@@ -97,7 +97,8 @@ fn resolve(key: &str) -> Option<String> {
     Some(format!("{}{slash}{query}", segments.join("/")))
 }
 
-/// Like [`resolved`], for a key prefix. The text after the last slash may be an incomplete segment, so it is left unchanged.
+/// Normalizes a key prefix by resolving dot segments and merging repeated slashes. The text after the last slash may be an incomplete
+/// segment, so it is left unchanged. Returns `None` if nothing changes, or if the result is empty or reserved.
 pub(crate) fn resolved_prefix(prefix: &str) -> Option<String> {
     let (folder, rest) = prefix.split_at(prefix.rfind('/')? + 1);
     Some(resolve(folder)? + rest).filter(|other| !other.is_empty() && !is_object_key(other))

@@ -1,4 +1,4 @@
-//! Answers with a stored object: conditions, ranges, and how the bytes leave.
+//! Serves a stored object: evaluates preconditions and ranges, and chooses the send method.
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -121,8 +121,8 @@ fn plan(method: &Method, headers: &HeaderMap, known: DescribedObject<'_>) -> Rea
     object_headers::of(known, |head| plan::of(method, headers, known.0.len(), head, now_ms()))
 }
 
-/// Builds the response for a locally stored object. A repeated hit clones a cached header map. Other responses reuse the request's
-/// `headers` map, which hyper then recycles for the next request. On an error, `headers` is unchanged.
+/// Builds the response for a locally stored object. May clear or take the request's `headers` map, to reuse its allocation for the
+/// response. On an error, `headers` is unchanged.
 async fn send(
     exchange: &Arc<Exchange>,
     known: DescribedObject<'_>,
@@ -156,7 +156,7 @@ async fn send(
     }))
 }
 
-/// Builds the response for `plan` with its status and headers. Takes over the map `headers`.
+/// Builds the response that `plan` calls for (200, 206, 304, 412 or 416). Moves `headers` into the response.
 fn respond(
     head: &mut ObjectHeaders,
     plan: &ReadPlan,

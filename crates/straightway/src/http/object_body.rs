@@ -23,14 +23,14 @@ pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
 /// Number of bytes copied at a time, if the body has to be copied. This is the size of the largest pooled buffer.
 pub(crate) const COPY_BYTES: u64 = 64 * 1024;
 
-/// Why a body broke off. hyper closes the connection then.
+/// Why a response body failed midway. hyper closes the connection after such an error.
 #[derive(Debug)]
 pub enum BodyError {
-    /// The cache could not give the bytes.
+    /// Reading from the cache failed.
     Cache(CacheError),
-    /// The cache needed the space for other objects, and the reader had held it for longer than allowed.
+    /// The client read too slowly, and the cache reclaimed the object's space.
     Revoked,
-    /// The member or origin that the bytes came from is gone, and no other one has them.
+    /// The transfer from an origin or another cluster member failed, and could not be resumed.
     Lost(Option<ClusterError>),
 }
 
@@ -60,21 +60,22 @@ impl Error for BodyError {
     }
 }
 
-/// A part of a body.
+/// A piece of a `multipart/byteranges` response body.
 #[derive(Debug)]
 pub(crate) enum BodyPiece {
     /// Bytes of the multipart framing.
     Framing(Bytes),
-    /// Bytes of the object.
+    /// A byte range of the object.
     Span(Range<u64>),
 }
 
-/// How an object's bytes are passed to the socket: from the cache's memory frames, memory-mapped, or copied.
+/// How an object's bytes reach the socket: from the in-memory cache (`Framed`), from the memory-mapped cache file, or as copies.
 #[derive(Debug)]
 pub(crate) enum BodyForm {
     Framed,
     Mapped(Slices),
-    /// Short chunks that are safe to read in user space. They are copies, unless the cache already holds them in a memory frame.
+    /// The body is read in small buffers, which user-space code such as TLS can safely access. Bytes that are already in the in-memory
+    /// cache need no copy.
     Copied,
 }
 
@@ -104,7 +105,7 @@ impl fmt::Debug for ObjectBody {
 }
 
 impl ObjectBody {
-    /// A body of one range.
+    /// Creates a body that streams one byte range of `object`.
     pub(crate) fn single(
         exchange: Arc<Exchange>,
         object: Object,
@@ -133,7 +134,7 @@ impl ObjectBody {
         self
     }
 
-    /// A body of several pieces.
+    /// Creates a multipart body that streams `pieces`, which are byte ranges of `object` and the framing between them.
     pub(crate) fn several(
         exchange: Arc<Exchange>,
         object: Object,
@@ -178,7 +179,8 @@ impl ObjectBody {
         Poll::Ready(Some(Ok(bytes)))
     }
 
-    /// Polls for the verified bytes of the range `window`. Returns only a prefix if the range spans several of the cache's memory frames.
+    /// Polls for the checksum-verified bytes in the range `window`. Returns only a prefix if the range spans several buffers of the
+    /// in-memory cache.
     fn poll_window(
         &mut self,
         cx: &mut Context<'_>,

@@ -23,18 +23,18 @@ use crate::objects::fields::{CDN_CACHE_CONTROL, StoredFields};
 
 /// Number of slots in each network thread's header cache. Must be a power of two.
 const SLOTS: usize = 1024;
-/// An object's headers are not cached if its stored attributes exceed this size, because the cached values would keep the attributes in
-/// memory.
+/// Maximum size of an object's stored headers for which the formatted values are cached. Those values point into the stored buffer, so
+/// caching them keeps the whole buffer in memory.
 const MAX_ATTRIBUTES_BYTES: usize = 2048;
 
 thread_local! {
     static HEADS: RefCell<Box<[Option<ObjectHeaders>]>> = RefCell::new((0..SLOTS).map(|_| None).collect());
 }
 
-/// An object in this node's cache, with its description if it belongs to a cluster.
+/// A locally cached object, paired with its cluster-wide metadata if it is a cluster object.
 pub(crate) type DescribedObject<'a> = (&'a Object, Option<&'a ObjectDescription>);
 
-/// Runs `with` on the header values of an object.
+/// Calls `with` on the object's formatted response headers, which come from a thread-local cache if possible.
 pub(crate) fn of<R>(
     (object, description): DescribedObject<'_>,
     with: impl FnOnce(&mut ObjectHeaders) -> R,
@@ -72,11 +72,11 @@ pub(crate) struct ObjectHeaders {
     lifetime: Option<HeaderValue>,
     /// The headers stored with the object. The ones that a 304 response must include come first.
     kept: Vec<(HeaderName, HeaderValue)>,
-    /// The number of leading entries of `kept` that a 304 repeats.
+    /// How many headers at the start of `kept` are also sent in a 304 response.
     repeated: usize,
     shared_second: bool,
-    /// Whether `Age` reports the time since the object was stored. If false, `Age` is always 0: the uploader set a client lifetime that
-    /// differs from the TTL, and that lifetime restarts with each response, as from an origin server.
+    /// Whether `Age` reports the time since the object was stored. If false, `Age` is always 0, so that clients get the full freshness
+    /// lifetime with each response. This is false if the upload's caching headers set a lifetime other than the object's TTL.
     ages: bool,
     stored_ms: u64,
     last_modified_ms: u64,
@@ -130,7 +130,7 @@ impl ObjectHeaders {
         }
     }
 
-    /// The headers of an object that only other members hold.
+    /// Builds the response headers from cluster metadata, for an object that has no local copy.
     pub(crate) fn of_description(description: &ObjectDescription) -> Self {
         Self::new(None, &description.meta(), description.fields())
     }
@@ -146,7 +146,7 @@ impl ObjectHeaders {
         !self.shared_second
     }
 
-    /// Whether the object was stored in an encoded form.
+    /// Whether the object was stored with a `Content-Encoding` header.
     pub(crate) fn is_encoded(&self) -> bool {
         self.kept.iter().any(|(name, _)| *name == CONTENT_ENCODING)
     }
@@ -183,13 +183,15 @@ impl ObjectHeaders {
         append(headers, &self.kept[self.repeated..]);
     }
 
-    /// Adds the length of the whole representation.
+    /// Sets `Content-Length` to the size of the whole object.
     pub(crate) fn whole_length(&self, headers: &mut HeaderMap) {
         headers.insert(CONTENT_LENGTH, self.length.clone());
     }
 
-    /// Returns the cached header map for a 200 response, or `None` if the object has not been served yet in this second. Cloning the map
-    /// takes a third of the time of building it. It is cached only on a repeated hit, so that a single hit does not pay for both.
+    /// Returns the prebuilt headers for a 200 response, or `None` on the object's first hit in the current second.
+    ///
+    /// Cloning a header map is three times as fast as building it. The map is cached only from the second hit on, so a rarely read object
+    /// does not pay for both building and cloning.
     pub(crate) fn repeated_hit(&mut self, now_ms: u64) -> Option<&HeaderMap> {
         if now_ms / 1000 != self.second {
             return None;
@@ -240,8 +242,8 @@ fn slot_of(version: Version) -> usize {
     usize::try_from(hasher.finish() >> 32).unwrap_or(0) & (SLOTS - 1)
 }
 
-/// The hasher that chooses a version's slot. A multiplication spreads versions well enough, because they are positions on disk and counters
-/// that the node chooses. Collisions only cost a cache entry, so the hash needs no protection against attacks.
+/// A fast multiplicative hasher that maps an object version to a slot of the header cache. It needs no DoS resistance, because clients do
+/// not choose versions and a collision only evicts one entry.
 struct Mixer(u64);
 
 impl Hasher for Mixer {

@@ -13,7 +13,7 @@ pub(super) const PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(crate) struct ParkingState {
     is_busy: AtomicBool,
-    /// Whether the last use of the socket was a read that found no bytes.
+    /// Whether the last socket operation was a read that would block.
     is_starved: AtomicBool,
     /// Counts the requests with a body. The count serves as the latest body's sequence number.
     bodies: AtomicU64,
@@ -36,7 +36,7 @@ impl ParkingState {
         self.open_body.store(0, Relaxed);
     }
 
-    /// Records a request with a body, and returns the number for [`Self::body_ended`].
+    /// Records the start of a request body. Returns its sequence number, which the caller passes to [`Self::body_ended`].
     pub(super) fn body_began(&self) -> u64 {
         let number = self.bodies.fetch_add(1, Relaxed) + 1;
         self.open_body.store(number, Relaxed);

@@ -10,11 +10,11 @@ const SILENCE_MS: u64 = 1500;
 /// connection's thread.
 #[derive(Debug, Default)]
 pub(crate) struct SilenceWatch {
-    /// The start time of the last request that went to an origin.
+    /// Identifies the watched request by its start time.
     request: AtomicU64,
-    /// The number of bytes sent as of the last periodic check. `since_ms` is when a check last saw this number change, or 0 before the
-    /// first check.
+    /// The number of response bytes that had been sent at the last periodic check.
     sent: AtomicU64,
+    /// When a periodic check last saw `sent` change, in milliseconds, or 0 before the first check.
     since_ms: AtomicU64,
     is_due: AtomicBool,
     is_probed: AtomicBool,
@@ -28,7 +28,8 @@ impl SilenceWatch {
         self.is_probed.store(false, Relaxed);
     }
 
-    /// Whether the request is watched and has been silent for [`SILENCE_MS`]. If so, [`Self::take_due`] returns `true` next.
+    /// Whether `request` is being watched and its byte count `sent` has not changed for [`SILENCE_MS`]. If so, also schedules a check for a
+    /// client disconnect.
     pub(super) fn is_silent(&self, request: u64, sent: u64, now_ms: u64) -> bool {
         if self.request.load(Relaxed) != request {
             return false;

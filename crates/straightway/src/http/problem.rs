@@ -13,7 +13,7 @@ use straightway_proxy::ranges::unsatisfied_range;
 use super::key::KeyError;
 use crate::objects::ObjectError;
 
-/// The media type of every error response.
+/// The media type of JSON error responses (RFC 9457).
 pub const PROBLEM_JSON: HeaderValue = HeaderValue::from_static("application/problem+json");
 
 /// Maximum length of the error message in a response header, because reverse proxies limit header sizes.
@@ -36,7 +36,7 @@ struct Document<'a> {
 }
 
 impl Problem {
-    /// A response with this status and explanation.
+    /// Creates an error with the given status and message.
     pub fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         Self { status, detail: detail.into(), extra: Vec::new() }
     }
@@ -46,12 +46,12 @@ impl Problem {
         Self { detail: format!("{}. Besides, {fact}", self.detail), ..self }
     }
 
-    /// 404: nothing is stored under the key.
+    /// Creates a 404 error for a key that has no object.
     pub fn not_found() -> Self {
         Self::new(StatusCode::NOT_FOUND, "nothing is stored under this key")
     }
 
-    /// 412: a precondition of the request does not hold.
+    /// Creates a 412 error for a failed precondition.
     pub fn precondition() -> Self {
         Self::new(
             StatusCode::PRECONDITION_FAILED,
@@ -77,34 +77,35 @@ impl Problem {
             .with(WWW_AUTHENTICATE, basic)
     }
 
-    /// Like [`Self::login`], for clients that misread a `Bearer` challenge.
+    /// Creates a 401 error with only a `Basic` challenge. Used for container clients, which would treat a `Bearer` realm as the URL of a
+    /// token service.
     pub(crate) fn basic_login() -> Self {
         let detail = "this path needs a token; log in with the token as the password of any user";
         let challenge = HeaderValue::from_static("Basic realm=\"straightway\"");
         Self::new(StatusCode::UNAUTHORIZED, detail).with(WWW_AUTHENTICATE, challenge)
     }
 
-    /// 405, with the allowed methods.
+    /// Creates a 405 error that lists the methods in `allow`.
     pub fn method(allow: &'static str) -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, format!("this resource answers {allow}"))
             .with(ALLOW, HeaderValue::from_static(allow))
     }
 
-    /// 416, with the length of the object (RFC 9110 §15.5.17).
+    /// Creates a 416 error for a range outside an object of `len` bytes (RFC 9110 §15.5.17).
     pub(super) fn unsatisfiable(len: u64) -> Self {
         let detail = format!("the object has {len} bytes and none of the ranges lies inside it");
         Self::new(StatusCode::RANGE_NOT_SATISFIABLE, detail)
             .with(CONTENT_RANGE, unsatisfied_range(len))
     }
 
-    /// 426, with the required protocol (RFC 9110 §15.5.22).
+    /// Creates a 426 error that asks the client to upgrade to `protocol` (RFC 9110 §15.5.22).
     pub(crate) fn upgrade(protocol: &'static str, detail: &'static str) -> Self {
         Self::new(StatusCode::UPGRADE_REQUIRED, detail)
             .with(UPGRADE, HeaderValue::from_static(protocol))
             .with(CONNECTION, HeaderValue::from_static("Upgrade"))
     }
 
-    /// 503 for a temporary condition.
+    /// Creates a 503 error that asks the client to retry after one second.
     pub fn busy(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, detail)
             .with(RETRY_AFTER, HeaderValue::from_static("1"))

@@ -22,7 +22,7 @@ pub(super) fn may_serve<'a>(exchange: &'a Arc<Exchange>, key: &'a str) -> Option
     is_bazel.then(|| Box::pin(bazel::is_complete(exchange, key)) as MayServe<'_>)
 }
 
-/// Sets the media type from the file extension if the object was stored without one.
+/// Replaces the default `Content-Type` with one derived from the file extension of `key`, if `--web` applies to that key.
 pub(super) fn set_type(node: &NodeState, key: &str, response: &mut Response<Body>) {
     let headers = response.headers_mut();
     if node.manner(key).web

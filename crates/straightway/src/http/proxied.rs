@@ -1,4 +1,4 @@
-//! Requests behind a route, answered with stored responses or by the origin.
+//! Handles requests that match a route, from the cache or the origin.
 pub(super) mod plain;
 mod reply;
 mod request;
@@ -174,7 +174,7 @@ fn extensions(exchange: &Arc<Exchange>, request: &ProxyRequest, version: Version
     extensions
 }
 
-/// Answers `GET` or `HEAD` without a body.
+/// Serves a `GET` or `HEAD` request that has no request body, from the cache or the origin.
 async fn get(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,

@@ -70,13 +70,14 @@ fn may_differ(node: &NodeState, headers: &HeaderMap) -> bool {
         || !node.requests.trust_proxy.is_empty() && headers.contains_key(X_FORWARDED_PREFIX)
 }
 
-/// Whether the request claims to come from a cluster member or the `warm` command. The links in responses to those senders may not use the
-/// public URL.
+/// Whether links in the response might ignore the node's public URL. True if such a URL may apply, and the request claims to come from a
+/// cluster member or from `straightway warm`.
 pub(super) fn may_be_skipped(node: &NodeState, headers: &HeaderMap) -> bool {
     may_differ(node, headers) && (headers.contains_key(FROM_MEMBER) || is_warm_command(headers))
 }
 
-/// Adds `Vary`, so that a caching proxy does not give other clients the links that were made for a member or for `warm`.
+/// Adds the headers that identify cluster members and `straightway warm` to `Vary`. Responses to those senders can contain different links,
+/// so a downstream cache must not serve them to other clients.
 pub(super) fn vary_by_sender(fields: &mut HeaderMap) {
     fields.append(VARY, HeaderValue::from_static("straightway-member, straightway-warm"));
 }

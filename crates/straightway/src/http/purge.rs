@@ -26,11 +26,11 @@ use crate::state::NodeState;
 const MAX_DELAY: Duration = Duration::from_millis(500);
 /// The request headers that select a soft purge, following the conventions of Fastly and Varnish.
 const SOFT: [&str; 2] = ["fastly-soft-purge", "soft-purge"];
-/// The note in each response to a soft purge.
+/// The note in every soft purge response, which tells the user that uploaded objects are not affected.
 pub(crate) const OWN_OBJECTS_STAY: &str =
     "the node's own objects have no origin, and are left as they are";
 
-/// Handles PURGE with 200, also if there was no object.
+/// Handles PURGE. Responds with 200 even if the key has no object.
 pub(crate) async fn answer(
     exchange: &Arc<Exchange>,
     parts: Parts,
@@ -81,8 +81,8 @@ pub(crate) fn preview_document(kept: &KeptNames) -> serde_json::Value {
     document
 }
 
-/// Purges on this node, or on all members of its cluster, and returns the response for the client. If the key has no object, the resolved
-/// key is purged ([`key::resolved`]).
+/// Purges `what` on this node, or on all cluster members, and returns the JSON result for the client. If a key or prefix matches nothing,
+/// its normalized form ([`key::resolved`]) is purged too.
 pub(crate) async fn purge(
     node: &Arc<NodeState>,
     what: Purge,
@@ -144,7 +144,8 @@ fn meant_by(what: &Purge) -> Option<Purge> {
     }
 }
 
-/// Like [`purge`], but marks cached origin responses as stale instead of removing them. Uploaded objects are not affected.
+/// Marks the cached origin responses that match `what` as stale, without removing them. Returns the JSON result for the client. Uploaded
+/// objects are not affected.
 pub(crate) async fn purge_softly(
     node: &NodeState,
     what: Purge,

@@ -19,12 +19,13 @@ use super::exchange::Exchange;
 pub(crate) enum RequestBody {
     #[default]
     Empty,
-    /// The body of an HTTP/1 request. This variant and the next are boxed, so that requests without a body do not carry their state.
+    /// The body of an HTTP/1 request. Boxed to keep the enum small for requests without a body.
     Http1(Box<Http1Body>),
+    /// The body of an HTTP/2 request. Boxed to keep the enum small for requests without a body.
     Http2(Box<Http2Body>),
 }
 
-/// The body of an HTTP/1 request, which reports its end to the connection.
+/// The body of an HTTP/1 request. Notifies the connection once it is fully read, because the connection must not free its parser earlier.
 #[derive(Debug)]
 pub(crate) struct Http1Body {
     incoming: Incoming,
@@ -38,7 +39,7 @@ pub(crate) struct Http2Body {
     stream: RecvStream,
     /// The number of unread bytes according to `Content-Length`, or `None` without that header.
     remaining: Option<u64>,
-    /// The bytes that [`RequestBody::look_ahead`] has read.
+    /// The first chunk, if [`RequestBody::look_ahead`] has read it early to find out whether the body is empty.
     ahead: Option<Bytes>,
     /// Notified at the first attempt to read, so that `100 Continue` is sent.
     wanted: Option<oneshot::Sender<()>>,
@@ -56,7 +57,7 @@ pub(crate) enum BrokeOff {
 }
 
 impl RequestBody {
-    /// The body of an HTTP/1 request whose head was just parsed.
+    /// Wraps the body of a new HTTP/1 request, and records in `exchange` whether there is a body to read.
     pub(crate) fn of_connection(incoming: Incoming, exchange: &Arc<Exchange>) -> Self {
         if incoming.is_end_stream() {
             exchange.parking.no_body();
@@ -66,7 +67,8 @@ impl RequestBody {
         Self::Http1(Box::new(Http1Body { incoming, exchange: exchange.clone(), number }))
     }
 
-    /// The body of an HTTP/2 request. If the client waits for `100 Continue`, the receiver is notified once a handler reads the body.
+    /// Wraps the body of an HTTP/2 request. For `Expect: 100-continue`, also returns a receiver that fires when a handler first reads the
+    /// body.
     pub(crate) fn of_stream(
         stream: RecvStream,
         headers: &HeaderMap,
@@ -80,7 +82,8 @@ impl RequestBody {
         (Self::Http2(Box::new(Http2Body { stream, remaining, ahead: None, wanted })), is_wanted)
     }
 
-    /// Whether the body has not ended, but may turn out to be empty: some HTTP/2 clients end every request with a DATA frame.
+    /// Whether this is an unfinished HTTP/2 body that may turn out to be empty. Some clients end even a bodyless request with an empty DATA
+    /// frame.
     pub(super) fn may_be_empty(&self) -> bool {
         matches!(self, Self::Http2(body) if !body.stream.is_end_stream() && matches!(body.remaining, None | Some(0)))
     }

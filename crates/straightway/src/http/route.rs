@@ -24,9 +24,10 @@ use super::{
 use crate::access_log::RequestRecord;
 use crate::boxed;
 
-/// Answers one request. Errors become answers, so that this never fails.
+/// Handles one request. Never fails, because errors are converted into HTTP responses.
 ///
-/// Not an `async fn`, which would copy the request once more. For the same reason the handlers of hits borrow it.
+/// This is not an `async fn`, which would copy the request once more inside the future. The handlers for cache hits borrow the request to
+/// avoid such copies too.
 #[expect(clippy::manual_async_fn, reason = "see above")]
 pub(crate) fn handle(
     exchange: &Arc<Exchange>,
@@ -196,8 +197,8 @@ fn refuse(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
     (!is_served).then(host::misdirected)
 }
 
-/// Answers the methods other than `GET` and `HEAD`, which take time anyway. The future is boxed, so that a connection that only reads does
-/// not carry their state.
+/// Handles all methods other than `GET` and `HEAD`. The future is boxed, so that its size does not add to the memory of read-only
+/// connections.
 fn change<'a>(
     exchange: &'a Arc<Exchange>,
     parts: Parts,

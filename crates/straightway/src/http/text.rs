@@ -39,7 +39,7 @@ pub(super) fn escaped(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// Reads a SHA-256 in hex, in lower case as in the names of objects.
+/// Parses a SHA-256 from lower-case hex. Returns `None` for any other text.
 pub(super) fn sha256(text: &str) -> Option<[u8; 32]> {
     HEXLOWER.decode(text.as_bytes()).ok()?.try_into().ok()
 }

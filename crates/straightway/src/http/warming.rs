@@ -64,7 +64,7 @@ pub(super) async fn answer(
     Ok(Some(response))
 }
 
-/// The [`CheckReport`](straightway_proxy::explain::CheckReport) for a `GET`, as JSON.
+/// Checks whether the response to `request` is cached, and returns the [`CheckReport`](straightway_proxy::explain::CheckReport) as JSON.
 pub(crate) async fn check(node: &NodeState, proxy: &Proxy, request: &Arc<ProxyRequest>) -> Bytes {
     let mut report = Box::pin(proxy.check(request)).await;
     report.members = node.cluster().map_or(0, |cluster| cluster.catalogue().members().len() as u64);

@@ -1,4 +1,5 @@
-//! Tells clients the settings that they need: at `GET /` on a node that has only mirrors, and when they miss the path of a hub.
+//! Shows client configuration hints: at `GET /` on a node that has only mirrors, and in a 404 for a model hub request that lacks the
+//! mirror's path.
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
@@ -78,7 +79,7 @@ pub(super) fn with_hub_setting(exchange: &Exchange, parts: &Parts, problem: Prob
     problem
 }
 
-/// The first mirror of a hub that this client may read.
+/// Returns the first model hub mirror that this client may read.
 fn readable_hub(exchange: &Exchange, parts: &Parts) -> Option<ListedMirror> {
     let node = exchange.node();
     let routes = node.proxied()?.routes.load();
@@ -90,7 +91,7 @@ fn readable_hub(exchange: &Exchange, parts: &Parts) -> Option<ListedMirror> {
         .find(|mirror| may_read(exchange, parts, mirror) == Some(true))
 }
 
-/// Whether the client would be admitted to the path of a mirror. `None`: the mirror's URL or path cannot be parsed.
+/// Whether the client has read access to the base path of `mirror`. Returns `None` if the mirror's URL or path cannot be parsed.
 fn may_read(exchange: &Exchange, parts: &Parts, mirror: &ListedMirror) -> Option<bool> {
     let url = mirror.url.parse::<Uri>().ok()?;
     let mut request = parts.clone();

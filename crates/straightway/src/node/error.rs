@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::server::tls::TlsError;
 
-/// Why a node could not start or ended badly.
+/// An error in starting, running or stopping a node.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum NodeError {
@@ -17,7 +17,7 @@ pub enum NodeError {
         "{address} can be reached from other machines and no token is set; give --token-file, or --insecure if that is meant"
     )]
     Unprotected {
-        /// The address.
+        /// The address of the unprotected listener.
         address: SocketAddr,
     },
     /// Private paths are configured, but there is no token to read them with.
@@ -28,10 +28,10 @@ pub enum NodeError {
         "a token allows only reading, but its paths can be read without one; list them with --private, such as --private /"
     )]
     NeedlessToken,
-    /// The cache could not be opened, or its last checkpoint failed.
+    /// The cache could not be opened, purged at startup or closed.
     #[error("the cache could not be {act}")]
     Cache {
-        /// The failed operation.
+        /// The failed operation as it appears in the error message, such as `"opened"`.
         act: &'static str,
         /// Why it failed.
         #[source]
@@ -42,7 +42,7 @@ pub enum NodeError {
         "cannot listen on {address}; free it, or choose another with --listen, --admin, --monitor or --s3"
     )]
     Listen {
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
         /// The operating system's error.
         #[source]
@@ -60,7 +60,7 @@ pub enum NodeError {
     /// The node could not start as a cluster member.
     #[error("the node could not start as a cluster member")]
     Cluster(#[source] ClusterError),
-    /// The node was a member of its cluster and cannot be that any longer.
+    /// The node can no longer run as a member of its cluster.
     #[error("this node {reason}")]
     Expelled {
         /// Why the membership ended.
@@ -69,7 +69,7 @@ pub enum NodeError {
     /// The operating system failed to provide a resource, such as a thread, timer or signal handler.
     #[error("the system refused {what}")]
     System {
-        /// The refused resource.
+        /// The resource that could not be obtained, such as `"a signal handler"`.
         what: &'static str,
         /// The operating system's error.
         #[source]

@@ -26,27 +26,29 @@ use crate::storage::Storage;
 pub struct Membership {
     /// The member's ID in the cluster.
     pub id: u64,
-    /// The UDP address of its cluster listener.
+    /// The UDP address on which the member listens for cluster traffic.
     pub address: SocketAddr,
-    /// A ticket for joining nodes. Only the first node of a cluster has one.
+    /// A ticket with which other nodes can join. `None` if this node was started with a join ticket or a peer list, or if the cluster was
+    /// not ready in time.
     pub ticket: Option<String>,
 }
 
-/// How long a starting member waits for the cluster. After that it reports that it is ready, but answers 503 to requests that
-/// need a majority.
+/// How long startup waits for the cluster to become ready. After this timeout the node starts anyway, and responds with 503 to requests
+/// that need a majority.
 const FIRST_WORD: Duration = Duration::from_secs(5);
-/// How long a starting member waits for a first heartbeat from every other member, after the wait of [`FIRST_WORD`]. Bounded because a
-/// member may be down.
+/// How long startup waits for a first heartbeat from every other member, once the cluster is ready. The wait is limited because a member
+/// may be down.
 const FIRST_HEARTBEATS: Duration = Duration::from_secs(2);
 const HEARTBEAT_CHECK: Duration = Duration::from_millis(10);
 /// How long the join ticket that the first node prints at startup is valid.
 const TICKET_LIFETIME: Duration = Duration::from_hours(1);
 /// The member ID of the node that founded the cluster.
 const FOUNDER: u64 = 1;
-/// Threads for the cluster's connections.
+/// The number of worker threads in the runtime for cluster traffic.
 const CLUSTER_THREADS: usize = 2;
 
-/// A runtime that can be dropped inside another one, as happens if the node fails to start. Its tasks are cancelled.
+/// The Tokio runtime for cluster traffic. Dropping it cancels its tasks without blocking, so it can be dropped in async code, as happens if
+/// startup fails.
 #[derive(Debug)]
 pub(super) struct ClusterRuntime(Option<Runtime>, tokio::runtime::Handle);
 
@@ -98,12 +100,14 @@ pub(super) fn cluster_config(
     }
 }
 
-/// The name of a marker file in the data folder, which exists if the member's cache may hold origin responses. It contains that cache's
-/// identity digest, or is empty.
+/// The name of a marker file in the data folder, which exists if the member's cache may hold origin responses. The file stores the cache's
+/// identity, so that a replaced cache is detected at startup. It may also be empty.
 const ROUTES_MARKER: &str = "routes";
 
-/// Applies cluster-wide purges to cached origin responses from now on, even if the member currently has no routes. If the `marker` file
-/// shows that the last run used a different cache, assumes that this cache has missed all earlier purges.
+/// Makes cluster-wide purges apply to this member's cached origin responses. Does nothing if the member has no routes, no kept content and
+/// no `marker` file from an earlier run.
+///
+/// `marker` records which cache was last used. If the cache has been replaced, it is assumed to have missed all earlier purges.
 async fn follow_purges(
     marker: &Path,
     has_routes: bool,
@@ -164,7 +168,7 @@ pub(super) async fn join(
     Ok((runtime, member))
 }
 
-/// Starts the node's part of the cluster.
+/// Starts this node as a cluster member, handles the objects cached before it joined, and spawns the member's background tasks.
 async fn member(
     config: ClusterConfig,
     peers: Option<(PeerList, Result<u64, ClusterError>)>,
@@ -228,8 +232,10 @@ pub(super) fn limit_catalogue(cluster: &Cluster, setting: Option<u64>, storage: 
     cluster.set_catalogue_limit(setting.unwrap_or_else(default));
 }
 
-/// Returns the catalogue's default memory limit: `capacity / 16`, clamped to between 16 MiB and 1 GiB. If the existing catalogue (`found`
-/// bytes) is larger, its size is rounded up to a power of two instead, so that members that start at different times get the same limit.
+/// Returns the default memory limit of the cluster's object catalogue: `capacity / 16`, clamped to between 16 MiB and 1 GiB.
+///
+/// If the catalogue's current size (`found`) minus 4 MiB is larger, returns that value rounded up to a power of two. Rounding gives members
+/// the same limit even if they start at different times.
 fn default_catalogue_limit(capacity: u64, found: u64) -> u64 {
     // Puts in flight exceed the limit a little, which must not raise it at the next start.
     const EXCESS_BYTES: u64 = 4 << 20;

@@ -7,7 +7,7 @@ use crate::config::settings::ServedHost;
 use crate::public_address;
 use crate::state::NodeState;
 
-/// The address of the first data listener.
+/// Returns the URL of the first data listener, or an empty string if there is none.
 pub(super) fn url(data: &[SocketAddr], tls: bool) -> String {
     let scheme = if tls { "https" } else { "http" };
     data.first().map_or_else(String::new, |data| format!("{scheme}://{data}"))
@@ -23,7 +23,8 @@ pub(super) fn public_url(node: &NodeState, listener: Option<&SocketAddr>) -> Opt
     public_address::suggested(node, &authority(*listener?, &node.requests.hosts))
 }
 
-/// The host and port by which a client probably reaches a listener. `hosts` are the names of `--host`.
+/// Guesses the `host:port` at which clients can reach `listener`. A wildcard address is replaced by the first of `hosts`, or else by the
+/// machine's host name.
 fn authority(listener: SocketAddr, hosts: &[ServedHost]) -> String {
     if !listener.ip().is_unspecified() {
         // The zone of an IPv6 address means nothing on another machine.

@@ -9,7 +9,7 @@ const PROGRESS: Duration = Duration::from_secs(10);
 /// How long the service manager is asked to wait for the next notification, in microseconds.
 const PATIENCE_US: u32 = 60_000_000;
 
-/// Notifies the service manager that the node serves.
+/// Notifies the service manager that the node is ready.
 pub(super) fn ready() {
     send(&[NotifyState::Ready]);
 }
@@ -30,7 +30,7 @@ pub(super) fn alive() {
     send(&[NotifyState::Watchdog]);
 }
 
-/// Notifies the service manager that the node is stopping, and finishes running requests.
+/// Notifies the service manager that the node has begun to shut down.
 pub(super) fn stopping() {
     send(&[NotifyState::Stopping]);
 }
@@ -41,7 +41,7 @@ fn send(message: &[NotifyState<'_>]) {
     }
 }
 
-/// Runs a long step, and regularly notifies the manager that it has not ended.
+/// Awaits `step`, and meanwhile keeps extending the service manager's timeout, so that a slow startup or shutdown is not killed.
 pub(super) async fn while_running<F: Future>(step: F) -> F::Output {
     let mut step = std::pin::pin!(step);
     let mut ticks = interval(PROGRESS);

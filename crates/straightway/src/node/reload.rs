@@ -32,13 +32,13 @@ pub(super) struct Reloader {
     text: toml::Table,
     /// The disks in the active configuration, including failed ones.
     disks: Vec<DiskSettings>,
-    /// The tokens in force.
+    /// The access tokens in the active configuration.
     tokens: Vec<TokenSettings>,
     /// The digests of the files that the active settings refer to, taken when each file was last applied.
     contents: Contents,
 }
 
-/// The digest of each file that the settings name.
+/// Maps each file that the configuration refers to onto the digest of its content.
 type Contents = BTreeMap<NamedFile, [u8; 32]>;
 
 fn contents_of(text: &toml::Table) -> Contents {
@@ -46,7 +46,7 @@ fn contents_of(text: &toml::Table) -> Contents {
     files.filter_map(|file| file.digest().map(|digest| (file, digest))).collect()
 }
 
-/// Reads and checks settings. It may wait for files, so it runs on a thread of its own.
+/// Reads and validates the configuration for a reload. Runs on a blocking thread, because it reads files.
 #[derive(Debug)]
 struct Reader {
     /// Where the settings are read from. `None` if an embedding program passed them in directly.
@@ -56,7 +56,7 @@ struct Reader {
     listeners: ListenerSettings,
 }
 
-/// Settings that were read and checked, and are not in force yet.
+/// A reloaded configuration that has been validated but not yet applied.
 struct Checked {
     live: LiveSettings,
     files: groups::StorageSettings,
@@ -72,7 +72,8 @@ struct Checked {
 type Fault = Box<dyn Error + Send + Sync>;
 
 impl Reader {
-    /// Reads and checks the settings. `None`: the node has no sources of settings, so only its certificate was renewed.
+    /// Rereads and validates the configuration. If the node was configured in code, there is nothing to reread, so this only reloads the
+    /// TLS certificate and returns `None`.
     fn read(&self, is_member: bool) -> Result<Option<Checked>, Fault> {
         let Some(sources) = &self.sources else {
             self.certificate.as_ref().map_or(Ok(()), |held| held.renew())?;
@@ -113,7 +114,7 @@ impl Reloader {
         }
     }
 
-    /// Answers requests to reload, and looks for a renewed certificate now and then. Ends with the node.
+    /// Handles reload requests, and periodically checks for a renewed TLS certificate. Runs until the `requests` channel closes.
     pub(super) async fn run(
         mut self,
         node: Weak<NodeState>,
@@ -250,7 +251,7 @@ impl Reloader {
         names.filter(|name| self.text.get(*name) != text.get(*name)).cloned().collect()
     }
 
-    /// Whether a change of this setting cannot take effect now.
+    /// Whether a change to the setting `name` takes effect only after a restart.
     fn needs_restart(&self, name: &str, node: &NodeState, checked: &Checked) -> bool {
         // The cluster's purges reach responses of origins only if there were routes at the start.
         let lacks_purges = || node.cluster().is_some() && node.proxied().is_none();

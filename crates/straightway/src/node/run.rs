@@ -16,12 +16,13 @@ use crate::server::inherited::InheritedSockets;
 /// During shutdown, a connection stays open until it has been idle for this long, because its client may be about to send another request.
 const REUSE_GRACE: Duration = Duration::from_secs(2);
 
-/// Runs a node until SIGTERM or SIGINT, then drains it. `ready` is called once it serves. SIGHUP has it read its certificate again.
+/// Runs a node until SIGTERM or SIGINT, then shuts it down gracefully. Calls `ready` once the node accepts requests. SIGHUP reloads the TLS
+/// certificate.
 pub async fn run(settings: NodeSettings, ready: impl FnOnce(&Ready)) -> Result<(), NodeError> {
     run_with(settings, MoreSettings::default(), ready).await
 }
 
-/// Like [`run`], with further settings.
+/// Runs a node until SIGTERM or SIGINT. Unlike [`run`], also takes the additional settings in `more`.
 pub async fn run_with(
     settings: NodeSettings,
     more: MoreSettings,
@@ -30,7 +31,8 @@ pub async fn run_with(
     run_until_stopped(Settings::new(settings, more), LaunchOptions::default(), ready).await
 }
 
-/// Like [`run`], but SIGHUP reloads the settings from `sources`, and the node uses the sockets `inherited` from a service manager.
+/// Runs a node until SIGTERM or SIGINT, using any sockets `inherited` from a service manager. SIGHUP reloads the configuration from
+/// `sources`.
 pub(crate) async fn run_from(
     loaded: LoadedConfig,
     sources: ConfigSources,

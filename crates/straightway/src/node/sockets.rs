@@ -25,7 +25,7 @@ pub(super) struct ListeningSockets {
 }
 
 impl ListeningSockets {
-    /// Takes the sockets of a service manager. Their addresses replace those of the settings.
+    /// Adopts the sockets inherited from a service manager, and overwrites the addresses in `settings` with their actual addresses.
     pub(super) fn adopt(
         inherited: InheritedSockets,
         settings: &mut ListenerSettings,
@@ -52,7 +52,7 @@ impl ListeningSockets {
         Ok(Self { data, plain, admin, s3: None })
     }
 
-    /// Opens the sockets that the settings name and that are not open yet.
+    /// Binds the configured data and S3 listeners, except for those inherited from a service manager.
     pub(super) async fn open(mut self, settings: &ListenerSettings) -> Result<Self, NodeError> {
         for (sockets, addresses) in
             [(&mut self.data, &settings.data), (&mut self.plain, &settings.plain)]
@@ -78,7 +78,8 @@ pub(super) struct EarlyListeners {
 }
 
 impl EarlyListeners {
-    /// Opens both listeners and begins to answer health checks. `admin` is the socket of a service manager.
+    /// Opens the admin listener and the optional monitoring listener, and starts answering health checks. `admin` is the socket inherited
+    /// from a service manager, if any.
     pub(super) async fn begin(
         admin: Option<TcpListener>,
         settings: &ListenerSettings,
@@ -106,7 +107,8 @@ impl EarlyListeners {
     }
 }
 
-/// Binds a listener. Waits a moment for an address that is in use: a killed process frees its memory before it closes its sockets.
+/// Binds a listener, retrying for up to [`ADDRESS_WAIT`] if the address is in use. A process that was just killed may still hold the port
+/// while the kernel frees its memory.
 async fn bind(address: SocketAddr) -> Result<TcpListener, NodeError> {
     let deadline = Instant::now() + ADDRESS_WAIT;
     loop {

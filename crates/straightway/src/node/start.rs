@@ -48,17 +48,17 @@ pub struct Ready {
     pub data: Vec<SocketAddr>,
     /// The URL that clients should be configured with.
     pub(crate) public_url: Option<PublicUrl>,
-    /// Admin listener.
+    /// The address of the admin listener.
     pub admin: SocketAddr,
-    /// The listener with only the health checks and the metrics.
+    /// The address of the monitoring listener, which serves only health checks and metrics.
     pub(crate) monitor: Option<SocketAddr>,
     /// The S3 listener, which speaks TLS if the data listeners do.
     pub(crate) s3: Option<SocketAddr>,
     /// Whether the data listeners speak TLS.
     pub tls: bool,
-    /// Further data listeners, without TLS.
+    /// The addresses of the additional data listeners that never use TLS.
     pub plain: Vec<SocketAddr>,
-    /// Network threads.
+    /// The number of network threads.
     pub workers: usize,
     /// Properties of the cache file and the system. With several disks, sizes are sums.
     pub cache: CacheInfo,
@@ -70,7 +70,7 @@ pub struct Ready {
     pub cluster: Option<Membership>,
 }
 
-/// A running node. Dropping it without [`Node::stop`] leaves its threads to the end of the process.
+/// A running node. If it is dropped without [`Node::stop`], its threads keep running until the process exits.
 #[derive(Debug)]
 pub struct Node {
     state: Arc<NodeState>,
@@ -87,7 +87,7 @@ pub struct Node {
 /// Additional startup options for a node that runs as a standalone process.
 #[derive(Debug, Default)]
 pub(super) struct LaunchOptions {
-    /// The sources of the settings, and the settings as text.
+    /// Where to reread the configuration on a reload, and the startup configuration as TOML, for detecting changes.
     pub(super) sources: Option<(ConfigSources, toml::Table)>,
     pub(super) inherited: InheritedSockets,
 }
@@ -98,12 +98,13 @@ impl Node {
         Self::start_with(settings, MoreSettings::default()).await
     }
 
-    /// Like [`Self::start`], with further settings.
+    /// Opens the cache and starts serving. Unlike [`Self::start`], also takes the additional settings in `more`.
     pub async fn start_with(settings: NodeSettings, more: MoreSettings) -> Result<Self, NodeError> {
         Box::pin(Self::start_from(Settings::new(settings, more), LaunchOptions::default())).await
     }
 
-    /// Like [`Self::start_with`], with the sources of the settings and the sockets of a service manager.
+    /// Opens the cache and starts serving. `launch` supplies the configuration sources for reloads, and any sockets inherited from a
+    /// service manager.
     pub(super) async fn start_from(
         mut settings: Settings,
         launch: LaunchOptions,
@@ -209,7 +210,7 @@ impl Node {
         Ok(Self { state, ready, data, admin, keeping, pulls, runtime })
     }
 
-    /// The node's addresses and the other information about its start.
+    /// Returns the information collected at startup, such as the listener addresses.
     pub fn ready(&self) -> &Ready {
         &self.ready
     }
@@ -219,12 +220,14 @@ impl Node {
         &self.state
     }
 
-    /// Stops accepting, finishes running requests and delivers their bytes within the drain limit, and closes the cache.
+    /// Shuts the node down gracefully: stops accepting connections, waits up to the drain timeout for running requests, and closes the
+    /// cache.
     pub async fn stop(self) -> Result<(), NodeError> {
         Box::pin(self.stop_with(Duration::ZERO)).await
     }
 
-    /// Like [`Self::stop`], but a connection stays open for one more request until it has been idle for `reuse_grace`.
+    /// Shuts the node down gracefully. A keep-alive connection may send one more request until it has been idle for `reuse_grace`, which is
+    /// capped at half the drain timeout.
     pub(super) async fn stop_with(self, reuse_grace: Duration) -> Result<(), NodeError> {
         self.keeping.abort();
         let began = Instant::now();

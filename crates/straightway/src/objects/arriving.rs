@@ -32,16 +32,16 @@ pub(crate) enum SourceStep {
 pub(crate) type RestSearch =
     Pin<Box<dyn Future<Output = Result<RestLocation, ObjectError>> + Send>>;
 
-/// The location of the rest of an object.
+/// Where an interrupted transfer can get the object's remaining bytes.
 pub(crate) enum RestLocation {
-    /// In this node's cache.
+    /// The object is now in this node's cache.
     Here(Object),
-    /// On its way from a source.
+    /// The remaining bytes are streamed from this source.
     Arriving(Box<dyn BodySource>),
 }
 
-/// A transfer whose first bytes have arrived. The status of an answer is sent only after that, so a 200 is never followed by an
-/// empty transfer.
+/// An incoming transfer whose first chunk has arrived. The response status is sent only after that chunk, so a transfer that cannot start
+/// yields an error instead of a truncated 200.
 pub(crate) struct ArrivingObject {
     /// The first bytes.
     pub(crate) first: Bytes,

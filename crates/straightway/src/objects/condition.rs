@@ -1,4 +1,4 @@
-//! The condition of a write. It is judged here, wherever the object is kept.
+//! Evaluates the preconditions of a write, for both standalone nodes and clusters.
 use http::HeaderMap;
 use http::header::{IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use straightway_cache::ObjectMeta;
@@ -12,7 +12,7 @@ use crate::validators::etag;
 pub(crate) struct WriteCondition<'a>(Option<&'a HeaderMap>);
 
 impl<'a> WriteCondition<'a> {
-    /// The condition in the headers of a request.
+    /// Extracts the preconditions from a request's headers.
     pub(crate) fn of(headers: &'a HeaderMap) -> Self {
         let names = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE];
         Self(names.iter().any(|name| headers.contains_key(name)).then_some(headers))
@@ -23,11 +23,11 @@ impl<'a> WriteCondition<'a> {
         self.0.is_none()
     }
 
-    /// Evaluates the preconditions against the `stored` object, which is `None` if the key does not exist.
+    /// Evaluates the preconditions against the `stored` object, which is `None` if the key does not exist. The caller must ensure that the
+    /// object is not replaced between this check and the write.
     ///
     /// # Errors
-    /// [`ObjectError::Precondition`] if it does not hold. The caller must still make sure that this object is the one that it
-    /// changes.
+    /// Returns [`ObjectError::Precondition`] if a precondition fails.
     pub(super) fn judge(self, stored: Option<&ObjectMeta>) -> Result<(), ObjectError> {
         let Some(headers) = self.0 else { return Ok(()) };
         let tag = stored.map(etag::of);

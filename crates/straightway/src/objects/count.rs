@@ -24,15 +24,15 @@ pub(crate) struct ObjectCount {
     pub(crate) found: u64,
     /// Whether the count is incomplete, so that there may be more than `found`.
     pub(crate) is_partial: bool,
-    /// The members whose responses are not counted.
+    /// The cluster members that did not respond, so that their caches are missing from the count.
     pub(crate) missing: Vec<MissingMember>,
 }
 
-/// The responses to count.
+/// Selects the cached origin responses to count for a purge: by key, prefix or tag.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum CountScope {
-    /// The response with this key, its variants and its other forms.
+    /// The response under this key, and all its variants (the keys that start with `KEY#`).
     Key(String),
     Prefix(String),
     Tag(String),
@@ -41,9 +41,9 @@ pub(crate) enum CountScope {
 /// One batch of the cached responses that match a [`CountScope`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct CountBatch {
-    /// A hash for each response, which is the same on all members.
+    /// A hash of each response's key. All members compute the same hash, so replicas can be deduplicated.
     pub(super) hashes: Vec<u64>,
-    /// Where the next batch begins. `None`: this is the last one.
+    /// The cursor for the next batch, or `None` if this is the last batch.
     pub(super) cursor: Option<u64>,
 }
 

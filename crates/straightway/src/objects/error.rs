@@ -11,13 +11,13 @@ pub(crate) enum ObjectError {
     /// Nothing is stored under the key.
     #[error("nothing is stored under this key")]
     NotFound,
-    /// The condition of a write does not hold for the object that it would change.
+    /// A precondition of the write, such as `If-Match`, failed.
     #[error("a precondition does not hold; look the object up again")]
     Precondition,
     /// The request is invalid, and retrying will not help.
     #[error("{0}")]
     Invalid(String),
-    /// The cache moved the object on disk while a conditional write of it came in.
+    /// A conditional write failed because the cache relocated the existing object on disk during the upload. The client should retry.
     #[error("the object was moved while the body came in; nothing was stored, send it again")]
     Moved,
     /// The cache of this node failed.
@@ -35,7 +35,7 @@ pub(crate) enum ObjectError {
     /// Sorted listing is unavailable: the cache is rebuilding its key index after a crash, and has too many objects to sort on demand.
     #[error("the keys are being sorted after a crash; ask again in a minute")]
     Unsorted,
-    /// A soft purge could not be written to its file.
+    /// A soft purge could not be recorded on disk, so a restart would undo it.
     #[error(
         "a restart would undo the soft purge, because it cannot be recorded ({0}); check --data-dir and repeat it"
     )]

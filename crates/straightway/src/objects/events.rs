@@ -11,7 +11,7 @@ use crate::feed::FeedObserver;
 pub(crate) struct CacheEvents(Arc<FeedObserver>);
 
 impl CacheEvents {
-    /// Events for this feed.
+    /// Creates an observer that publishes cache changes to `feed`.
     pub(crate) fn new(feed: Arc<FeedObserver>) -> Self {
         Self(feed)
     }

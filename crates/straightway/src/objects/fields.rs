@@ -18,7 +18,7 @@ const NOTES: u8 = 0x80;
 /// The record kind that sets [`StoredFields::shared_second`]. It has no payload.
 const SHARED_SECOND: u8 = NOTES;
 
-/// The header's name (RFC 9213); `http` has no constant for it.
+/// The name of the `CDN-Cache-Control` header (RFC 9213), which the `http` crate does not define.
 pub(crate) const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("cdn-cache-control");
 
 /// Common headers, which are encoded without their name: the record kind is `index + 1`. Only append to this list, because the kinds are
@@ -34,24 +34,24 @@ static COMMON: [HeaderName; 8] = [
     HeaderName::from_static("x-repo-commit"),
 ];
 
-/// The fields are longer than [`MAX_BYTES`], or a name is longer than 255 bytes.
+/// The error for headers that exceed [`MAX_BYTES`] when encoded, or for a header name longer than 255 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the headers that are kept with an object take more than 16 KiB; send fewer or shorter ones"
 )]
 pub(crate) struct TooLong;
 
-/// The response fields that are stored with an object.
+/// The response headers that are stored with an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StoredFields {
     /// Header names and values. A name may occur more than once.
     pub(crate) list: Vec<(HeaderName, HeaderValue)>,
-    /// Another version of the object may have had the same `Last-Modified`.
+    /// Whether another version of the object may have been stored in the same second. If so, `Last-Modified` is not a strong validator.
     pub(crate) shared_second: bool,
 }
 
 impl StoredFields {
-    /// Encodes the fields for the store. The result is empty for an object without fields.
+    /// Encodes the headers for storage. The result is empty if there are no headers and `shared_second` is false.
     pub(crate) fn encode(&self) -> Result<Bytes, TooLong> {
         let mut bytes = BytesMut::new();
         for (name, value) in &self.list {
@@ -69,7 +69,7 @@ impl StoredFields {
         if bytes.len() > MAX_BYTES { Err(TooLong) } else { Ok(bytes.freeze()) }
     }
 
-    /// Reads what [`Self::encode`] wrote, here or in a later version.
+    /// Decodes headers written by [`Self::encode`]. Skips unknown record kinds, and returns no headers for an unknown format version.
     pub(crate) fn decode(bytes: &Bytes) -> Self {
         let mut fields = Self::default();
         let Some((&VERSION, mut rest)) = bytes.split_first() else { return fields };

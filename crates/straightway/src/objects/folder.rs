@@ -9,8 +9,8 @@ use super::front::Objects;
 
 /// Number of keys read per batch.
 const BATCH: usize = 1000;
-/// Number of keys in the quick first check of whether a folder exists. Listed keys can be stale, but one of these nearly always still has
-/// an object.
+/// Number of keys sampled to check quickly whether a folder exists. One key is not enough, because the key index may list objects that are
+/// gone.
 const FEW: usize = 8;
 /// The time limit for building one page of a listing. Needed because each object may cost a disk read.
 const MAX_TIME: Duration = Duration::from_secs(5);
@@ -19,7 +19,7 @@ const LAST: char = char::MAX;
 /// The key prefixes of cached origin responses, which share the cache with uploaded objects.
 const OF_RESPONSES: [&str; 3] = ["file:", "http:", "https:"];
 
-/// A page of a folder.
+/// One page of a folder listing.
 #[derive(Debug)]
 pub(crate) struct FolderPage {
     /// The objects and folders, in the order of their keys.
@@ -28,18 +28,18 @@ pub(crate) struct FolderPage {
     pub(crate) next: Option<String>,
 }
 
-/// An object or a folder in a folder.
+/// An entry in a folder listing: an object or a subfolder.
 #[derive(Debug)]
 pub(crate) struct FolderEntry {
     /// The entry's name relative to its parent folder, without a trailing slash.
     pub(crate) name: String,
-    /// The object; `None`: a folder.
+    /// The object's metadata, or `None` if the entry is a subfolder.
     pub(crate) object: Option<ObjectMeta>,
 }
 
 impl Objects {
-    /// Reads at most `limit` children of the folder `prefix`, which ends with a slash or is empty. `after` is the `next` of the page
-    /// before.
+    /// Lists up to `limit` direct children of the folder `prefix`, which is empty or ends with a slash. To continue a listing, pass the
+    /// previous page's [`FolderPage::next`] as `after`.
     pub(crate) async fn folder(
         &self,
         prefix: &str,

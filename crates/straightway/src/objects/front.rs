@@ -71,7 +71,8 @@ impl Objects {
         }
     }
 
-    /// Handles an `error` in reading an object that was [`ObjectLocation::Here`]. `Ok`: it may be available elsewhere, so look it up again.
+    /// Handles a failed read of a locally stored object. Returns `Ok(())` if another cluster member may have a copy, in which case the
+    /// caller should retry the lookup. Otherwise returns the error to report.
     pub(crate) fn unreadable(
         &self,
         description: Option<&ObjectDescription>,
@@ -105,10 +106,10 @@ impl Objects {
         }
     }
 
-    /// Removes the object of `key`. It does not come back after a crash.
+    /// Durably removes the object under `key`, if `condition` holds.
     ///
     /// # Errors
-    /// [`ObjectError::NotFound`] if there is none.
+    /// Returns [`ObjectError::NotFound`] if the key has no object.
     pub(crate) async fn remove(
         &self,
         key: &str,
@@ -134,7 +135,8 @@ impl Objects {
         }
     }
 
-    /// Like [`Self::list`], but in a cluster also lists the origin responses cached on every member. Used on nodes with routes.
+    /// Lists up to `limit` objects whose keys start with `prefix`, continuing at `cursor`. In a cluster, includes the origin responses
+    /// cached on every member, which [`Self::list`] omits.
     pub(crate) async fn list_with_responses(
         &self,
         prefix: &str,
@@ -173,7 +175,8 @@ impl Objects {
         }
     }
 
-    /// Returns up to `at_most` keys that begin with `prefix` and come after `after`, in order. Some may have no object any more.
+    /// Returns up to `at_most` keys that start with `prefix` and sort after `after`, in order. The result may include keys whose objects no
+    /// longer exist.
     pub(super) async fn sorted_keys(
         &self,
         prefix: &str,

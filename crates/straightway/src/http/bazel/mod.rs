@@ -1,7 +1,7 @@
-//! The HTTP cache of Bazel (`--protocol bazel`): an action result is found only while all outputs that it names are.
+//! Bazel's HTTP cache (`--protocol bazel`). An action result is served only if all outputs that it refers to are still cached.
 //!
-//! Bazel keeps results under `PREFIX/ac/HASH` and outputs under `PREFIX/cas/SHA256`. It takes an output for present if a result names
-//! it, so the build fails if the output was evicted before the result.
+//! Bazel stores results under `PREFIX/ac/HASH` and outputs under `PREFIX/cas/SHA256`. It assumes that a result's outputs exist, so a build
+//! would fail if an output was evicted before its result.
 mod result;
 
 use std::collections::HashSet;
@@ -20,7 +20,8 @@ use result::{ActionOutputs, OutputDigest};
 
 /// Maximum size of an action result or directory listing that is parsed. The outputs in larger ones are not checked.
 const MAX_BYTES: u64 = 16 << 20;
-/// Maximum number of outputs to check for an action result, including the files in its directories. A result with more is served unchecked.
+/// Maximum number of files collected while expanding an action result's output directories. Beyond that, the result is served without
+/// checking that its outputs exist.
 const MAX_OUTPUTS: usize = 200_000;
 /// Maximum number of output directories to check for an action result. A result with more is served unchecked.
 const MAX_DIRECTORIES: usize = 1000;
@@ -81,7 +82,7 @@ fn outputs_of(key: &str) -> Option<String> {
     Some(format!("{prefix}cas/"))
 }
 
-/// Reads an object whole; `None`: there is none, or it is too long.
+/// Reads the whole object under `key` into memory. Returns `None` if it is missing, exceeds [`MAX_BYTES`] or cannot be stored on this node.
 async fn read(exchange: &Arc<Exchange>, key: &str) -> Result<Option<Bytes>, Problem> {
     let objects = &exchange.node().objects;
     for _ in 0..TRIES {

@@ -1,6 +1,6 @@
-//! The digests that an `ActionResult` and a `Tree` of the remote execution API name.
+//! Extracts the output digests from the `ActionResult` and `Tree` messages of Bazel's remote execution API.
 //!
-//! Only these fields are read; all others are passed over, as protobuf wants it. Lengths are checked before they are used. `None` everywhere: the bytes are not what they should be.
+//! All other protobuf fields are skipped. Lengths are checked before they are used. The parsers return `None` for malformed input.
 
 use crate::http::text::sha256;
 
@@ -20,7 +20,7 @@ pub(super) struct ActionOutputs {
     pub(super) directories: Vec<OutputDigest>,
 }
 
-/// Reads an `ActionResult`.
+/// Extracts the output digests from a protobuf `ActionResult`. Returns `None` if the message is malformed.
 pub(super) fn outputs(message: &[u8]) -> Option<ActionOutputs> {
     let mut outputs = ActionOutputs::default();
     for field in Fields(message) {
@@ -48,7 +48,7 @@ pub(super) fn outputs(message: &[u8]) -> Option<ActionOutputs> {
     Some(outputs)
 }
 
-/// Reads the files that a `Tree` names.
+/// Extracts the digests of all files from a protobuf `Tree`. Returns `None` if the message is malformed.
 pub(super) fn files_of_tree(message: &[u8]) -> Option<Vec<OutputDigest>> {
     let mut files = Vec::new();
     for field in Fields(message) {

@@ -1,4 +1,4 @@
-//! When a stopping node closes an HTTP/1 connection.
+//! Decides when to close an HTTP/1 connection during shutdown.
 //!
 //! A close can cross the client's next request, which then fails. Only `Connection: close` in a response is safe. So a connection that was
 //! just used stays open for one more request, as with nginx's `keepalive_min_timeout`.

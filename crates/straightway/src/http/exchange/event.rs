@@ -1,4 +1,4 @@
-//! The event that watchers of requests get for a record.
+//! Converts an access log record into an event for the live request feed.
 use http::Uri;
 use straightway_proxy::Reason;
 

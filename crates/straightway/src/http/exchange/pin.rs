@@ -1,8 +1,8 @@
-//! The object that a response pins: sending its bytes, and giving it up when the cache needs the space.
+//! Sends the cached object that a response has pinned, and unpins it when the cache needs the space.
 //!
-//! A body gives up a revoked object when it is polled, but the body of a client that has stopped reading is not polled. So the sweep
-//! steps in. It cuts the response of a stored object, which has no other source. For the response of an origin, it asks the sender to
-//! [take more](Exchange::is_asked_to_unpin) from the body, which then goes on from the origin.
+//! A body notices a revoked pin when it is polled, but it is not polled while its client has stopped reading. The periodic timeout check
+//! handles that case. It aborts the response for an uploaded object, which has no other source. For a proxied response, it asks the sender
+//! to [poll the body](Exchange::is_asked_to_unpin), which then continues from the origin.
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::Ordering;
@@ -55,13 +55,13 @@ impl Exchange {
         self.node.storage.copy_mapped(self.sending.lock().clone(), slice)
     }
 
-    /// Whether the cache needs the space that this stalled response has pinned. The sender should then copy the queued bytes and poll the
-    /// body, even though the client is not reading.
+    /// Whether this stalled response should unpin its cached object, because the cache needs the space. If so, the caller must copy the
+    /// queued bytes out of the cache and poll the body, which lets the body release the object.
     pub(crate) fn is_asked_to_unpin(&self) -> bool {
         self.unpin.load(Ordering::Relaxed)
     }
 
-    /// Records that the sender has done what [`Self::is_asked_to_unpin`] asks for.
+    /// Clears the request to unpin the cached object, after the caller has copied the queued bytes out of the cache.
     pub(crate) fn unpinned(&self) {
         self.unpin.store(false, Ordering::Relaxed);
         if self.phase() == Phase::Flushing {

@@ -1,4 +1,4 @@
-//! The record of a request: begun when its head is read, completed with its answer, and handed on after the last byte.
+//! A request's access log record, which is started after the request headers and published after the last response byte.
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl Exchange {
         self.hand_on(*record);
     }
 
-    /// Passes the record of a finished request to the watchers and the access log.
+    /// Publishes a finished request's record to the live request feed and the access log.
     fn hand_on(&self, record: RequestRecord) {
         if self.node.feed.has_watchers() {
             self.node.feed.publish_request(event_of(&record));
@@ -70,7 +70,7 @@ impl Exchange {
         }
     }
 
-    /// The time since the head of the request was complete.
+    /// Returns the time since the current request's headers were received.
     fn elapsed(&self) -> Duration {
         let started_ns = self.started_ns.load(Ordering::Relaxed);
         Duration::from_nanos(self.node.now_ns().saturating_sub(started_ns))

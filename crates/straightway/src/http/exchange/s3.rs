@@ -28,7 +28,7 @@ impl Exchange {
         self.s3.is_some()
     }
 
-    /// Names the token that has signed the request, for the access log.
+    /// Records the name of the token that signed the S3 request, for the access log.
     pub(crate) fn note_signer(&self, name: &str) {
         if let Some(note) = &self.s3 {
             note.lock().token_name = Some(name.into());
@@ -54,7 +54,7 @@ impl Exchange {
         }
     }
 
-    /// Completes when the current response was sent or has broken off.
+    /// Returns a receiver that resolves when the current S3 response has been sent or aborted.
     pub(crate) fn s3_response_ended(&self) -> oneshot::Receiver<()> {
         let (sending, ended) = oneshot::channel();
         if let Some(note) = &self.s3 {

@@ -96,9 +96,9 @@ pub(super) async fn batch(
 
 /// The base URL for the download and upload links in a batch response.
 struct Place {
-    /// The node's URL, as the client reached the node.
+    /// The node's base URL as seen by the client.
     node: String,
-    /// The path that the names of objects are appended to, with a slash at its end.
+    /// The path prefix to which LFS object IDs are appended. Ends with a slash.
     path: String,
 }
 

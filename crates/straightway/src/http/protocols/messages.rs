@@ -23,7 +23,7 @@ pub(super) fn keys_of(path: &str) -> Result<Vec<String>, Problem> {
     }
 }
 
-/// Reads a short body whole.
+/// Reads the whole request body into memory. Fails with 413 if it exceeds `max_bytes`.
 pub(super) async fn read(
     exchange: &Exchange,
     body: RequestBody,

@@ -39,7 +39,7 @@ pub(in crate::http) fn answer(
     }
 }
 
-/// Formats an early rejection so that Nx can display it. Returns `problem` unchanged if the key does not use the Nx protocol.
+/// Converts a 401 error to plain text if the key uses the Nx protocol, so that Nx can display it. Otherwise returns `Err(problem)`.
 pub(in crate::http) fn refusal(
     node: &NodeState,
     parts: &Parts,

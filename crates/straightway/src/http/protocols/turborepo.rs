@@ -19,12 +19,12 @@ pub(super) const EVENTS: &str = "/v8/artifacts/events";
 /// Maximum number of bytes in a report of hits and misses.
 const MAX_BODY_BYTES: usize = 1 << 20;
 
-/// Says that caching is on.
+/// Builds the response that tells Turborepo that remote caching is enabled.
 pub(super) fn status() -> Response<Body> {
     document(StatusCode::OK, "application/json", "{\"status\":\"enabled\"}")
 }
 
-/// Accepts a report and discards it, because the node has its own statistics.
+/// Reads and discards Turborepo's report of cache hits and misses. The node has its own statistics.
 pub(super) async fn events(
     exchange: &Arc<Exchange>,
     body: RequestBody,

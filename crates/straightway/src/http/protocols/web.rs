@@ -1,4 +1,4 @@
-//! Stored objects as a web server shows files (`--web`): index pages, lists of folders, types by the endings of names.
+//! Serves stored objects like a static web server (`--web`): index pages, folder listings and media types by file extension.
 //!
 //! Programs read the lists too (`wget -r`, lftp, rclone, pip): the page has the form of nginx's, and so has the JSON.
 use std::fmt::Write as _;
@@ -23,7 +23,7 @@ use crate::objects::{FolderEntry, FolderPage};
 
 /// Maximum number of objects and folders on a page.
 const PAGE: usize = 10_000;
-/// The width of the column of names in a list, in characters.
+/// The width in characters of the name column in an HTML folder listing.
 const NAME_WIDTH: usize = 50;
 
 /// Serves an index page, a folder listing or a redirect for a request that found no object. Tries each of `keys` in order. The keys exclude
@@ -44,7 +44,8 @@ pub(super) async fn answer(
     Err(Problem::not_found())
 }
 
-/// Like [`answer`], for one key. A folder's key is empty or ends with a slash.
+/// Serves `key` like a static web server. A folder key (empty or ending in `/`) gets its `index.html` or a listing. A folder name without
+/// the slash gets a redirect. A query string on a file is ignored.
 async fn answer_key(
     exchange: &Arc<Exchange>,
     method: &Method,

@@ -45,7 +45,7 @@ pub(super) fn options() -> Response<Body> {
     response
 }
 
-/// Handles PROPFIND for an object or a folder, and with `Depth: 1` for what is in the folder.
+/// Handles PROPFIND, which returns the properties of an object or folder. `Depth: 1` includes the folder's direct children.
 pub(super) async fn propfind(
     exchange: &Arc<Exchange>,
     parts: &Parts,
@@ -97,7 +97,7 @@ async fn describe(
     Ok(Some(answer.finish()))
 }
 
-/// How far below a folder a request reaches. It is ignored for an object (RFC 4918 §10.2).
+/// The WebDAV `Depth` header: how many folder levels a request covers. It is ignored for an object (RFC 4918 §10.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Depth {
     Zero,
@@ -139,7 +139,7 @@ pub(super) async fn make_collection(
     Ok(response)
 }
 
-/// A multi-status document.
+/// A builder for the XML body of a 207 Multi-Status response.
 struct Answer {
     xml: String,
     /// The path prefix of the node's public address, with which each link begins.

@@ -1,4 +1,4 @@
-//! Requests for responses that the thread remembers: most hits, answered in the shortest way.
+//! The fast path for most cache hits, which uses a per-thread table of recently served responses.
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Sends the proxy's response: chooses how its bytes leave, and turns its errors into problems.
+//! Converts the proxy's responses and errors into HTTP responses for the client.
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};

@@ -86,13 +86,13 @@ pub(in crate::http) fn request(
     Arc::new(ProxyRequest::new(route, &host, method, uri, headers, client))
 }
 
-/// Whether this is a host with or without a port, and nothing else.
+/// Whether `text` is acceptable as a `Host` value. Rejects user information and paths.
 fn is_host(text: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b':');
     text.bytes().all(is_plain) || !text.contains('@') && text.parse::<Authority>().is_ok()
 }
 
-/// The host that a request names, with its port.
+/// Returns the request's `host[:port]` from the URI, or else from the `Host` header. Returns an empty string if both lack it.
 pub(in crate::http) fn host_of<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
     let named = headers.get(HOST).and_then(|host| host.to_str().ok());
     uri.authority().map(Authority::as_str).or(named).unwrap_or_default()

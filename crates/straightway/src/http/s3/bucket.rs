@@ -17,8 +17,7 @@ use crate::http::exchange::Exchange;
 use crate::http::{admission, proxied, text};
 use crate::served::{RouteOutcome, Served};
 
-/// Maximum number of redirects to follow within a mirror. Even when its hub is unavailable, a mirror redirects requests for a renamed
-/// model.
+/// Maximum number of redirects to follow within a mirror, such as those for a renamed model.
 const MAX_REDIRECTS: usize = 3;
 const NO_BUCKET: &str = "no mirror of Hugging Face has this name; use s3://huggingface/ORG/MODEL with path-style addressing \
                          (RUNAI_STREAMER_S3_USE_VIRTUAL_ADDRESSING=0)";
@@ -70,7 +69,7 @@ impl<'a> MirrorBucket<'a> {
         found.ok_or_else(|| S3Error::new(ErrorCode::NoSuchBucket, NO_BUCKET))
     }
 
-    /// Checks that the client may know of the bucket, which is the case if it may read any part of it.
+    /// Checks that the bucket is visible to the client, which requires read access to at least one path in it.
     pub(super) fn check_visible(&self) -> Result<(), S3Error> {
         let Err(refusal) = self.check_reader("") else { return Ok(()) };
         let paths = self.exchange.node().tokens.boundaries(&self.parts(Method::GET, "")?.headers);
@@ -84,7 +83,7 @@ impl<'a> MirrorBucket<'a> {
         if inside.any(is_open) { Ok(()) } else { Err(refusal) }
     }
 
-    /// Checks the right to list a folder.
+    /// Checks that the client may list the files of the model revision in `folder`.
     pub(super) fn check_folder(&self, folder: &ModelFolder) -> Result<(), S3Error> {
         self.check_list(&HubRepository::named(folder.repository()), &folder.encoded_revision())
     }
@@ -183,8 +182,8 @@ impl<'a> MirrorBucket<'a> {
         self.exchange.note_s3_step(RouteOutcome { route: self.route.id(), how, reason });
     }
 
-    /// Returns the response to a `HEAD` request from this thread's table of recent responses, if present. It usually is, because every
-    /// range request first looks up the same file's headers.
+    /// Serves a `HEAD` request from this thread's cache of recent responses, or returns `None`. This speeds up S3 range reads, each of
+    /// which starts with a `HEAD` for the same file.
     fn remembered_head(&self, parts: &Parts) -> Option<Response<Bytes>> {
         if parts.method != Method::HEAD {
             return None;
@@ -197,8 +196,8 @@ impl<'a> MirrorBucket<'a> {
         Some(head)
     }
 
-    /// Returns a redirect's `Location`, both relative to the mirror and parsed as a hub request. Returns `None` if it points outside the
-    /// mirror.
+    /// Parses a redirect's `Location` header. Returns the target relative to the mirror's path, and the model hub request that it
+    /// represents. Returns `None` unless it is a hub request within this mirror.
     fn redirect(&self, fields: &HeaderMap) -> Option<(String, HubRequest)> {
         let location: Uri = fields.get(LOCATION)?.to_str().ok()?.parse().ok()?;
         if location.authority().is_some_and(|host| host.as_str() != self.host) {

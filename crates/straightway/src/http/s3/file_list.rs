@@ -1,4 +1,4 @@
-//! [`FileList`]: reads the hub's list of one commit, without the pages that the caller does not need.
+//! [`FileList`]: reads a commit's file listing from the model hub, skipping pages that the caller does not need.
 use http::Method;
 use straightway_mirrors::{HubRepository, ListedFile, SortedFiles};
 use straightway_s3::{ErrorCode, S3Error};
@@ -17,7 +17,7 @@ pub(super) struct FileList<'a> {
     /// The path and query of the next page, or `None` after the last page.
     next: Option<String>,
     pages: usize,
-    /// The remaining files of a long listing that the mirror built from its own artifact record instead of fetching it from the hub.
+    /// The files still to return, if the mirror supplied the whole listing from its local records instead of the hub's pages.
     recorded: Option<SortedFiles>,
 }
 
@@ -39,8 +39,8 @@ impl<'a> FileList<'a> {
 
     /// Returns the next page of files, or `None` at the end. The caller must drop the files before its next `await`.
     ///
-    /// A page whose path range is already known is skipped if `wants(lowest, highest)` is false. The first page is always read, to confirm
-    /// that the mirror still serves the commit.
+    /// If an earlier listing recorded a page's lowest and highest path, the page is fetched only if `wants(lowest, highest)` is true. The
+    /// first page is always fetched, to confirm that the mirror still serves the commit.
     pub(super) async fn next_page(
         &mut self,
         wants: impl Fn(&str, &str) -> bool,

@@ -1,4 +1,4 @@
-//! ListObjects. A prefix inside a model lists the files of its commit, and one above lists the stored models.
+//! S3 ListObjects. A prefix such as `ORG/MODEL/` lists that model's files. A shorter prefix, such as `ORG/`, lists the cached models.
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::model::PinnedModel;
 use super::refusal;
 use crate::served::Served;
 
-/// Maximum number of files to check when deciding whether a model version is cached for all clients or only for one hub login.
+/// Maximum number of files sampled to decide whether a cached model version is available to all clients, or is private to one hub account.
 const MAX_PROOFS: usize = 4;
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Lets only one S3 client at a time scan the inventory of stored artifacts, so that admin commands do not queue behind many scans.
@@ -29,8 +29,8 @@ struct StoredVersion {
     folder: ModelFolder,
     /// The model's folder without a revision, as in `ORG/MODEL/`.
     default_folder: ModelFolder,
-    /// The paths of the version's largest cached files. The version is listed only if one of them is cached for all clients, not just for
-    /// one hub login.
+    /// The paths of the version's largest cached files, used as samples for the access check. The version is listed only if one of them is
+    /// available to all clients, which keeps private models hidden.
     proofs: Vec<String>,
 }
 
@@ -73,8 +73,8 @@ async fn page_above(
     page_of(bucket, request, folders, named).await
 }
 
-/// Lists one page of the files in `folders`. Forbidden or removed models are skipped, but the model `named` by the prefix causes an error
-/// instead.
+/// Lists one page of the files in the model `folders`. Skips forbidden or removed models. The exception is `named`, the model that the
+/// client explicitly requested, whose errors are returned.
 async fn page_of(
     bucket: &MirrorBucket<'_>,
     request: &ListRequest,

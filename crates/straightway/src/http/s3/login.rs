@@ -1,4 +1,4 @@
-//! [`SignedLogin`]: the token that the signature of a request proves.
+//! [`SignedLogin`]: authenticates an S3 request by finding the access token that signed it.
 use http::HeaderValue;
 use http::request::Parts;
 use straightway_proxy::clock::now_ms;

@@ -26,7 +26,7 @@ use super::admission;
 use super::body::Body;
 use super::exchange::Exchange;
 
-/// Answers one request. Boxed, so that connections of the data listener do not carry its state.
+/// Handles one S3 request. The future is boxed, so that its size does not add to the memory of non-S3 connections.
 pub(super) fn respond<'a>(
     exchange: &'a Arc<Exchange>,
     parts: &'a Parts,

@@ -1,4 +1,4 @@
-//! [`PinnedModel`]: the one commit that a folder of a bucket stands for, for one reader.
+//! [`PinnedModel`]: resolves a model folder to a fixed commit for one S3 client.
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderValue, Method};
 use straightway_mirrors::{HubRepository, HubRequest};
@@ -22,7 +22,7 @@ pub(super) struct PinnedModel<'a> {
 
 /// The properties of a file, from the mirror's answer to `HEAD`.
 pub(super) struct FileHead {
-    /// The file's target at the mirror, after redirects.
+    /// The file's path and query relative to the mirror, after following redirects.
     pub(super) target: String,
     pub(super) etag: String,
     pub(super) len: u64,
@@ -65,14 +65,15 @@ impl<'a> PinnedModel<'a> {
         self.pin.is_some()
     }
 
-    /// Extends the time for which this client stays pinned to the commit. Call it only before a successful response, so that the pin on a
-    /// removed commit expires even if the client keeps retrying.
+    /// Renews the pin that keeps this client on one commit while the branch moves. Call it only for a successful response. Otherwise a
+    /// client that keeps retrying would stay pinned to a removed commit forever.
     pub(super) async fn confirm(&self) -> Result<(), S3Error> {
         let Some(name) = &self.pin else { return Ok(()) };
         self.bucket.proxy.commit_pins().confirm(name, &self.commit).await.map_err(refusal::of_pin)
     }
 
-    /// Keeps extending the client's commit pin until the response ends, because sending a large file can outlast the pin.
+    /// Spawns a task that keeps the client pinned to its commit until the response ends. Otherwise the pin could expire during a long
+    /// download.
     pub(super) fn hold_while_sending(self) {
         let Self { bucket, commit, pin: Some(name), .. } = self else { return };
         let proxy = bucket.proxy.clone();

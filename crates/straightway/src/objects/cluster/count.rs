@@ -7,7 +7,7 @@ use super::member::ClusterObjects;
 use super::questions::{MemberQuestion, ask};
 use crate::objects::count::{CountBatch, CountScope, ObjectCount, PATIENCE};
 
-/// Maximum number of hashes that are collected from all members together. Each takes 24 bytes.
+/// Maximum number of key hashes collected from all members when counting their cached responses. Each takes 24 bytes of memory.
 const MAX_HASHES: usize = 250_000;
 
 impl ClusterObjects {

@@ -23,12 +23,12 @@ impl ObjectDescription {
         self.entry.len
     }
 
-    /// The description of the object.
+    /// Returns the object's metadata from its catalogue entry.
     pub(crate) fn meta(&self) -> ObjectMeta {
         meta_of(&self.entry)
     }
 
-    /// The object's response fields, encoded as its holders store them.
+    /// Returns the object's stored response headers in encoded form.
     pub(crate) fn attributes(&self) -> &Bytes {
         &self.attributes
     }

@@ -1,4 +1,4 @@
-//! Detects data of a cluster that this node was a member of, if it is started without it.
+//! Detects leftover cluster data when a former member is started without its cluster.
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,15 +15,17 @@ use crate::storage::Storage;
 const MAX_ENTRIES: usize = 1000;
 /// Maximum number of data folders listed in an error message.
 const MAX_NAMED: usize = 3;
-/// Limits on the search in [`warn_of_member`], which would otherwise walk over all objects after a crash.
+/// Maximum number of cache entries that [`warn_of_member`] examines for leftover cluster objects. Without a limit, it would scan the whole
+/// cache after a crash.
 const MAX_OBJECTS: usize = 100;
+/// The timeout for searching the cache for leftover cluster objects in [`warn_of_member`].
 const MAX_TIME: Duration = Duration::from_secs(2);
-/// How long [`check_keeps`] waits for another member to supply a record.
+/// How long startup waits for another member to supply a missing record of kept content. See [`check_keeps`].
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 const RECORD_PAUSE: Duration = Duration::from_millis(250);
 
-/// Refuses to found a new cluster with a cache that holds the objects of another one. If the data folder is new and the cache is not, one
-/// of them may have been renamed, and the node would unintentionally leave its cluster.
+/// Refuses to found a new cluster if the cache holds cluster objects but `data_dir` records no membership. The cache file or the data
+/// folder may have been renamed, in which case the node would leave its cluster by accident.
 ///
 /// # Errors
 /// [`ClusterError::Config`] says what was found and what to do.
@@ -56,8 +58,8 @@ pub(crate) async fn check_new(
     Err(ClusterError::Config { what })
 }
 
-/// Fails if this member should hold keep records, but its cache has no keeps (as with an unmounted disk) and no other member can supply a
-/// record. Starting anyway is unsafe, because the cluster ends a keep once all members report its record lost.
+/// Refuses to start a member that has lost its records of kept content (for example, because a disk is not mounted), unless another member
+/// can supply one. Starting would report the records as lost, and the cluster stops keeping content once all members have done so.
 ///
 /// # Errors
 /// [`ClusterError::Config`] says what is at stake and what to do.
@@ -97,7 +99,7 @@ pub(crate) async fn check_keeps(
     Err(ClusterError::Config { what })
 }
 
-/// Logs a warning if this node is a member of a cluster, but is started without it.
+/// Logs a warning if the data folder or cache belongs to a cluster member. Called when the node starts without `--cluster`.
 pub(crate) async fn warn_of_member(storage: &Storage, data_dir: &Path) {
     if let Ok(Some(member)) = member_in(data_dir) {
         tracing::warn!(

@@ -17,7 +17,7 @@ use crate::storage::Storage;
 const PAGE_BYTES: usize = MAX_CALL_BYTES - 8 * 1024;
 /// The time limit for building a page, after which a shorter page is returned.
 const PAGE_TIME: Duration = Duration::from_millis(500);
-/// Maximum number of variants and other stored forms listed for one URL.
+/// Maximum number of cache entries, such as `Vary` variants, listed for one URL.
 const MAX_FAMILY: usize = 1024;
 /// Number of keys read per batch.
 const KEYS_AHEAD: usize = 512;
@@ -133,7 +133,7 @@ async fn describe(
     Ok(found)
 }
 
-/// The keys in the cache, in order.
+/// A cursor over the cache keys that start with `prefix`, in sorted order. Reads them in batches.
 struct Keys<'a> {
     storage: &'a Storage,
     prefix: &'a str,

@@ -37,16 +37,16 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of objects removed at a time.
 const REMOVAL_BATCH: usize = 64;
-/// Maximum number of reasons for dropped objects that are counted separately.
+/// Maximum number of distinct error messages in the import summary. Further errors are counted as "other reasons".
 const REASONS: usize = 16;
 
-/// Whether the one-time import at a member's first start has not completed yet.
+/// Whether this member still has to import or remove the objects that it cached before it joined the cluster.
 pub(crate) fn is_due(data_dir: &Path) -> bool {
     !data_dir.join(MARKER).exists()
 }
 
-/// Returns this node's priority for founding a new cluster: the number of uploaded objects, plus 1 if the cache is not empty. Uploads count
-/// because only the founder retains them.
+/// Returns this node's priority for becoming the founder of a new cluster: the number of uploaded objects still to import, plus 1 if the
+/// cache is not empty. Joining nodes discard their uploads, so the node with the most uploads should be the founder.
 pub(crate) async fn founder_priority(storage: &Storage, data_dir: &Path) -> u64 {
     let mut priority = storage.stats().objects.min(1);
     let mut walk = storage.walk();
@@ -60,9 +60,10 @@ pub(crate) async fn founder_priority(storage: &Storage, data_dir: &Path) -> u64 
 }
 
 /// Handles the objects cached before this node became a member. The founder imports them into the cluster, and a joining node removes them.
+/// Kept files stay in both cases.
 ///
 /// # Errors
-/// If the mark cannot be written. Otherwise the next start would bring back objects that were purged meanwhile.
+/// Fails if completion cannot be recorded on disk. A restart would then repeat the import, and could restore objects purged in between.
 pub(crate) async fn run(
     cluster: &Cluster,
     storage: &Storage,
@@ -118,8 +119,8 @@ pub(crate) async fn run(
     File::open(data_dir)?.sync_all()
 }
 
-/// Removes the objects of `keys` from the cache, and empties the list. Objects that reappear after a crash are ignored, or handled by the
-/// start that continues the import.
+/// Removes the objects under `keys` from the cache, and clears `keys`. A crash may undo the removal. That is harmless, because cluster
+/// clients cannot request these objects.
 async fn discard(storage: &Storage, keys: &mut Vec<String>) {
     if let Err(error) = storage.discard(keys).await {
         // In a cluster, no client can request them. Their space will be reused.
@@ -131,7 +132,7 @@ async fn discard(storage: &Storage, keys: &mut Vec<String>) {
 #[derive(Debug, Default)]
 struct Done {
     objects: u64,
-    /// The number of dropped objects for each reason.
+    /// The number of objects that could not be imported, by error message.
     left_out: BTreeMap<String, u64>,
 }
 

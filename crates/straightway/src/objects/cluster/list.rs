@@ -1,4 +1,4 @@
-//! The objects that the members of a cluster agree on, and the responses of origins that they hold, in the order of their keys.
+//! Lists the cluster's uploaded objects and the members' cached origin responses, in key order.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ impl ClusterObjects {
         }
     }
 
-    /// Like [`Self::list`], but also includes the origin responses cached on every member. The page ends at the lowest key where any
-    /// member's page ended, so no entry is skipped.
+    /// Lists one page of the uploaded objects and all members' cached origin responses, merged in key order. The page ends at the lowest
+    /// key where any member's page ended, so that the next page skips no entry.
     pub(in crate::objects) async fn list_with_responses(
         &self,
         prefix: &str,
@@ -76,7 +76,7 @@ impl ClusterObjects {
     }
 }
 
-/// Advances the listing cursor `after` past the internal keep records, so that only clients' objects are listed.
+/// Advances the listing cursor `after` past the catalogue's internal keys, which sort first, so that only uploaded objects are listed.
 pub(super) fn of_clients(after: Option<&str>) -> Option<&str> {
     after.max(Some(AFTER_OBJECTS))
 }

@@ -5,7 +5,7 @@ use straightway_cluster::catalogue::Entry;
 use crate::objects::names::object_key;
 use crate::storage::Storage;
 
-/// Opens this node's copy of a catalogue entry.
+/// Opens the local copy of the cluster object `entry`, if there is one. A copy with the wrong digest is removed and treated as missing.
 pub(crate) async fn open(storage: &Storage, entry: &Entry) -> Result<Option<Object>, CacheError> {
     let name = object_key(entry.object);
     match storage.open(&name).await? {

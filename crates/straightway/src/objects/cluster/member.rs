@@ -10,7 +10,7 @@ use crate::storage::Storage;
 pub(crate) struct ClusterObjects {
     pub(super) cluster: Cluster,
     pub(super) storage: Storage,
-    /// The lifetime of objects that are stored without one; `None`: they do not expire.
+    /// The TTL of objects uploaded without an explicit lifetime. `None` means that they never expire.
     pub(super) default_ttl: Option<Duration>,
 }
 

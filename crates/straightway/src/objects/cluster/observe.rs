@@ -25,10 +25,11 @@ use crate::objects::names::{KEEP_PREFIX, object_of_key};
 use crate::storage::Storage;
 use crate::validators::etag;
 
-/// Maximum number of batches of removed objects in the queue.
+/// The capacity, in batches, of the queue of removed cluster objects whose local copies are still to be deleted.
 const FORGET_QUEUE: usize = 1024;
 
-/// Observes both the cluster and the cache.
+/// Connects the cluster to this node. Publishes committed changes to the live feed, applies purges, answers other members' requests, and
+/// reports lost local copies.
 #[derive(Debug)]
 pub(crate) struct ClusterObserver {
     feed: Arc<FeedObserver>,
@@ -42,7 +43,8 @@ pub(crate) struct ClusterObserver {
     /// stay free for network traffic.
     answering: OnceLock<(Storage, Handle)>,
     emptied: Notify,
-    /// True during the member's first start. A Raft snapshot received then cannot have skipped any purge that was meant for this cache.
+    /// True during the member's first start. A Raft snapshot received at that time is the initial state transfer, not a sign that the
+    /// member fell behind and missed purges.
     pub(crate) is_new: AtomicBool,
 }
 
@@ -65,7 +67,7 @@ impl ClusterObserver {
         })
     }
 
-    /// Called once the cache is open. From then on, objects that the cluster no longer serves are removed from it.
+    /// Attaches the opened cache, and spawns a task that deletes the local copies of objects that the cluster has removed.
     pub(crate) fn open(&self, storage: &Storage) {
         // Set once, at the start.
         let _ = self.answering.set((storage.clone(), Handle::current()));

@@ -21,7 +21,8 @@ use crate::objects::names::object_key;
 const CONSISTENCY: &str = "consistency";
 
 impl ClusterObjects {
-    /// Looks a key up.
+    /// Looks up `key` in the cluster's catalogue, and opens the local copy if there is one. The `Consistency` header selects a local or a
+    /// linearizable read.
     pub(in crate::objects) async fn find(
         &self,
         key: &str,
@@ -70,7 +71,8 @@ impl ClusterObjects {
         Ok(entry.filter(|entry| entry.live(now_ms())))
     }
 
-    /// Handles an error in reading this node's copy of an object. `Ok`: other members may have the object, so look it up again.
+    /// Handles a failed read of an object's local copy. For corruption or an I/O error, reports the copy as lost and returns `Ok(())`, so
+    /// that the caller can retry the lookup and use another member's copy. Other errors are returned.
     pub(in crate::objects) fn unreadable(
         &self,
         description: Option<&ObjectDescription>,

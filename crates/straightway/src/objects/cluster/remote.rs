@@ -29,7 +29,7 @@ impl RemoteObject {
         Self { cluster, storage, description }
     }
 
-    /// The description of the object.
+    /// Returns the object's cluster-wide metadata.
     pub(crate) fn description(&self) -> &ObjectDescription {
         &self.description
     }
@@ -58,7 +58,7 @@ impl RemoteObject {
         }
     }
 
-    /// Copies the object to this node. `false`: there is no room for it.
+    /// Copies the object into this node's cache. Returns `false` if the cache has no room for it.
     pub(crate) async fn bring(&self) -> Result<bool, ObjectError> {
         Ok(self.cluster.bring(&self.description.entry).await?)
     }
@@ -71,8 +71,8 @@ impl RemoteObject {
     }
 }
 
-/// How long a response that fell behind a shared transfer waits for the local copy to be completed, before it fetches the rest separately.
-/// Short, because the client receives nothing meanwhile.
+/// How long a slow reader waits for the object to be stored locally, after falling behind the download from another member. It then fetches
+/// the rest separately. The wait is short because its client receives nothing meanwhile.
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// A [`BodySource`] that streams an object from other cluster members.

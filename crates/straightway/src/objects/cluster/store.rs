@@ -16,7 +16,7 @@ use crate::clock::now_ms;
 use crate::objects::names::object_key;
 use crate::storage::Storage;
 
-/// An object's description as a client sees it.
+/// Converts a cluster catalogue entry into the object metadata shown to clients.
 pub(crate) fn meta_of(entry: &Entry) -> ObjectMeta {
     ObjectMeta {
         key: entry.key.to_string(),
@@ -30,12 +30,12 @@ pub(crate) fn meta_of(entry: &Entry) -> ObjectMeta {
     }
 }
 
-/// Keeps the cluster's objects in a cache.
+/// Implements the cluster's [`ObjectStore`] on top of this node's cache.
 #[derive(Debug)]
 pub(crate) struct CacheStore(Storage);
 
 impl CacheStore {
-    /// A store over `storage`.
+    /// Creates a store that holds cluster objects in `storage`.
     pub(crate) fn new(storage: Storage) -> Self {
         Self(storage)
     }

@@ -19,9 +19,9 @@ const SWEEP_INTERVAL: Duration = Duration::from_mins(10);
 const AFTER_PURGE: Duration = Duration::from_secs(2);
 /// Maximum number of scans at the short [`AFTER_PURGE`] interval after a full purge. They stop early when a scan finds no orphaned copies.
 const SWEEPS_AFTER_PURGE: u32 = 8;
-/// Time limit for the answers of other members.
+/// How long to wait for the cluster to be ready before a scan for orphaned copies. The scan is skipped on timeout.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Number of objects checked between pauses.
+/// Number of objects that the scan for orphaned copies checks before each pause.
 const OBJECTS_PER_PAUSE: usize = 256;
 const PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of suspected orphans remembered from one scan to the next. Later scans find the rest.

@@ -15,7 +15,8 @@ use crate::objects::names::object_key;
 use crate::objects::options::ObjectOptions;
 use crate::objects::{ObjectError, WriteCondition};
 
-/// The last step of a PUT, once this node has the body: a majority of members stores it and commits the entry.
+/// An uncommitted upload to the cluster. Once this node has the body, [`Self::finish`] replicates it to a majority and commits its
+/// catalogue entry.
 pub(in crate::objects) struct ClusterPut<'a> {
     member: &'a ClusterObjects,
     object: NewObject,

@@ -23,7 +23,8 @@ use super::parts::{self, HeldAnswers};
 use super::previous;
 use crate::certificate::ServedCertificate;
 
-/// The prefix of every call message. A member running the previous release rejects such a message with [`previous::UNKNOWN_QUESTION`].
+/// The prefix that marks a cluster message as a [`MemberCall`] in the current encoding. A member running the previous release rejects such
+/// a message with [`previous::UNKNOWN_QUESTION`].
 const CALL_PREFIX: &[u8] = b"call ";
 /// Maximum size of the JSON line that starts a bulk transfer response.
 const MAX_LINE_BYTES: usize = 256 << 20;
@@ -188,7 +189,8 @@ where
     })
 }
 
-/// A stream of chunks that is sent without computing a digest. Each chunk has a checksum on the wire, as it has on the disks.
+/// A chunk stream that is sent to another member without hashing the whole content. Per-chunk checksums already protect the data, both on
+/// the wire and on disk.
 struct UnhashedChunks(BoxStream<'static, Bytes>);
 
 impl ChunkSource for UnhashedChunks {

@@ -15,7 +15,7 @@ use straightway_proxy::PeerMember;
 use super::{calls, records};
 use crate::storage::Storage;
 
-/// Implements [`ClusterLink`] for a running Raft member. `storage` holds the member's local copies of keep records.
+/// Implements [`ClusterLink`], through which the artifact and proxy code use the cluster, for a running Raft member.
 #[derive(Debug)]
 pub(crate) struct RaftLink {
     pub(crate) cluster: Cluster,

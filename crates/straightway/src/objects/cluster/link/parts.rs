@@ -19,7 +19,7 @@ const MAX_ANSWER_BYTES: u64 = 1 << 30;
 const MAX_HELD: usize = 64;
 /// Maximum total size of the buffered responses. Beyond that, the oldest are dropped.
 const MAX_HELD_BYTES: usize = 2 << 30;
-/// An answer is dropped once no part was fetched for this time, because its caller may have left.
+/// How long a buffered multi-part response is retained after the last fetch of a part. Frees the memory if the caller has disappeared.
 const LIFETIME: Duration = Duration::from_mins(1);
 
 /// A request for a further part of a response that does not fit into one message.

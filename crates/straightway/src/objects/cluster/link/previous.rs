@@ -22,7 +22,7 @@ use super::parts::{self, HeldAnswers};
 
 /// The error message that the previous release returns for a request that it cannot parse.
 pub(super) const UNKNOWN_QUESTION: &str = "it does not know the question; upgrade it";
-/// The error message for an unrecognized keep request. Only members older than the previous release send such requests.
+/// The error message for a `keep` request that cannot be parsed, which indicates that the sender is older than the previous release.
 const TOO_OLD: &str = "it cannot work with a member that is older than its previous release; stop the whole cluster, and upgrade all members";
 
 const KEEP: &[u8] = b"keep ";
@@ -35,7 +35,7 @@ const XET: &[u8] = b"xet ";
 /// Maximum encoded size of a list in a reply. The whole reply is limited to 64 KiB.
 const LIST_BYTES: usize = 48 << 10;
 
-/// The previous release's reply to the calls about keeps. Each call uses some of the fields.
+/// The previous release's reply format for all requests about kept content. Each type of request uses only some of the fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct KeepReply {
@@ -46,7 +46,7 @@ struct KeepReply {
     cursor: Option<u64>,
 }
 
-/// Calls a member of the previous release. `send` gives one message to it, and returns its reply.
+/// Sends `call` in the previous release's encoding and decodes the response. `send` delivers one message and returns the reply.
 pub(super) async fn exchange<F>(
     call: &MemberCall,
     send: impl Fn(Bytes) -> F,

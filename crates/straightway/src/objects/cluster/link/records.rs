@@ -1,4 +1,5 @@
-//! The records in which the releases before the ledger have agreed on keeps, as objects of the cluster. The catalogue has their entries, and the caches of the members their bodies.
+//! Legacy records of kept content, which releases before the ledger stored as cluster objects. A record's metadata is in the catalogue, and
+//! its body is in the members' caches.
 use sha2::{Digest as _, Sha256};
 use straightway_artifacts::cluster::{LogError, NewLogRecord, RecordEntry};
 use straightway_buffer::Reason;
@@ -11,7 +12,7 @@ use crate::objects::cluster::local_copy;
 use crate::objects::names::{KEEP_PREFIX, object_key, object_of_key};
 use crate::storage::Storage;
 
-/// Number of bytes read from a copy at a time.
+/// The chunk size in bytes for reading a record from the local cache.
 const READ_BYTES: u64 = 1 << 20;
 
 pub(super) fn all(cluster: &Cluster) -> Vec<RecordEntry> {
@@ -19,7 +20,7 @@ pub(super) fn all(cluster: &Cluster) -> Vec<RecordEntry> {
     entries.iter().map(|entry| record_entry(entry)).collect()
 }
 
-/// Reads the body of a keep record from the local cache, first fetching it from another member if necessary.
+/// Reads the body of `record`, a cluster object that describes kept content. Fetches it from another member if there is no local copy.
 pub(super) async fn read(
     cluster: &Cluster,
     storage: &Storage,
@@ -51,8 +52,8 @@ pub(super) async fn read(
     Ok(body)
 }
 
-/// Replaces the record `name`, or removes it if `new` is `None`. `false`: its entry does not have the `expected` log index, so nothing
-/// changed.
+/// Replaces the record `name`, or removes it if `new` is `None`, as a compare-and-swap. Returns `false` and leaves the record unchanged if
+/// its version (Raft log index) is not `expected`.
 pub(super) async fn write(
     cluster: &Cluster,
     storage: &Storage,
