@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use toml::de::DeTable;
 
 use super::disks::disks;
+use super::options::separator;
 use super::values::{listener, path, text_of};
 
 /// Maximum size of a configuration file, token file or certificate chain that [`check_regular`] accepts.
@@ -23,7 +24,7 @@ impl ConfigOutline {
         text_of(file).map(Self)
     }
 
-    /// Returns the value of the setting `key` as a string. List items are joined with commas, as in an environment variable.
+    /// Returns the value of the setting `key` as a string. List items are joined with the setting's [`separator`], as in an environment variable.
     pub(crate) fn text(&self, key: &str) -> Option<String> {
         let (table, _) = DeTable::parse_recoverable(&self.0);
         let value = table.get_ref().get(key)?.get_ref();
@@ -31,7 +32,7 @@ impl ConfigOutline {
             return Some(value.as_str().unwrap_or_default().to_owned());
         };
         let items: Vec<&str> = list.iter().filter_map(|item| item.get_ref().as_str()).collect();
-        (!items.is_empty()).then(|| items.join(","))
+        (!items.is_empty()).then(|| items.join(separator(key)))
     }
 
     /// Returns the token file paths of the `[[token]]` tables that have the access level `access`.
@@ -56,7 +57,7 @@ pub(crate) fn listeners(text: &str) -> Result<Vec<SocketAddr>, String> {
 
 /// Reads the first path in the value of `cache`.
 pub(crate) fn first_disk(text: &str) -> Option<PathBuf> {
-    let first = disks(text.split(',').next()?).ok()?.into_iter().next()?;
+    let first = disks(text).ok()?.into_iter().next()?;
     Some(first.path)
 }
 
@@ -66,5 +67,18 @@ pub(crate) fn check_regular(file: &Path) -> Result<(), String> {
         Ok(found) if found.is_file() && found.len() <= MAX_FILE_BYTES => Ok(()),
         Ok(_) => Err(format!("{} is not a small, regular file", file.display())),
         Err(error) => Err(format!("{} cannot be read: {error}", file.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_path_of_the_first_disk_may_contain_commas() {
+        for file in ["cache = 'a,b'", "cache = ['a,b=2MiB', 'c']"] {
+            let text = ConfigOutline(file.to_owned()).text("cache").expect("the setting");
+            assert_eq!(first_disk(&text), Some(PathBuf::from("a,b")), "{file}");
+        }
     }
 }
