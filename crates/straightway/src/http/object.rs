@@ -33,13 +33,14 @@ pub(super) async fn of_key(
     headers: &mut HeaderMap,
     mut key: Cow<'_, str>,
 ) -> Result<Option<Response<Body>>, Problem> {
-    if let Some(answer) = may_serve(exchange, &key)
-        && !answer.await?
-    {
-        return Err(Problem::not_found());
-    }
     let objects = &exchange.node().objects;
     for _ in 0..TRIES {
+        // Checked for each lookup, because the key may have been normalized since the last one.
+        if let Some(answer) = may_serve(exchange, &key)
+            && !answer.await?
+        {
+            return Err(Problem::not_found());
+        }
         match objects.find(&key, headers).await? {
             ObjectLocation::Here(object, description) => {
                 let known = (&object, description.as_ref());

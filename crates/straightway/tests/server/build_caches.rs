@@ -168,6 +168,7 @@ async fn bazel_gets_a_result_only_with_all_its_outputs() {
     assert_eq!(client.get(&action, "").await.body, result);
     assert_eq!(client.delete(&format!("own/cas/{}", sha256(b"leaf")), "").await.status, 204);
     client.get(&action, "").await.assert_problem(404);
+    client.get(&action.replace("/ac/", "/ac//"), "").await.assert_problem(404);
     // The output without bytes is never stored.
     let empty = client.get(&format!("own/cas/{}", sha256(b"")), "").await;
     assert_eq!((empty.status, empty.body.len()), (200, 0));
