@@ -341,22 +341,30 @@ impl<W: AsyncWrite + Send + Unpin> Sink for StreamSink<W> {
     }
 }
 
+/// The bytes that a download has so far.
+struct Received {
+    /// Their number.
+    have: u64,
+    /// How many of them come from an earlier, interrupted download.
+    resumed: u64,
+    hash: Sha256,
+}
+
 async fn fetch(
     client: &Client,
     key: &str,
     sink: &mut impl Sink,
-    mut have: u64,
+    have: u64,
     mut known: Option<Partial>,
-    mut hash: Sha256,
+    hash: Sha256,
     progress: &dyn Progress,
 ) -> Result<(Fetched, bool), ClientError> {
-    let mut resumed = have;
+    let mut received = Received { have, resumed: have, hash };
     let mut retries = 0;
     let mut pause = FIRST_PAUSE;
     loop {
-        let before = have;
-        let outcome = attempt(client, key, sink, &mut have, &mut known, &mut hash, progress).await;
-        resumed = resumed.min(have);
+        let before = received.have;
+        let outcome = attempt(client, key, sink, &mut received, &mut known, progress).await;
         match outcome {
             Ok(()) => break,
             Err(
@@ -364,7 +372,7 @@ async fn fetch(
                 | ClientError::Connect { .. }
                 | ClientError::Silent { .. }),
             ) => {
-                retries = if have > before { 0 } else { retries + 1 };
+                retries = if received.have > before { 0 } else { retries + 1 };
                 if retries >= MAX_RETRIES
                     || (known.is_none() && matches!(error, ClientError::Connect { .. }))
                 {
@@ -376,6 +384,7 @@ async fn fetch(
             Err(error) => return Err(error),
         }
     }
+    let Received { have, resumed, hash } = received;
     let sha256 = HEXLOWER.encode(&hash.finalize());
     let has_digest = known.as_ref().is_none_or(|known| !known.is_of_origin);
     let etag = known.map(|known| known.etag).unwrap_or_default();
@@ -393,11 +402,11 @@ async fn attempt(
     client: &Client,
     key: &str,
     sink: &mut impl Sink,
-    have: &mut u64,
+    received: &mut Received,
     known: &mut Option<Partial>,
-    hash: &mut Sha256,
     progress: &dyn Progress,
 ) -> Result<(), ClientError> {
+    let Received { have, resumed, hash } = received;
     let target = Client::key_path(key);
     let resumable = known.as_ref().filter(|known| !known.etag.is_empty());
     if let Some(complete) = resumable.filter(|known| known.total == *have) {
@@ -440,6 +449,7 @@ async fn attempt(
             let partial = identity(&reply, key)?;
             let restart = *have > 0;
             *have = 0;
+            *resumed = 0;
             *hash = Sha256::new();
             sink.identify(&partial, restart).await?;
             *known = Some(partial);

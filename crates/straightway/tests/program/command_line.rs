@@ -278,7 +278,9 @@ fn an_interrupted_download_goes_on_where_it_broke_and_is_verified() {
     std::fs::write(setup.dir.path().join("back3.bin.part"), vec![7; 3 * MIB]).expect("written");
     std::fs::write(setup.dir.path().join("back3.bin.part.json"), stale.to_string())
         .expect("written");
-    assert!(setup.run(&["get", "resumed", "-o", "back3.bin"]).status.success());
+    let restarted = setup.run(&["get", "resumed", "-o", "back3.bin", "--json"]);
+    assert!(restarted.status.success());
+    assert_eq!(json(&restarted)["resumed"], 0, "{}", text(&restarted));
     assert!(std::fs::read(setup.dir.path().join("back3.bin")).expect("read") == body);
 }
 
