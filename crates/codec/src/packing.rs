@@ -23,7 +23,10 @@ pub(crate) fn unpack(
         return Err(CodecError::TooLarge { limit });
     }
     let mut plain = pool.acquire(len.max(1))?;
-    EVENTS.decompress(packed, &mut plain)?;
+    // A frame need not declare its size, and the buffer may be larger than requested.
+    if EVENTS.decompress(packed, &mut plain)? > limit {
+        return Err(CodecError::TooLarge { limit });
+    }
     Ok(plain)
 }
 
@@ -36,4 +39,21 @@ pub(crate) fn pack(_: &[u8], _: &mut PooledBuffer) -> Result<bool, CodecError> {
 #[cfg(not(feature = "zstd"))]
 pub(crate) fn unpack(_: &[u8], _: &BufferPool, _: usize) -> Result<PooledBuffer, CodecError> {
     Err(CodecError::Compression { what: "message", act: "decompressed without the feature `zstd`" })
+}
+
+#[cfg(test)]
+#[cfg(feature = "zstd")]
+mod tests {
+    use straightway_buffer::PoolConfig;
+
+    use super::*;
+
+    #[test]
+    fn the_limit_applies_to_a_frame_without_a_size() {
+        // The magic number, a header without a size, and one uncompressed block of five bytes (RFC 8878 §3.1.1).
+        let packed = b"\x28\xb5\x2f\xfd\x00\x00\x29\x00\x00hello";
+        let pool = BufferPool::new(PoolConfig::tiered()).expect("a pool");
+        assert_eq!(unpack(packed, &pool, 5).expect("it fits").len(), 5);
+        assert!(matches!(unpack(packed, &pool, 4), Err(CodecError::TooLarge { limit: 4 })));
+    }
 }
