@@ -37,7 +37,7 @@ pub fn memory_of(payload: &[u8]) -> usize {
         let passed = match tag & 7 {
             0 => reader.varint().map(drop),
             2 => reader.nested().map(drop),
-            _ => break,
+            _ => reader.skip(tag, 0),
         };
         if passed.is_err() {
             break;

@@ -239,6 +239,9 @@ fn counts_are_limited() {
     // A message that takes more memory decoded than encoded.
     assert_eq!(memory_of(&largest), largest.len() + MAX_ENTRIES * size_of::<Entry>());
     assert_eq!(memory_of(&largest[..9]), 9 + size_of::<Entry>(), "as far as it goes");
+    // Unknown fixed32 and fixed64 fields do not hide the entry behind them.
+    let extended = [0x8d, 1, 0, 0, 0, 0, 0x91, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0x3a, 2, 0x10, 1];
+    assert_eq!(memory_of(&extended), extended.len() + size_of::<Entry>());
     assert!(refused(&[0x08, 3, 0x3a, 0]).contains("says nothing"));
     assert!(refused(&[0x08, 3, 0x3a, 2, 0x28, 1]).contains("says nothing"));
     let read = [&[0x08, 15], entry.repeat(2).as_slice()].concat();
