@@ -69,7 +69,8 @@ impl<S: Source> MessageReader<S> {
 
     /// Reads the next message. Returns `None` if the stream ends between messages. This is cancel safe.
     ///
-    /// Each read has a timeout, and [`IoConfig::patience`] limits the whole message. Only time spent waiting in this function counts.
+    /// Each read has a timeout, and [`IoConfig::patience`] limits the whole message from its first byte on. Only time spent waiting in this
+    /// function counts.
     ///
     /// # Errors
     /// As [`super::read_message_with`]. After a fault of a frame, there are no more messages.
@@ -86,7 +87,7 @@ impl<S: Source> MessageReader<S> {
             let wait = left.map_or(step, |left| Some(left.min(config.timeout)));
             let mut waiting = None;
             let read = within_counted(wait, STEP, source.read(parser), &mut waiting).await?;
-            if let Some(since) = waiting {
+            if !idle && let Some(since) = waiting {
                 parser.waited(since.elapsed());
             }
             match read {

@@ -358,3 +358,21 @@ async fn interleaved_messages_need_a_message_reader() {
     assert_eq!(first.header.msg_type, MessageType::Heartbeat);
     assert_eq!(reader.next().await.expect("sound").expect("a message").payload, payload);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_between_messages_does_not_shorten_the_next_timeout() {
+    let idle = Some(Duration::from_secs(20));
+    let config = IoConfig { timeout: Duration::from_secs(2), idle, ..IoConfig::default() };
+    let (bytes, _) = samples::encoded(&Frame::new(MessageType::Request, None, noise(3000)));
+    let (mut near, far) = duplex(1 << 20);
+    let write = async {
+        for (seconds, piece) in [(10, &bytes[..100]), (1, &bytes[100..])] {
+            // Pause: the clock stands still otherwise.
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            near.write_all(piece).await.expect("room");
+        }
+    };
+    let mut reader = MessageReader::new(far, config);
+    let ((), read) = tokio::join!(write, reader.next());
+    assert!(read.expect("no timeout").is_some());
+}
