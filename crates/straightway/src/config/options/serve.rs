@@ -135,7 +135,7 @@ options! {
         /// Replicas of each object of a PUT (never fewer than a majority), and of each kept file (as far as the voters have room) [default: 3]
         #[arg(env = "STRAIGHTWAY_COPIES", value_name = "N")]
         copies: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.copies = count(text)? },
-        /// When a member has not answered for this long, recreate its replicas of objects and kept files on others, and remove it if it joined as a learner; 0: never [default: 10m]
+        /// When a member has not answered for this long, recreate its replicas of objects and kept files on others, and remove it if it joined as a learner; 0: never, and no repair of uploaded objects at all [default: 10m]
         #[arg(env = "STRAIGHTWAY_REPAIR_AFTER", value_name = "DURATION")]
         repair_after: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.repair_after = duration(text)? },
         /// Compress log entries that are sent to members with the same setting: no, zstd or lz4 [default: no]
