@@ -71,18 +71,19 @@ impl ClusterObjects {
         Ok(entry.filter(|entry| entry.live(now_ms())))
     }
 
-    /// Handles a failed read of an object's local copy. For corruption or an I/O error, reports the copy as lost and returns `Ok(())`, so
-    /// that the caller can retry the lookup and use another member's copy. Other errors are returned.
+    /// Handles a failed read of an object's local copy. Reports the copy as damaged if it is corrupt, or as lost after an I/O error, and
+    /// returns `Ok(())`, so that the caller can retry the lookup and use another member's copy. Other errors are returned.
     pub(in crate::objects) fn unreadable(
         &self,
         description: Option<&ObjectDescription>,
         error: CacheError,
     ) -> Result<(), ObjectError> {
         match (description, error) {
-            (
-                Some(ObjectDescription { entry, .. }),
-                CacheError::Corrupt { .. } | CacheError::Io { .. },
-            ) => {
+            (Some(ObjectDescription { entry, .. }), CacheError::Corrupt { .. }) => {
+                self.cluster.damaged(entry.object);
+                Ok(())
+            }
+            (Some(ObjectDescription { entry, .. }), CacheError::Io { .. }) => {
                 self.cluster.lost(entry.object);
                 Ok(())
             }
