@@ -39,7 +39,7 @@ pub(super) fn skip_removed(
     for (site, record) in artifacts.iter().filter(|(_, record)| is_tagged(record)) {
         tagged.entry(repository_of(site, record)).or_default().insert(record.version.clone());
     }
-    let is_known = has_new_versions(ledger, artifacts, &listings);
+    let is_known = adds_only_known_versions(ledger, artifacts, &listings);
     let mut skipped = BTreeSet::new();
     artifacts.retain_mut(|(site, record)| {
         let lacks_file =
@@ -86,7 +86,7 @@ pub(super) fn skip_removed(
 ///
 /// This check is needed because the ledger does not always know which bundles were imported: not after a restore, an import by an earlier
 /// release, or an import without `--keep`.
-fn has_new_versions(
+fn adds_only_known_versions(
     ledger: &Ledger,
     artifacts: &[SitedRecord],
     listings: &BTreeMap<&str, EarlierListing<'_>>,
