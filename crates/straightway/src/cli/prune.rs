@@ -34,7 +34,7 @@ pub(super) struct PruneArgs {
     /// Spare the versions that have arrived or were pulled within this time, such as 90d
     #[arg(long, visible_alias = "older-than", group = "rule", value_name = "DURATION", value_parser = age)]
     unused_for: Option<Duration>,
-    /// Remove the other versions, also kept ones, unless a tag leads to them or a lock file holds them
+    /// Remove the versions in the plan, kept ones too
     #[arg(long, short)]
     yes: bool,
     /// Only show the plan, even with --yes
