@@ -390,12 +390,14 @@ impl ResponseStore {
         matches!(self.head_of(body).await, Ok(Some(_)))
     }
 
-    /// Whether the response that `body` belongs to was replaced or cannot be found, leaving the slices unreachable. A missing response that
+    /// Whether the response that `body` belongs to was replaced or is missing, leaving the slices unreachable. A missing response that
     /// is kept (protected from eviction) does not count, because it may be on an offline disk.
     pub(crate) async fn is_orphan(&self, body: &SlicedBody) -> bool {
         match self.reopen(&body.head_key).await {
             Ok(Some(entry)) => !entry.is_head_of(body),
-            _ => !self.is_kept(&body.head_key),
+            Ok(None) => !self.is_kept(&body.head_key),
+            // The response may still be there, for example on a stalled disk.
+            Err(_) => false,
         }
     }
 

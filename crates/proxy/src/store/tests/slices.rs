@@ -279,3 +279,12 @@ async fn a_fill_that_gives_up_leaves_the_kept_body_that_an_import_is_adding_to()
     let stored = member.store.head_of(&fetched).await.unwrap().unwrap();
     assert!(stored.head.headers().contains_key(IMPORTED));
 }
+
+#[tokio::test]
+async fn a_failed_lookup_does_not_make_slices_orphans() {
+    let member = Member::new().await;
+    let mut body = member.store_head(slices(1)).await;
+    body.head_key = "k".repeat(1 << 17).into();
+    assert!(member.store.reopen(&body.head_key).await.is_err(), "the key is too long");
+    assert!(!member.store.is_orphan(&body).await);
+}
