@@ -21,7 +21,7 @@ thread_local! {
 /// Empties a thread's caches when the thread ends.
 struct End;
 
-/// This thread has no cache for the pool.
+/// This thread's cache of the pool is unavailable, or does not hold the size class.
 pub(crate) struct NoCache;
 
 /// One thread's cache for one pool. It keeps the pool's store alive.

@@ -173,7 +173,7 @@ pub struct HttpStats {
     pub connections_accepted: u64,
     /// Connections ended.
     pub connections_closed: u64,
-    /// Connections closed because no request came.
+    /// Connections and tunnels that were closed because they were idle.
     pub cut_idle: u64,
     /// Connections closed because the headers of a request took too long.
     pub cut_header: u64,

@@ -242,7 +242,7 @@ impl SiteLedger {
     }
 }
 
-/// Methods that change the ledger.
+/// Changes of the ledger, and the checks that precede them.
 impl SiteLedger {
     /// Commits a change to the ledger. On success, the change is durable, and each member has either applied it or can no longer serve
     /// reads.

@@ -16,7 +16,7 @@ pub(crate) struct WriteProgress {
     pub(crate) body: OnceLock<u64>,
 }
 
-/// A written part.
+/// A piece of a large body that is already in the cache file, while the rest is still being stored.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WrittenPart {
     /// The hash under which the part is indexed once it is committed.

@@ -15,7 +15,7 @@ const VERSION: u8 = 1;
 const NAMED: u8 = 0;
 /// The lowest record kind that holds internal metadata instead of a header.
 const NOTES: u8 = 0x80;
-/// The record kind that sets [`StoredFields::shared_second`]. It has no payload.
+/// The kind of record that says that another version of the object may have been stored in the same second. It has no payload.
 const SHARED_SECOND: u8 = NOTES;
 
 /// The name of the `CDN-Cache-Control` header (RFC 9213), which the `http` crate does not define.

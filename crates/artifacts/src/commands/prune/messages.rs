@@ -23,7 +23,7 @@ pub struct PruneRequest {
 pub struct PruneReport {
     /// All versions of the selected repositories, grouped by repository, the most recently added first.
     pub versions: Vec<PruneRow>,
-    /// The total size of the removed files that nothing else uses, counting one replica of each.
+    /// The total size of the files that the plan frees, counting one replica of each.
     pub freed_bytes: u64,
     /// Whether the plan was carried out.
     pub removed: bool,
