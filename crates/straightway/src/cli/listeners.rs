@@ -62,7 +62,7 @@ fn client(global: &GlobalOptions, url: &str, mut token: Option<Secret>) -> Resul
         }
         _ => return Ok(Client::new(url, token, ca_file)?),
     };
-    let mut note = format!("the address is that of {}", node.file.display());
+    let mut note = format!("the address is that of {}", node.label);
     if let Some(file) = node.token_file.as_ref().filter(|_| token.is_none()) {
         // Many commands need no token, so one that is out of reach is no error yet.
         let read = node.token(file);

@@ -19,6 +19,8 @@ const CONFIG_VARIABLE: &str = "STRAIGHTWAY_CONFIG";
 #[derive(Debug, Clone)]
 pub(super) struct LocalNode {
     pub(super) file: PathBuf,
+    /// How error messages refer to the file. Mentions invalid syntax, which can hide an address or a token.
+    pub(super) label: String,
     /// Whether the user specified the configuration file explicitly, in which case the file is trusted.
     is_named: bool,
     /// The scheme and address of each data listener, the best one for commands first.
@@ -94,8 +96,14 @@ impl LocalNode {
             .or_else(|| of_table("read"));
         let cache =
             text("cache").as_deref().and_then(outline::first_disk).unwrap_or(defaults.cache);
+        let remark = if outline.is_malformed() {
+            ", which has a syntax error that straightway check shows"
+        } else {
+            ""
+        };
         Ok(Self {
             file: file.to_owned(),
+            label: format!("{}{remark}", file.display()),
             is_named,
             data,
             admin,
@@ -234,6 +242,19 @@ mod tests {
         ] {
             let url = node(dir.path(), text).ok().and_then(|node| node.url());
             assert_eq!(url.as_deref(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn errors_mention_invalid_syntax_in_the_settings() {
+        let dir = tempfile::tempdir().unwrap();
+        for (text, is_malformed) in [
+            ("\u{feff}token_file = 'a'\r\n", false),
+            ("token_file\u{a0}= 'a'", true),
+            ("```toml\ntoken_file = 'a'\n```", true),
+        ] {
+            let label = node(dir.path(), text).unwrap().label;
+            assert_eq!(label.contains("straightway check"), is_malformed, "{text}");
         }
     }
 

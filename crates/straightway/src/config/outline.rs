@@ -24,6 +24,11 @@ impl ConfigOutline {
         text_of(file).map(Self)
     }
 
+    /// Whether the file is not valid TOML, in which case lookups may miss some of its settings.
+    pub(crate) fn is_malformed(&self) -> bool {
+        DeTable::parse(&self.0).is_err()
+    }
+
     /// Returns the value of the setting `key` as a string. List items are joined with the setting's [`separator`], as in an environment variable.
     pub(crate) fn text(&self, key: &str) -> Option<String> {
         let (table, _) = DeTable::parse_recoverable(&self.0);
