@@ -113,6 +113,13 @@ impl Catalog {
         })
     }
 
+    /// Like [`Self::tags_at`], but without the tags of the version's signatures.
+    pub(crate) fn version_tags_at<'a>(&'a self, id: &'a ItemId) -> impl Iterator<Item = &'a TagId> {
+        self.tags_at(id).filter(move |tag| {
+            self.tag_entries(tag).next().is_some_and(|entry| entry.signature.is_none())
+        })
+    }
+
     /// Applies `edit` to an item, creating an empty item if needed. Removes the item afterwards unless [`Item::lasts`] is true.
     pub(crate) fn edit_item(
         &mut self,
@@ -160,7 +167,7 @@ impl Catalog {
         let name = self.spelled_name(id);
         self.edit_item(id, scope, edit);
         if facts(self) < earlier_facts {
-            let tags = self.tags_at(id).map(|tag| tag.1.clone()).collect();
+            let tags = self.version_tags_at(id).map(|tag| tag.1.clone()).collect();
             let reduced = HistoryItem { name, tags, ..HistoryItem::default() };
             self.effects.reduced.insert(id.clone(), reduced);
         }

@@ -277,7 +277,7 @@ impl Ledger {
     pub fn recency(&self, repository: &RepositoryId) -> BTreeMap<ItemId, (Moment, usize)> {
         let mut latest = BTreeMap::new();
         for (id, item) in self.versions(repository) {
-            let place = usize::from(self.catalog.tags_at(id).next().is_some());
+            let place = usize::from(self.catalog.version_tags_at(id).next().is_some());
             latest.insert(id.clone(), (item.arrival().unwrap_or_default(), place));
         }
         let content = self.content();

@@ -2,7 +2,7 @@
 use crate::catalog::Catalog;
 use crate::change::Removal;
 use crate::error::LedgerError;
-use crate::names::{ItemId, Owner, TagId};
+use crate::names::{ItemId, Owner};
 use crate::state::{File, FileRole, Position};
 
 /// The reason why `prune` must not remove a version.
@@ -25,14 +25,11 @@ pub(super) fn check(catalog: &Catalog, removal: &Removal) -> Result<(), LedgerEr
 
 pub(crate) fn obstacle(catalog: &Catalog, id: &ItemId, as_of: &Position) -> Option<PruneObstacle> {
     let item = catalog.item(id)?;
-    let names_version = |tag: &TagId| {
-        catalog.tag_entries(tag).next().is_some_and(|entry| entry.signature.is_none())
-    };
     let is_leased = |file: &File| {
         file.role == FileRole::Distinct
             && catalog.indexes().keys.users(&file.key).any(|user| user.lease().is_some())
     };
-    if catalog.tags_at(id).any(names_version) {
+    if catalog.version_tags_at(id).next().is_some() {
         Some(PruneObstacle::Tag)
     } else if item.holds().any(|hold| matches!(hold.owner, Owner::Lock(_))) {
         Some(PruneObstacle::Lock)

@@ -49,7 +49,10 @@ fn the_tagged_version_of_a_backup_is_its_newest() {
     let mut site = Site::new(1);
     let names = ["m@1", "m@2", "m@3"];
     let [first, second, third] = names.map(|name| item(name, &["a"]).kept());
-    site.run(adding([first, second.on_main(), third]));
+    let mut signed = third.on_main();
+    signed.tags[0].name = "sha256-3.sig".into();
+    signed.tags[0].signature = Some("sha256:4".into());
+    site.run(adding([first, second.on_main(), signed]));
     let recency = site.recency(&repository("m"));
     let [first, tagged, third] = names.map(|name| recency[&id(name)]);
     assert!(first == third && third < tagged, "{recency:?}");
