@@ -4,11 +4,19 @@ use straightway_testing::random_bytes;
 
 use crate::artifacts::{json_of, rows, said};
 use crate::mirrors::Setup;
+use crate::origins::Reply;
 use crate::origins::publisher::Publisher;
+
+/// A mirror looks up `main` after a download by commit, and `prune` would spare that version.
+fn hub_without_branches() -> Publisher {
+    let hub = Publisher::start();
+    hub.intercept(|asked| asked.target.contains("/main").then(|| Reply::status(404)));
+    hub
+}
 
 #[test]
 fn prune_shows_its_plan_and_acts_only_when_told_to() {
-    let hub = Publisher::start();
+    let hub = hub_without_branches();
     let setup = Setup::start(&hub.routes(), &[]);
     let shared = random_bytes(0, 300_000);
     let [_, newest] = [1, 2].map(|seed| {
@@ -39,7 +47,7 @@ fn prune_shows_its_plan_and_acts_only_when_told_to() {
 
 #[test]
 fn a_base_stays_for_as_long_as_an_adapter_names_its_commit() {
-    let hub = Publisher::start();
+    let hub = hub_without_branches();
     let setup = Setup::start(&hub.routes(), &[]);
     let keep = |name: &str, file: &str, text: &str| {
         let commit = hub.push_model(name, &[(file, text.as_bytes())]);
