@@ -117,31 +117,18 @@ fn json_of(nodes: &Nodes, at: usize, words: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// Starts a cluster that has stored `path` with the first request, the probes, and one request for each slice. Others rightly fetch for a
-/// member that stalls on a busy machine, so a second cluster gets a try.
-fn store_without_duplicates(path: &str) -> (Files, Nodes) {
-    let mut requests = Vec::new();
-    for _ in 0..2 {
-        let files = Files::start();
-        let nodes = files.nodes(Vec::new());
-        assert_eq!(nodes.get(0, path, &[ONLY_IF_CACHED]).status, 504);
-        files.assert_served(&nodes, 0, path);
-        wait_until_stored(&nodes, path, &[]);
-        if files.requests() == 1 + 3 + 64 {
-            return (files, nodes);
-        }
-        requests.push(files.origin.lines());
-    }
-    panic!("the origin got other requests than expected: {requests:?}");
-}
-
 #[test]
 fn each_member_serves_a_body_of_which_each_has_a_share() {
+    let files = Files::start();
     let path = "/file";
-    let (files, nodes) = store_without_duplicates(path);
+    let nodes = files.nodes(Vec::new());
     let whole = body(path, 1);
+    assert_eq!(nodes.get(0, path, &[ONLY_IF_CACHED]).status, 504);
+    files.assert_served(&nodes, 0, path);
+    wait_until_stored(&nodes, path, &[]);
     assert_spread(&nodes);
     let asked = files.requests();
+    assert_eq!(asked, 1 + 3 + 64, "the first request, the probes, and each slice once");
     for at in 0..3 {
         assert!(nodes.get(at, path, &[("range", "bytes=100-299999")]).body == whole[100..300_000]);
         let parts = nodes.get(at, path, &[("range", "bytes=0-99,4000000-4000099")]).body;
