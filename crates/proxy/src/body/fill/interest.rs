@@ -124,8 +124,7 @@ impl FillEnrolment {
         let (number, prepared) = fill.change(|state| {
             let number = state.next_reader;
             state.next_reader += 1;
-            let interest = ReaderInterest { slices, is_whole, is_background: false };
-            state.schedule.interests.insert(number, interest);
+            state.schedule.interests.insert(number, ReaderInterest::new(slices, is_whole));
             if !request.is_signed
                 && !request.directives().only_if_cached
                 && request.may_store(&body.head)

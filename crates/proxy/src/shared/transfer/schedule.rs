@@ -44,10 +44,19 @@ pub(crate) enum SliceState {
 #[derive(Debug, Clone)]
 pub(crate) struct ReaderInterest {
     pub(crate) slices: Range<u64>,
+    /// The slice at which the reader began.
+    pub(crate) first: u64,
     /// Whether the reader originally wanted the whole body.
     pub(crate) is_whole: bool,
     /// True if the slices are downloaded without a client. The range then advances as slices complete, and is dropped at the first failure.
     pub(crate) is_background: bool,
+}
+
+impl ReaderInterest {
+    /// Creates the interest of a client that is about to read `slices`.
+    pub(crate) fn new(slices: Range<u64>, is_whole: bool) -> Self {
+        Self { first: slices.start, slices, is_whole, is_background: false }
+    }
 }
 
 /// What to do next with the origin's whole-body response.
@@ -238,6 +247,8 @@ impl SliceSchedule {
             let is_streamed = next == Some(index) && self.is_streaming();
             let has_place = if distance == 0 && !is_streamed {
                 self.ranges == 0 || self.running() < self.limit.ceiling()
+            } else if distance == 0 && self.begins_ahead_of_stream(reader, index) {
+                self.running() < self.limit.ceiling()
             } else {
                 self.running() < self.limit.current().min(most_ahead)
             };
@@ -247,6 +258,13 @@ impl SliceSchedule {
             }
         }
         requests
+    }
+
+    /// Whether `reader` begins at `index`, the stream's next slice, and would have to wait for the rest of the previous slice. A reader
+    /// that began earlier has read that slice, even if it is not marked as complete yet.
+    fn begins_ahead_of_stream(&self, reader: u64, index: u64) -> bool {
+        self.is_stream_receiving()
+            && self.interests.get(&reader).is_some_and(|interest| interest.first == index)
     }
 
     /// Returns the longest `Retry-After` worth waiting for. Beyond it, readers are better served by giving up on range requests.

@@ -4,8 +4,8 @@ use super::*;
 fn reading(places: &[Range<u64>], stream: Option<bool>) -> SliceSchedule {
     let mut schedule = SliceSchedule::new(4, 8);
     for (reader, slices) in (0..).zip(places.iter().cloned()) {
-        let interest = ReaderInterest { is_whole: slices.start == 0, slices, is_background: false };
-        schedule.interests.insert(reader, interest);
+        let is_whole = slices.start == 0;
+        schedule.interests.insert(reader, ReaderInterest::new(slices, is_whole));
     }
     if let Some(is_reserve) = stream {
         schedule.begin_stream();
@@ -23,6 +23,30 @@ fn requested(schedule: &mut SliceSchedule, now: Instant) -> Vec<u64> {
 fn slices_at_which_clients_wait_come_first_up_to_the_ceiling() {
     let mut schedule = reading(&[0..9, 20..29, 40..49, 60..69, 80..89], None);
     assert_eq!(requested(&mut schedule, Instant::now()), [0, 20, 40, 60]);
+}
+
+#[test]
+fn a_range_that_begins_just_ahead_of_the_stream_is_requested_up_to_the_ceiling() {
+    for (ceiling, expected) in [(4, vec![1, 2, 3]), (2, vec![1])] {
+        let mut schedule = reading(&[0..5, 1..2, 2..3, 3..4, 4..5], Some(true));
+        schedule.limit.lower_to(ceiling);
+        assert_eq!(requested(&mut schedule, Instant::now()), expected);
+    }
+    let mut schedule = reading(&[0..5, 1..2], Some(true));
+    schedule.limit.lower_to(1);
+    assert!(requested(&mut schedule, Instant::now()).is_empty());
+}
+
+#[test]
+fn a_slice_that_the_stream_has_reached_is_not_requested() {
+    let mut schedule = reading(&[0..9, 0..9], Some(true));
+    let follower = ReaderInterest { slices: 1..5, ..ReaderInterest::new(0..5, false) };
+    schedule.interests.insert(2, follower);
+    assert!(requested(&mut schedule, Instant::now()).is_empty());
+    schedule.set(0, SliceState::Complete);
+    schedule.interests.insert(3, ReaderInterest::new(1..2, false));
+    assert!(requested(&mut schedule, Instant::now()).is_empty());
+    assert_eq!(schedule.stream_turn(), StreamTurn::Take(1));
 }
 
 #[test]
@@ -143,7 +167,7 @@ fn the_background_passes_stored_slices_and_ends_at_a_failure() {
     let mut schedule = SliceSchedule::new(4, 8);
     schedule
         .interests
-        .insert(0, ReaderInterest { slices: 0..50, is_whole: true, is_background: true });
+        .insert(0, ReaderInterest { is_background: true, ..ReaderInterest::new(0..50, true) });
     schedule.survey(|index| index < 30);
     assert_eq!(requested(&mut schedule, Instant::now()), [30, 31]);
     schedule.end_request();
