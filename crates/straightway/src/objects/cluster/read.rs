@@ -3,8 +3,8 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use straightway_cache::{CacheError, ObjectMeta};
-use straightway_cluster::Consistency;
 use straightway_cluster::catalogue::Entry;
+use straightway_cluster::{Cluster, Consistency};
 
 use super::attributes;
 use super::description::ObjectDescription;
@@ -71,25 +71,26 @@ impl ClusterObjects {
         Ok(entry.filter(|entry| entry.live(now_ms())))
     }
 
-    /// Handles a failed read of an object's local copy. Reports the copy as damaged if it is corrupt, or as lost after an I/O error, and
-    /// returns `Ok(())`, so that the caller can retry the lookup and use another member's copy. Other errors are returned.
+    /// Handles a failed read of an object's local copy. For corruption or an I/O error, reports the copy as damaged and returns `Ok(())`,
+    /// so that the caller can retry the lookup and use another member's copy. Other errors are returned.
     pub(in crate::objects) fn unreadable(
         &self,
         description: Option<&ObjectDescription>,
         error: CacheError,
     ) -> Result<(), ObjectError> {
-        match (description, error) {
-            (Some(ObjectDescription { entry, .. }), CacheError::Corrupt { .. }) => {
-                self.cluster.damaged(entry.object);
-                Ok(())
-            }
-            (Some(ObjectDescription { entry, .. }), CacheError::Io { .. }) => {
-                self.cluster.lost(entry.object);
-                Ok(())
-            }
-            (_, error) => Err(error.into()),
-        }
+        let Some(description) = description else { return Err(error.into()) };
+        report_damage(&self.cluster, &description.entry, error)
     }
+}
+
+/// Reports the local copy as damaged, or returns `error` if it has another cause. A copy reported as lost would count as evicted, and
+/// repair would not replace it.
+fn report_damage(cluster: &Cluster, entry: &Entry, error: CacheError) -> Result<(), ObjectError> {
+    if !matches!(error, CacheError::Corrupt { .. } | CacheError::Io { .. }) {
+        return Err(error.into());
+    }
+    cluster.damaged(entry.object);
+    Ok(())
 }
 
 fn consistency(headers: &HeaderMap) -> Result<Consistency, ObjectError> {
@@ -98,5 +99,73 @@ fn consistency(headers: &HeaderMap) -> Result<Consistency, ObjectError> {
         Some(value) if value.eq_ignore_ascii_case(b"local") => Ok(Consistency::Local),
         Some(value) if value.eq_ignore_ascii_case(b"linearizable") => Ok(Consistency::Linearizable),
         Some(_) => Err(ObjectError::Invalid("Consistency is local or linearizable".to_owned())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+    use std::path::Path;
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use straightway_cluster::catalogue::Condition;
+    use straightway_cluster::memory::{MemoryStore, NoObserver};
+    use straightway_cluster::{ClusterConfig, JoinRole, ObjectInfo, Start};
+    use straightway_testing::{PATIENCE, quiet_port, until};
+
+    use super::*;
+
+    /// Starts a member that repairs nothing. Its store, unlike a cache, does not report damage itself.
+    async fn member(folder: &Path, start: Start, store: MemoryStore) -> Cluster {
+        let config = ClusterConfig {
+            data_dir: folder.to_owned(),
+            start,
+            listen: (Ipv4Addr::LOCALHOST, quiet_port()).into(),
+            advertise: Vec::new(),
+            name: "test".to_owned(),
+            http: String::new(),
+            copies: 3,
+            repair_after: Duration::ZERO,
+            log_entries: 10_000,
+            discover: false,
+            compress: None,
+        };
+        let starting = Box::pin(Cluster::start(config, Arc::new(store), Arc::new(NoObserver)));
+        let cluster = starting.await.expect("a member");
+        assert!(cluster.ready(PATIENCE).await);
+        cluster
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_unreadable_copy_counts_as_damaged_and_not_as_evicted() {
+        let folders = [(); 3].map(|()| tempfile::tempdir().expect("a folder"));
+        let store = MemoryStore::new();
+        let cluster = member(folders[0].path(), Start::First, store.clone()).await;
+        let ticket = cluster.ticket(PATIENCE, JoinRole::Voter).await.expect("a ticket");
+        let join = || Start::Join(Box::new(ticket.clone()));
+        let _second = member(folders[1].path(), join(), MemoryStore::new()).await;
+        let _third = member(folders[2].path(), join(), MemoryStore::new()).await;
+        until("all vote and answer", || {
+            let [voters, _] = cluster.voter_sets();
+            voters.len() == 3 && voters.iter().all(|voter| cluster.answers(*voter))
+        })
+        .await;
+        let source = std::io::Error::other("a bad sector");
+        for (key, error) in [
+            ("corrupt", CacheError::Corrupt { key: String::new() }),
+            ("unreadable", CacheError::Io { what: "reading", path: "cache".into(), source }),
+        ] {
+            let object = cluster.new_object();
+            let info = ObjectInfo { key: key.to_owned(), ..ObjectInfo::default() };
+            let info = store.insert(object.id(), info, Bytes::from_static(b"body"));
+            Box::pin(cluster.put(object.id(), info, Condition::Any)).await.expect("stored");
+            assert!(cluster.ready(PATIENCE).await);
+            let entry = || cluster.catalogue().get(key).expect("an entry");
+            assert!(report_damage(&cluster, &entry(), CacheError::Closed).is_err());
+            assert!(report_damage(&cluster, &entry(), error).is_ok());
+            until("the copy is reported", || !entry().holders.contains(&cluster.id())).await;
+            assert_eq!(entry().evicted, 0, "{key}");
+        }
     }
 }
