@@ -54,6 +54,21 @@ fn each_command_is_told_in_the_order_of_the_ledger_whatever_the_clock_says() {
 }
 
 #[test]
+fn the_tag_of_a_signature_is_not_listed_among_those_of_its_version() {
+    let mut signed = item("m@1", &["a"]).kept().on_main();
+    let mut tag = signed.tags[0].clone();
+    tag.name = "sha256-1.sig".into();
+    tag.signature = Some("sha256:2".into());
+    signed.tags.push(tag);
+    let mut site = Site::with(1, [signed]);
+    site.run(Command::Release(vec![HoldSelector::Item(id("m@1"))]));
+    assert_eq!(lines(&site), ["kept m@1", "released m@1"]);
+    for entry in site.history().entries() {
+        assert_eq!(texts(&entry.items[0].tags), ["main"], "{}", entry.action);
+    }
+}
+
+#[test]
 fn a_model_has_the_capitals_of_its_hold_or_record() {
     let mut kept = item("m@1", &["a"]).kept().on_main();
     kept.hold.as_mut().expect("a hold").name = "huggingface:M@1".into();
