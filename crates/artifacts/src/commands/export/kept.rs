@@ -10,6 +10,9 @@ use crate::inventory::{Artifact, MissingMember, MissingReason};
 use crate::keep::versions_of;
 use crate::service::Artifacts;
 
+/// Maximum number of scans of the caches for one name, if other commands change its keeps during each.
+const MAX_SCANS: usize = 4;
+
 /// The kept versions that match an artifact name.
 #[derive(Default)]
 pub(super) struct KeptSelection {
@@ -19,13 +22,39 @@ pub(super) struct KeptSelection {
     pub(super) warnings: Vec<String>,
 }
 
-/// Finds all kept versions that match `typed`. As in other exports, `typed` is treated as a prefix only if no repository has exactly that
-/// name.
+/// Finds all kept versions that match `typed`. Scans again if their keeps have changed meanwhile, because a version that was kept during
+/// the scan would be exported without its files.
 pub(super) async fn select(
     artifacts: &Artifacts,
     typed: &str,
     beginning: &ArtifactName,
 ) -> Result<(KeptSelection, Vec<MissingMember>), KeepError> {
+    for _ in 0..MAX_SCANS {
+        let before = kept_file_counts(&artifacts.keeps.ledger.copy.read(), beginning);
+        let (name, stored, missing) = scan(artifacts, typed, beginning).await?;
+        let ledger = artifacts.keeps.ledger.copy.read();
+        if kept_file_counts(&ledger, beginning) == before {
+            return Ok((among(&ledger, &name, &stored), missing));
+        }
+    }
+    Err(KeepError::Conflict(format!(
+        "other commands are changing the keeps of {beginning}; export again when they have ended"
+    )))
+}
+
+/// Returns the number of files of each kept version that matches `name`. The renewal of a keep does not change the result.
+fn kept_file_counts(ledger: &Ledger, name: &ArtifactName) -> Vec<(ItemId, usize)> {
+    let held = versions_of(ledger, name).filter(|(_, item)| item.is_held());
+    held.map(|(id, item)| (id.clone(), item.files().count())).collect()
+}
+
+/// Returns the name that `typed` stands for, and all stored versions of its repositories. As in other exports, `typed` is treated as a
+/// prefix only if no repository has exactly that name.
+async fn scan(
+    artifacts: &Artifacts,
+    typed: &str,
+    beginning: &ArtifactName,
+) -> Result<(ArtifactName, Vec<Artifact>, Vec<MissingMember>), KeepError> {
     let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
     let mut name = whole.unwrap_or_else(|| beginning.clone());
     // In the cache, its tag may lead to a version that is not kept.
@@ -35,8 +64,7 @@ pub(super) async fn select(
         name.clone_from(beginning);
         (stored, missing) = artifacts.find(&name).await?;
     }
-    let selection = among(&artifacts.keeps.ledger.copy.read(), &name, &stored);
-    Ok((selection, missing))
+    Ok((name, stored, missing))
 }
 
 /// Selects the kept versions that match `name`, reduced to their kept files. `stored` must contain all versions of the matching
