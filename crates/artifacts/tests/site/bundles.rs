@@ -3,21 +3,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use straightway_artifacts::commands::ExportRequest;
 use straightway_mirrors::bundle::{END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding};
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest};
 
 use crate::node::commands::Bundle;
-use crate::scenario::{Command, Setup, Target, Variety};
+use crate::scenario::{Command, Setup, Step, Target, Variety};
 use crate::site::Site;
 use crate::world::catalog::{Repository, Version, sha256};
 
 /// By version, and by whether it is an update of the version before. Each names the default tag.
 static BUNDLES: LazyLock<BTreeMap<(Version, bool), Bytes>> = LazyLock::new(make_all);
 
+/// The updates of a site that keeps all versions of a repository, by the version that each adds.
+static KEPT_UPDATES: LazyLock<BTreeMap<Version, Bytes>> = LazyLock::new(make_kept_updates);
+
 /// Must be called before a site starts, because this starts one.
 pub(crate) fn prepare() {
     LazyLock::force(&BUNDLES);
+}
+
+/// As [`prepare`], and also makes the rarer bundles that these steps need.
+pub(crate) fn prepare_for(steps: &[Step]) {
+    prepare();
+    let mut commands = steps.iter().copied().flat_map(Step::commands);
+    if commands.any(|command| matches!(command, Command::UpdateKept(_))) {
+        LazyLock::force(&KEPT_UPDATES);
+    }
 }
 
 /// `None`: the command is no import.
@@ -25,6 +38,7 @@ pub(crate) fn for_command(command: Command) -> Option<Bytes> {
     match command {
         Command::Import(version, _) => Some(BUNDLES[&(version, false)].clone()),
         Command::Update(version, _) => Some(BUNDLES[&(version, true)].clone()),
+        Command::UpdateKept(version) => Some(KEPT_UPDATES[&version].clone()),
         _ => None,
     }
 }
@@ -67,6 +81,25 @@ fn make_all() -> BTreeMap<(Version, bool), Bytes> {
     bundles
 }
 
+fn make_kept_updates() -> BTreeMap<Version, Bytes> {
+    let setup = Setup { members: 1, is_offline: true, network: None, variety: Variety::Uniform };
+    let mut updates = BTreeMap::new();
+    for repository in Repository::WITH_KEPT_UPDATES {
+        let source = Site::start(setup).expect("a node");
+        let mut since = BTreeSet::new();
+        for version in repository.versions() {
+            source.import(version);
+            let request = ExportRequest { kept: true, since, ..ExportRequest::default() };
+            let exporting =
+                source.machines[0].spawn(|node| async move { node.export_as(request).await });
+            let update = source.finish(exporting).expect("an end").expect("an export");
+            updates.insert(version, update.bytes);
+            since = update.files;
+        }
+    }
+    updates
+}
+
 fn exported(source: &Site, repository: Repository, since: BTreeSet<EarlierFile>) -> Bundle {
     let exporting = source.machines[0].spawn(|node| async move {
         node.warm(Target::Tag(repository), None).await?;
@@ -103,5 +136,5 @@ fn own_model(version: Version, named: &[(String, &[u8])], since: BTreeSet<Earlie
         bytes.extend([bodies[&blob.hex], padding(blob.len)].concat());
     }
     bytes.extend(END_OF_ARCHIVE);
-    Bundle { bytes: bytes.into(), files }
+    Bundle { bytes: bytes.into(), files, versions: vec![version] }
 }

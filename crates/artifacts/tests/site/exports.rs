@@ -5,10 +5,10 @@ use straightway_artifacts::commands::ExportRequest;
 use straightway_artifacts::warm::KeepTime;
 
 use crate::node::commands::Outcome;
-use crate::scenario::{Command, HoldTime, Setup, Target};
+use crate::scenario::{Command, HoldTime, Interruption, Setup, Step, Target};
 use crate::site::Site;
 use crate::world::catalog::Repository;
-use crate::{ONE_TEST, bundles, offline_site};
+use crate::{ONE_TEST, bundles, offline_site, passes};
 
 #[test]
 fn an_image_to_which_only_its_tag_leads_is_exported() {
@@ -69,4 +69,15 @@ fn an_export_of_keeps_names_a_lost_version() {
     let exporting = site.machines[0].spawn(|node| async move { node.export_as(request).await });
     let error = site.finish(exporting).expect("an end").expect_err("a refusal").to_string();
     assert!(error.contains(lost.revision()), "{error}");
+}
+
+#[test]
+fn a_version_that_is_kept_during_an_export_of_keeps_is_not_taken_without_its_files() {
+    let import = |time| Command::Import(Repository::Model.version(0), time);
+    // Around these, the export waits for its scan of the models.
+    for events in 2..5 {
+        let keep = Interruption::Run(0, import(Some(HoldTime::Forever)));
+        let export = Step::Interrupt(0, Command::ExportKept, events, keep);
+        passes(offline_site(1), vec![Step::Run(0, import(None)), export]);
+    }
 }

@@ -13,6 +13,7 @@ use crate::bundles;
 use crate::cluster::link::{COPIES, Fate};
 use crate::node::commands::Outcome;
 use crate::node::start::{NAME_LIFETIME, StartError};
+use crate::oracle::export::judge_export;
 use crate::oracle::history::judge_history;
 use crate::oracle::judge::{Invariant, Violation, judge};
 use crate::oracle::model::{EndedCommand, Model};
@@ -82,7 +83,7 @@ impl From<StartError> for Violation {
 }
 
 pub(crate) fn run(scenario: &Scenario) -> Result<(), Failure> {
-    bundles::prepare();
+    bundles::prepare_for(&scenario.steps);
     let site = Site::start(scenario.setup)
         .map_err(|error| Failure { violation: error.into(), history: Vec::new() })?;
     let mut run = Run {
@@ -311,6 +312,7 @@ impl Run {
         let ended = self.end(vec![running])?.remove(0);
         let has_succeeded = match &ended.outcome {
             Outcome::Done(kept) => !(command.keeps() && kept.is_empty()),
+            Outcome::Exported(_) => true,
             Outcome::NoRoom => {
                 command.stores().iter().any(|version| version.repository == Repository::Large)
             }
@@ -328,6 +330,10 @@ impl Run {
         let is_offered = |version: &Version| {
             version.repository != Repository::Own && !service.withdrawn.contains(version)
         };
+        let absent = self.site.absent();
+        let is_safe = |version: Version| {
+            self.models.iter().all(|model| model.is_safe(version, now_ms(), &absent))
+        };
         let has_all = match command {
             Command::Import(..) | Command::PurgeAll | Command::Purge(_) => true,
             Command::Warm(target, _) => {
@@ -335,16 +341,23 @@ impl Run {
                     && !service.is_down
                     && target.versions().iter().all(is_offered)
             }
-            Command::Verify(version) | Command::Export(version) | Command::Remove(version) => self
-                .models
-                .iter()
-                .all(|model| model.is_safe(version, now_ms(), &self.site.absent())),
-            Command::Prune(repository) => repository.versions().any(|version| {
-                self.models
-                    .iter()
-                    .all(|model| model.is_safe(version, now_ms(), &self.site.absent()))
-            }),
-            Command::RemoveAll(_) => !self.site.absent().is_empty(),
+            Command::Verify(version) | Command::Export(version) | Command::Remove(version) => {
+                is_safe(version)
+            }
+            Command::ExportKept => {
+                let held = self.versions.iter().copied().filter(|version| {
+                    self.models.iter().any(|model| model.may_be_held(*version, now_ms()))
+                });
+                let mut held = held.peekable();
+                held.peek().is_some() && held.all(is_safe)
+            }
+            // An absent member may have files of the earlier versions that it lists.
+            Command::UpdateKept(version) => {
+                let base = version.repository.version(version.number - 1);
+                absent.is_empty() && (is_safe(base) || is_safe(version))
+            }
+            Command::Prune(repository) => repository.versions().any(is_safe),
+            Command::RemoveAll(_) => !absent.is_empty(),
             _ => false,
         };
         !has_all
@@ -431,6 +444,9 @@ impl Run {
                 }
             }
             ended.reverse();
+        }
+        for command in &ended {
+            judge_export(command, &earlier, &self.models)?;
         }
         Ok(ended)
     }

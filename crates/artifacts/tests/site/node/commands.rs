@@ -44,6 +44,8 @@ static REQUESTER: Requester =
 pub(crate) enum Outcome {
     /// With the versions that it has kept, and the replicas that it has reported for each.
     Done(BTreeMap<Version, usize>),
+    /// `export --kept` has taken these versions, each with whether the bundle has all its files.
+    Exported(BTreeMap<Version, bool>),
     /// The keeps did not fit, and the rest was done.
     NoRoom,
     /// It has failed, or its end is unknown.
@@ -61,6 +63,16 @@ impl Outcome {
 pub(crate) struct Bundle {
     pub(crate) bytes: Bytes,
     pub(crate) files: BTreeSet<EarlierFile>,
+    pub(crate) versions: Vec<Version>,
+}
+
+impl Bundle {
+    fn has_all_files(&self, version: Version) -> bool {
+        let name = version.name();
+        version.files().iter().all(|file| {
+            self.files.iter().any(|listed| listed.artifact == name && listed.blob == file.digest)
+        })
+    }
 }
 
 type CommandResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -73,6 +85,10 @@ impl Node {
             Command::Import(_, time) | Command::Update(_, time) => {
                 self.import(chunks(&bundle.expect("a bundle")), time).await
             }
+            Command::UpdateKept(_) => {
+                self.import(chunks(&bundle.expect("a bundle")), Some(HoldTime::Forever)).await
+            }
+            Command::ExportKept => return self.export_kept().await,
             Command::Warm(target, time) => self.warm(target, Some(keep_time(time))).await,
             Command::Release(target) => self.warm(target, Some(KeepTime::Release)).await,
             Command::Remove(version) => self.remove(&version.name()).await.map(nothing_kept),
@@ -257,14 +273,26 @@ impl Node {
         self.export_as(request).await
     }
 
+    async fn export_kept(&self) -> Outcome {
+        match self.export_as(ExportRequest { kept: true, ..ExportRequest::default() }).await {
+            Ok(bundle) => {
+                let entry = |version: &Version| (*version, bundle.has_all_files(*version));
+                Outcome::Exported(bundle.versions.iter().map(entry).collect())
+            }
+            Err(error) => Outcome::Failed(error.to_string()),
+        }
+    }
+
     pub(crate) async fn export_as(&self, request: ExportRequest) -> CommandResult<Bundle> {
         let bundle = self.artifacts.export(&self.proxy, &operator(), request).await?.bundle;
         let files = bundle.records().iter().flat_map(EarlierFile::all_of).collect();
+        let versions =
+            bundle.records().iter().filter_map(|record| Version::named(&record.name())).collect();
         let (sender, mut receiver) = mpsc::channel(4);
         let pieces = stream::poll_fn(|context| receiver.poll_recv(context)).collect::<Vec<_>>();
         let (written, pieces) = tokio::join!(bundle.write(sender), pieces);
         written?;
-        Ok(Bundle { bytes: pieces.concat().into(), files })
+        Ok(Bundle { bytes: pieces.concat().into(), files, versions })
     }
 }
 

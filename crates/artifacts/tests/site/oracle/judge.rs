@@ -25,6 +25,8 @@ pub(crate) enum Invariant {
     ReplicasConverge,
     /// All current members have the same history, and it has an entry for each kept version.
     HistoryTellsAll,
+    /// `export --kept` fails, or takes each version that is kept while it runs, with all its files, and none that is not kept.
+    ExportTakesKept,
 }
 
 #[derive(Debug, Clone)]
@@ -37,7 +39,10 @@ impl Invariant {
     /// Whether a site may break it for a moment, while its members notice a change. A command that has ended leaves them no time.
     pub(crate) fn may_lag(self, follows_command: bool) -> bool {
         match self {
-            Self::Sound | Self::RemovedStaysGone | Self::OwnNamesStayOwn => false,
+            Self::Sound
+            | Self::RemovedStaysGone
+            | Self::OwnNamesStayOwn
+            | Self::ExportTakesKept => false,
             Self::KeptIsServed | Self::TagsFollowCommands => !follows_command,
             Self::AllOrNothing
             | Self::ViewsAgree

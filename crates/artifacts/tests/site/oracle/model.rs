@@ -44,6 +44,8 @@ enum Owner {
     Bundle {
         is_update: bool,
     },
+    /// Any update by `export --kept`. Their holds have no end, so they need not be told apart.
+    KeptUpdate,
 }
 
 /// In milliseconds since the Unix epoch. The node turns a duration into an end at some moment during the command.
@@ -92,7 +94,7 @@ impl Model {
         if let Command::Prune(repository) = ended.command {
             return self.after_pruning(repository);
         }
-        let stored = ended.command.stores();
+        let stored = self.stored_by(ended.command);
         if let Outcome::Done(kept) = &ended.outcome {
             return vec![unchanged.with_effect(ended, kept)];
         }
@@ -106,18 +108,40 @@ impl Model {
             unchanged.leased_by_client.extend(&stored);
         }
         let effects: Vec<BTreeMap<Version, usize>> = match ended.command {
-            Command::Import(..) | Command::Update(..) if ended.outcome == Outcome::NoRoom => {
+            Command::Import(..) | Command::Update(..) | Command::UpdateKept(_)
+                if ended.outcome == Outcome::NoRoom =>
+            {
                 vec![BTreeMap::new()]
             }
             Command::Import(_, None) | Command::Update(_, None) => vec![BTreeMap::new()],
             Command::Warm(Target::Tag(_), _) => {
                 stored.iter().map(|version| [(*version, 1)].into()).collect()
             }
+            Command::UpdateKept(newest) => {
+                // It skips each earlier version that the site lacks.
+                let mut effects = vec![BTreeMap::from([(newest, 1)])];
+                for earlier in stored.iter().filter(|version| **version != newest) {
+                    for mut kept in effects.clone() {
+                        kept.insert(*earlier, 1);
+                        effects.push(kept);
+                    }
+                }
+                effects
+            }
             _ => vec![stored.iter().map(|version| (*version, 1)).collect()],
         };
         let changed: Vec<_> =
             effects.iter().map(|kept| unchanged.with_effect(ended, kept)).collect();
         [vec![unchanged], changed].concat()
+    }
+
+    /// The versions that a command may store. An update must not bring back an earlier version that was removed.
+    fn stored_by(&self, command: Command) -> Vec<Version> {
+        let Command::UpdateKept(newest) = command else { return command.stores() };
+        let earlier = newest.repository.versions().filter(|version| {
+            *version < newest && self.removed.get(version) != Some(&Removed::AllFiles)
+        });
+        earlier.chain([newest]).collect()
     }
 
     /// Each version stays whole or goes wholly. Those of the tag and of a lock stay.
@@ -155,6 +179,13 @@ impl Model {
                 let owner = Owner::Bundle { is_update };
                 model.hold(owner, time.unwrap_or(HoldTime::Forever), ended, kept);
             }
+            Command::UpdateKept(newest) => {
+                model.import(newest);
+                let stored = self.stored_by(ended.command);
+                let mut kept = kept.clone();
+                kept.retain(|version, _| stored.contains(version));
+                model.hold(Owner::KeptUpdate, HoldTime::Forever, ended, &kept);
+            }
             Command::Warm(target, time) => {
                 if let Target::Exact(version) = target {
                     model.release(version);
@@ -178,7 +209,7 @@ impl Model {
                 let versions = Repository::ALL.into_iter().flat_map(Repository::versions);
                 versions.for_each(|version| model.purge(version, Removed::AllFiles));
             }
-            Command::Export(_) | Command::Verify(_) | Command::Prune(_) => {}
+            Command::Export(_) | Command::ExportKept | Command::Verify(_) | Command::Prune(_) => {}
         }
         model
     }

@@ -37,7 +37,11 @@ pub(crate) fn generate(seed: u64) -> Scenario {
     }
     // A separate stream, so that neither part of a scenario changes with the other one.
     generator.random = Random::new(seed ^ PRUNING_STREAM);
-    scenario.steps.extend(generator.pruning());
+    let pruning = generator.pruning();
+    if pruning.is_empty() {
+        generator.end_with_transfer(&mut scenario.steps);
+    }
+    scenario.steps.extend(pruning);
     scenario
 }
 
@@ -119,6 +123,58 @@ impl Generator {
             0 => vec![keep, Step::Run(pick, prune)],
             1 => vec![keep, Step::Kill(self.pick()), Step::Run(pick, prune)],
             _ => vec![keep, Step::Interrupt(pick, prune, self.events(60), self.interruption())],
+        }
+    }
+
+    /// Sometimes replaces the last steps by updates or by an `export --kept`, so that the scenario gets no longer.
+    fn end_with_transfer(&mut self, steps: &mut [Step]) {
+        let repository = self.repositories[0];
+        if Repository::WITH_KEPT_UPDATES.contains(&repository)
+            && self.random.one_in(4)
+            && let Some(last) = steps[1..].last_chunk_mut()
+        {
+            *last = self.updates(repository);
+        } else if let Some(last) = steps.last_mut()
+            && matches!(last, Step::Run(..) | Step::Interrupt(..) | Step::Return(_))
+            && self.random.one_in(2)
+        {
+            *last = self.export_during(*last);
+        }
+    }
+
+    /// An update that is imported again after a later one, or after a clean-up.
+    fn updates(&mut self, repository: Repository) -> [Step; 4] {
+        let base = repository.version(0);
+        let [update, later] = [1, 2].map(|number| Command::UpdateKept(repository.version(number)));
+        let change = self.random.one_of(&[later, Command::Remove(base)]);
+        let last = match self.interruption() {
+            _ if self.random.one_in(2) => Step::Run(self.pick(), update),
+            // An update chooses its versions before its commit, so no order of the two explains an `rm` in between.
+            Interruption::Run(pick, _) => self.export_during(Step::Run(pick, update)),
+            how => Step::Interrupt(self.pick(), update, self.events(60), how),
+        };
+        [
+            Step::Run(self.pick(), Command::Import(base, Some(HoldTime::Forever))),
+            Step::Run(self.pick(), update),
+            Step::Run(self.pick(), change),
+            last,
+        ]
+    }
+
+    /// An `export --kept` that meets the command or the interruption of a step.
+    fn export_during(&mut self, step: Step) -> Step {
+        let export = Command::ExportKept;
+        let exporter = self.pick();
+        let events = self.events(20);
+        match step {
+            Step::Run(pick, command) if self.random.one_in(2) => {
+                Step::Interrupt(pick, command, events, Interruption::Run(exporter, export))
+            }
+            Step::Run(pick, command) => {
+                Step::Interrupt(exporter, export, events, Interruption::Run(pick, command))
+            }
+            Step::Interrupt(.., how) => Step::Interrupt(exporter, export, events, how),
+            _ => Step::Run(exporter, export),
         }
     }
 
@@ -246,6 +302,7 @@ impl Generator {
             17 => Command::Purge(version),
             18 => self.random.one_of(&[Command::PurgeAll, Command::Remove(version)]),
             19 => Command::Export(version),
+            20 => Command::ExportKept,
             _ => Command::Verify(version),
         }
     }

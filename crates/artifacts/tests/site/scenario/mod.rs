@@ -116,6 +116,8 @@ pub(crate) enum Command {
     Import(Version, Option<HoldTime>),
     /// The import of an export `--since` the version before.
     Update(Version, Option<HoldTime>),
+    /// `import --keep` of an `export --kept --since`, which also lists all earlier versions. After a later one, it is a rollback.
+    UpdateKept(Version),
     Warm(Target, HoldTime),
     /// `warm --keep 0`.
     Release(Target),
@@ -127,6 +129,8 @@ pub(crate) enum Command {
     Purge(Version),
     PurgeAll,
     Export(Version),
+    /// `export --kept` without names.
+    ExportKept,
     Verify(Version),
 }
 
@@ -173,13 +177,21 @@ impl Target {
 impl Command {
     /// Whether it asks for a hold.
     pub(crate) fn keeps(self) -> bool {
-        matches!(self, Self::Import(_, Some(_)) | Self::Update(_, Some(_)) | Self::Warm(..))
+        matches!(
+            self,
+            Self::Import(_, Some(_))
+                | Self::Update(_, Some(_))
+                | Self::UpdateKept(_)
+                | Self::Warm(..)
+        )
     }
 
     /// The versions that it may store.
     pub(crate) fn stores(self) -> Vec<Version> {
         match self {
-            Self::Import(version, _) | Self::Update(version, _) => vec![version],
+            Self::Import(version, _) | Self::Update(version, _) | Self::UpdateKept(version) => {
+                vec![version]
+            }
             Self::Warm(target, _) => target.versions(),
             _ => Vec::new(),
         }

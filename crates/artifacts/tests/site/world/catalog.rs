@@ -71,6 +71,9 @@ impl Repository {
         Self::Package,
     ];
 
+    /// The repositories for which there are updates by `export --kept`.
+    pub(crate) const WITH_KEPT_UPDATES: [Self; 3] = [Self::Model, Self::Own, Self::Image];
+
     /// The name of its mirror's preset.
     pub(crate) fn kind(self) -> &'static str {
         match self {
