@@ -25,9 +25,9 @@ impl RawDiskCache {
         self.sync().await?;
         let cache = self.clone();
         let dropped = tokio::task::spawn_blocking(move || cache.drop_others(&is_spared)).await;
-        let (objects, bytes) = dropped.ok().flatten().ok_or_else(|| {
-            self.io_error("dropping outdated objects", io::Error::other("a read or write failed"))
-        })?;
+        let dropped = dropped.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let (objects, bytes) =
+            dropped.map_err(|source| self.io_error("dropping outdated objects", source))?;
         self.sync().await?;
         if objects > 0 {
             let path = self.engine().disk.path.display();
@@ -36,30 +36,46 @@ impl RawDiskCache {
         Ok(())
     }
 
-    /// Removes every object for which `is_spared` returns `false`. Returns `(objects, bytes)` removed, or `None` after a disk error.
-    /// Blocks.
-    fn drop_others(&self, is_spared: &SpareTest) -> Option<(u64, u64)> {
+    /// Removes every object for which `is_spared` returns `false`. Returns `(objects, bytes)` removed. Blocks.
+    fn drop_others(&self, is_spared: &SpareTest) -> io::Result<(u64, u64)> {
         let engine = self.engine();
-        let commit = |hashes: &mut Vec<u64>| {
+        let commit = |hashes: &mut Vec<u64>| -> io::Result<()> {
             let removal = |hash| IndexChange::Remove {
                 hash,
                 current: ExpectedExtent::Any,
                 why: RemovalCause::Discarded,
             };
             let changes = hashes.drain(..).map(|hash| (removal(hash), None)).collect();
-            !engine.committer.commit_together(changes).contains(&false)
+            for outcome in engine.committer.try_commit_together(changes) {
+                match outcome {
+                    Ok(true) => {}
+                    Ok(false) => return Err(io::Error::other("an object has changed meanwhile")),
+                    Err(CacheError::Io { source, .. }) => return Err(io::Error::other(source)),
+                    Err(error) => return Err(io::Error::other(error)),
+                }
+            }
+            Ok(())
         };
         let mut hashes = Vec::new();
         let mut objects = 0;
         let mut bytes = 0;
+        let mut committed = Ok(());
         let is_whole = walk(&engine.reads, |header| {
             if !is_spared(header.key, &header.tags) {
                 hashes.push(header.hash);
                 objects += 1;
                 bytes += header.body_len;
             }
-            hashes.len() < BATCH || commit(&mut hashes)
+            if hashes.len() >= BATCH {
+                committed = commit(&mut hashes);
+            }
+            committed.is_ok()
         });
-        (is_whole && commit(&mut hashes)).then_some((objects, bytes))
+        committed?;
+        if !is_whole {
+            return Err(io::Error::other("the headers of some objects cannot be read"));
+        }
+        commit(&mut hashes)?;
+        Ok((objects, bytes))
     }
 }

@@ -130,6 +130,15 @@ impl Committer {
         &self,
         changes: Vec<(IndexChange, Option<HeldSpace>)>,
     ) -> Vec<bool> {
+        let outcomes = self.try_commit_together(changes);
+        outcomes.into_iter().map(|outcome| outcome.unwrap_or(false)).collect()
+    }
+
+    /// Like [`Self::commit_together`], but returns the error of each change that has failed.
+    pub(crate) fn try_commit_together(
+        &self,
+        changes: Vec<(IndexChange, Option<HeldSpace>)>,
+    ) -> Vec<Result<bool, CacheError>> {
         let mut applied = Vec::with_capacity(changes.len());
         let mut changes = changes.into_iter().peekable();
         while changes.peek().is_some() {
@@ -139,9 +148,10 @@ impl Committer {
             });
             let (ops, answers): (Vec<_>, Vec<_>) = some.unzip();
             self.sender.send_all(ops);
-            let outcomes = answers.into_iter().map(|answer| answer.blocking_recv().ok()?.ok());
-            applied
-                .extend(outcomes.map(|outcome| outcome.is_some_and(|committed| committed.applied)));
+            for answer in answers {
+                let outcome = answer.blocking_recv().unwrap_or(Err(CacheError::Closed));
+                applied.push(outcome.map(|committed| committed.applied));
+            }
         }
         applied
     }
