@@ -43,3 +43,4 @@ pub use state::{
     HistoryItem, HistoryTarget, Hold, HoldEnd, HoldLength, Item, Lease, LeasePhase, Moment,
     NamedDiscard, Position, Purge, Record, Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry,
 };
+pub use stream::ReplayError;

@@ -6,9 +6,11 @@
 //! {"stamp":…}        the Changes since
 //! ```
 use serde::Serialize;
+use thiserror::Error;
 
 use crate::change::Change;
 use crate::effects::Effects;
+use crate::error::LedgerError;
 use crate::ledger::Ledger;
 use crate::names::{ItemId, TagId};
 use crate::parallel;
@@ -18,6 +20,21 @@ use crate::state::{Item, Snapshot, TagHistory};
 const BATCH_LEN: usize = 1024;
 
 type Batch = (Vec<(ItemId, Item)>, Vec<(TagId, TagHistory)>);
+
+/// Why a stream does not yield a ledger.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum ReplayError {
+    /// The snapshot, or one of its batches, is not the expected JSON.
+    #[error("its snapshot cannot be parsed: {0}")]
+    Snapshot(serde_json::Error),
+    /// A change is not the expected JSON.
+    #[error("one of its changes cannot be parsed: {0}")]
+    Change(serde_json::Error),
+    /// The ledger rejects a change that it once accepted.
+    #[error("one of its changes is rejected: {0}")]
+    Rejected(LedgerError),
+}
 
 impl Snapshot {
     /// Serializes the snapshot as the start of a stream for [`Ledger::replay`]. Later changes are appended as one JSON line each.
@@ -36,24 +53,27 @@ impl Snapshot {
 }
 
 impl Ledger {
-    /// Rebuilds a ledger from `stream`, and returns it with the effects of the last change. Returns `None` if the stream is corrupt.
+    /// Rebuilds a ledger from `stream`, and returns it with the effects of the last change.
     ///
     /// A long stream is read on several threads.
-    pub fn replay(stream: &str) -> Option<(Self, Effects)> {
+    pub fn replay(stream: &str) -> Result<(Self, Effects), ReplayError> {
         let mut lines = stream.lines().peekable();
-        let mut snapshot: Snapshot = serde_json::from_str(lines.next()?).ok()?;
+        let first = lines.next().unwrap_or_default();
+        let mut snapshot: Snapshot = serde_json::from_str(first).map_err(ReplayError::Snapshot)?;
         let batches = std::iter::from_fn(|| lines.next_if(|line| line.starts_with('[')));
-        let batches = parallel::map(batches.collect(), |line| serde_json::from_str(line).ok());
-        let batches: Option<Vec<Batch>> = batches.into_iter().collect();
-        let (items, tags): (Vec<_>, Vec<_>) = batches?.into_iter().unzip();
+        let batches = parallel::map(batches.collect(), serde_json::from_str::<Batch>);
+        let batches: Result<Vec<Batch>, _> = batches.into_iter().collect();
+        let (items, tags): (Vec<_>, Vec<_>) =
+            batches.map_err(ReplayError::Snapshot)?.into_iter().unzip();
         snapshot.content.items.append(&mut items.into_iter().flatten().collect());
         snapshot.content.tags.append(&mut tags.into_iter().flatten().collect());
         let mut ledger = Self::restore(snapshot);
         let mut effects = Effects::default();
         for line in lines {
-            effects = ledger.apply(serde_json::from_str::<Change>(line).ok()?).ok()?;
+            let change: Change = serde_json::from_str(line).map_err(ReplayError::Change)?;
+            effects = ledger.apply(change).map_err(ReplayError::Rejected)?;
         }
-        Some((ledger, effects))
+        Ok((ledger, effects))
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf as _, Bytes};
 use straightway_ledger::Change;
+use thiserror::Error;
 
 const FOUNDING: u8 = b'F';
 const PART: u8 = b'P';
@@ -30,7 +31,20 @@ pub(super) enum LogEntry {
     /// A fully reassembled change, with the random ID that its log entries share.
     Change(u64, Box<Change>),
     /// A change that cannot be decoded, because a fragment is missing or a later release wrote it.
-    Unreadable,
+    Unreadable(EntryError),
+}
+
+/// Why a log entry cannot be decoded.
+#[derive(Debug, PartialEq, Error)]
+pub(super) enum EntryError {
+    #[error("the entry ends within its header")]
+    Truncated,
+    #[error("this release does not know entries of kind {0}")]
+    UnknownKind(u8),
+    #[error("an earlier part of the change is missing")]
+    MissingPart,
+    #[error("this release cannot parse the change: {0}")]
+    Json(String),
 }
 
 pub(super) fn founding(number: u64) -> Bytes {
@@ -66,7 +80,7 @@ impl EntryReader {
         let (Ok(kind), Ok(number), Ok(offset)) =
             (bytes.try_get_u8(), bytes.try_get_u64_le(), bytes.try_get_u64_le())
         else {
-            return Some(LogEntry::Unreadable);
+            return Some(LogEntry::Unreadable(EntryError::Truncated));
         };
         Some(match kind {
             FOUNDING => LogEntry::Founding(number),
@@ -76,8 +90,8 @@ impl EntryReader {
             }
             COMMIT => self
                 .complete(number, offset, bytes)
-                .map_or(LogEntry::Unreadable, |change| LogEntry::Change(number, change)),
-            _ => LogEntry::Unreadable,
+                .map_or_else(LogEntry::Unreadable, |change| LogEntry::Change(number, change)),
+            _ => LogEntry::Unreadable(EntryError::UnknownKind(kind)),
         })
     }
 
@@ -93,18 +107,23 @@ impl EntryReader {
         }
     }
 
-    fn complete(&mut self, number: u64, offset: u64, last: &[u8]) -> Option<Box<Change>> {
+    fn complete(
+        &mut self,
+        number: u64,
+        offset: u64,
+        last: &[u8],
+    ) -> Result<Box<Change>, EntryError> {
         let parts = self.place_of(number).map(|at| self.take(at)).unwrap_or_default();
         let mut json = Vec::new();
         for (offset, part) in
             parts.iter().map(|(offset, part)| (*offset, &part[..])).chain([(offset, last)])
         {
             if offset != json.len() as u64 {
-                return None;
+                return Err(EntryError::MissingPart);
             }
             json.extend_from_slice(part);
         }
-        serde_json::from_slice(&json).ok()
+        serde_json::from_slice(&json).map_err(|error| EntryError::Json(error.to_string()))
     }
 
     fn place_of(&self, number: u64) -> Option<usize> {
@@ -142,10 +161,11 @@ mod tests {
                 for (_, part) in parts.iter().enumerate().rev().filter(|(at, _)| *at != skipped) {
                     assert_eq!(reader.read(part), None);
                 }
+                let partial = LogEntry::Unreadable(EntryError::MissingPart);
                 let whole = LogEntry::Change(7, Box::new(change(key_bytes)));
                 assert_eq!(
                     reader.read(&last),
-                    Some(if skipped < parts.len() { LogEntry::Unreadable } else { whole })
+                    Some(if skipped < parts.len() { partial } else { whole })
                 );
                 assert_eq!(reader.staged_bytes, 0);
             }

@@ -221,7 +221,8 @@ impl LogFollower {
                 self.fall_behind(&mut state, index, standing).await;
                 false
             }
-            LogEntry::Unreadable => {
+            LogEntry::Unreadable(error) => {
+                tracing::info!(index, %error, "a change in the log cannot be read, so this member fetches the ledger of another one");
                 state.widen_gap(index);
                 self.fall_behind(&mut state, index, Standing::Behind).await;
                 true

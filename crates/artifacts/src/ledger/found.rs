@@ -126,9 +126,14 @@ impl FoundKeeps {
 /// Rebuilds the ledger from its persisted snapshot and changes. Can be slow for a large ledger.
 pub(super) fn replay(records: &StoredRecords) -> Replayed {
     let Some((head, stream)) = records.stream()? else { return Ok(None) };
-    let json = simdutf8::basic::from_utf8(&stream).map_err(|_| UnreadableLedger::Damaged)?;
-    let (ledger, effects) = Ledger::replay(json).ok_or(UnreadableLedger::Damaged)?;
+    let json = simdutf8::basic::from_utf8(&stream).map_err(|error| note_damage(&error))?;
+    let (ledger, effects) = Ledger::replay(json).map_err(|error| note_damage(&error))?;
     Ok(Some((ledger, if head.is_finished { BTreeSet::new() } else { effects.discards })))
+}
+
+fn note_damage(error: &impl std::fmt::Display) -> UnreadableLedger {
+    tracing::warn!(%error, "the stored ledger cannot be read");
+    UnreadableLedger::Damaged
 }
 
 /// Whether `ledger` was rebuilt after damage, that is, whether it contains the keep [`DAMAGED_LEDGER`].

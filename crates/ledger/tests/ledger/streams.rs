@@ -47,6 +47,7 @@ fn a_damaged_batch_is_no_smaller_ledger() {
     let stream = stream_of(&ledger_of(1025));
     assert_eq!(stream.lines().count(), 3);
     for damaged in [stream.replacen("\n[[", "\n[", 1), stream.replacen("\n[[", "\nx[", 1)] {
-        assert!(Ledger::replay(&damaged).is_none());
+        let error = Ledger::replay(&damaged).map(drop).expect_err("damage");
+        assert!(error.to_string().contains("cannot be parsed"), "{error}");
     }
 }
