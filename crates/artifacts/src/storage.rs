@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use straightway_cache::{CacheError, DiskWatch, Disks, Keep, Purge, Purged};
 use straightway_proxy::ResponseStore;
+use straightway_proxy::keep::{ReplicaObject, ReplicaStream};
 use tokio::time::{Instant, sleep};
 
 use crate::error::KeepError;
@@ -69,6 +70,15 @@ impl KeepStorage {
             }
         }
         Err(CacheError::Stalled)
+    }
+
+    /// Opens a replica's object in order to verify it. Returns `None` if it is missing, or after logging why it cannot be read.
+    pub(crate) async fn open_to_verify(&self, wanted: &ReplicaObject) -> Option<ReplicaStream> {
+        self.responses.send_replica(wanted, 0).await.unwrap_or_else(|error| {
+            let error = &error as &dyn std::error::Error;
+            tracing::warn!(error, "a kept file cannot be read to verify it; check the disk");
+            None
+        })
     }
 
     pub(crate) async fn release(&self, name: &str) -> Result<bool, CacheError> {

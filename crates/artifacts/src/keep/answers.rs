@@ -73,12 +73,12 @@ impl Keeps {
                 MemberAnswer::Shortages(Arc::unwrap_or_clone(self.replicator()?.shortages()))
             }
             MemberCall::Holdings(stems) => {
-                let holdings = self.replicator()?.holdings_for_member(&stems).await;
-                MemberAnswer::Holdings(holdings.ok_or("it cannot tell what it holds now")?)
+                let holdings = self.replicator()?.holdings_for_member(&stems).await?;
+                MemberAnswer::Holdings(holdings)
             }
             MemberCall::Object(wanted) => {
-                let object = self.replicator()?.object_for_member(&wanted).await;
-                MemberAnswer::Object(ReplicaObjectStream(object.ok_or("it lacks the object")?))
+                let object = self.replicator()?.object_for_member(&wanted).await?;
+                MemberAnswer::Object(ReplicaObjectStream(object))
             }
             MemberCall::ReadBack { stem, from } => {
                 let report = self.scrubber.read_all(&stem, from).await;
@@ -96,12 +96,12 @@ impl Keeps {
                 }
                 MemberAnswer::LastChecks(checks)
             }
-            MemberCall::Fingerprint(wanted) => MemberAnswer::Fingerprint(
-                match self.storage().responses.send_replica(&wanted, 0).await {
+            MemberCall::Fingerprint(wanted) => {
+                MemberAnswer::Fingerprint(match self.storage().open_to_verify(&wanted).await {
                     Some((_, bytes)) => PartHasher::default().read(bytes).await,
                     None => None,
-                },
-            ),
+                })
+            }
             MemberCall::DropWrong(replica, parts) => {
                 self.storage().responses.drop_wrong_parts(&replica, parts).await;
                 MemberAnswer::DropWrong

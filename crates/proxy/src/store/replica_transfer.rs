@@ -89,34 +89,35 @@ impl Replica {
 }
 
 impl ResponseStore {
-    /// Opens a replica's object to send to another member. `applied` is this member's applied log index, read before the call.
+    /// Opens a replica's object to send to another member. `applied` is this member's applied log index, read before the call. Returns
+    /// `Ok(None)` if this member lacks the object in that version.
     pub async fn send_replica(
         &self,
         wanted: &ReplicaObject,
         applied: u64,
-    ) -> Option<ReplicaStream> {
+    ) -> Result<Option<ReplicaStream>, CacheError> {
         let store = self.uncounted();
-        let mut entry = store
-            .reopen(&wanted.key)
-            .await
-            .ok()?
-            .filter(|entry| version_of(entry) == Some(wanted.version))?;
+        let Some(mut entry) = store.reopen(&wanted.key).await? else { return Ok(None) };
+        if version_of(&entry) != Some(wanted.version) {
+            return Ok(None);
+        }
         // A new member knows no earlier soft purges.
         let marked = self.soft_purges.marked(&wanted.key, &entry.head, || None);
         let head = marked.as_ref().unwrap_or(&entry.head).to_bytes();
         let mut header =
             ReplicaHeader { applied, head, len: 0, variants: None, sum: None, is_right: false };
         if let Some(index) = wanted.slice {
-            let body = entry.sliced()?;
-            entry.object = store.open_slice(&body, index).await?;
+            let Some(body) = entry.sliced() else { return Ok(None) };
+            let Some(slice) = store.try_open_slice(&body, index).await? else { return Ok(None) };
+            entry.object = slice;
             header.sum = stored_sum(&entry.object);
             header.is_right = covers(&body, &entry.object);
         } else if let Some((key, ..)) = as_variant(&wanted.key) {
-            header.variants =
-                Some(store.cache.open_expired(key).await.ok()??.attributes().to_vec());
+            let Some(list) = store.cache.open_expired(key).await? else { return Ok(None) };
+            header.variants = Some(list.attributes().to_vec());
         }
         header.len = entry.object.len();
-        Some((header, store.bytes_of(StoredResponse { slices: None, ..entry }).boxed()))
+        Ok(Some((header, store.bytes_of(StoredResponse { slices: None, ..entry }).boxed())))
     }
 
     /// Copies `parts` of a response from `sources`, which must all have the same version, and then stores its head. `local` is this

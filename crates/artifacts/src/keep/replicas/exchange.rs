@@ -1,35 +1,43 @@
 //! Exchanges replica listings and replica data between members.
 use futures_util::StreamExt as _;
 use futures_util::future::{BoxFuture, join_all};
-use straightway_proxy::keep::{ReplicaObject, ReplicaSource, ReplicaStream};
+use straightway_proxy::keep::{ReplicaObject, ReplicaSource, ReplicaStream, StoreError};
 
 use super::census::StemCensus;
 use super::replicator::Replicator;
-use crate::cluster::{MemberAnswer, MemberCall, ReplicaObjectStream, StemHolding, ask};
+use crate::cluster::{CallError, MemberAnswer, MemberCall, ReplicaObjectStream, StemHolding, ask};
+
+/// Why a member neither lists nor sends its replicas for now.
+const IN_DOUBT: &str = "it may have missed a purge";
 
 impl Replicator {
-    /// Lists this member's replicas under each key prefix, for [`MemberCall::Holdings`]. Returns `None` if the cache is unreadable or may
+    /// Lists this member's replicas under each key prefix, for [`MemberCall::Holdings`]. Fails if the cache is unreadable or may
     /// have missed a purge.
     pub(in crate::keep) async fn holdings_for_member(
         &self,
         stems: &[String],
-    ) -> Option<Vec<StemHolding>> {
+    ) -> Result<Vec<StemHolding>, CallError> {
         if self.store().doubt().is_some() {
-            return None;
+            return Err(IN_DOUBT.into());
         }
-        self.holdings(stems).await
+        let holdings = self.holdings(stems).await;
+        holdings.map_err(|error| CallError(format!("it cannot tell what it holds: {error}")))
     }
 
-    /// Opens a stored object for another member to copy. Returns `None` if this member lacks the object or may have missed a purge.
+    /// Opens a stored object for another member to copy. Fails if this member lacks the object, cannot read it, or may have missed a purge.
     pub(in crate::keep) async fn object_for_member(
         &self,
         wanted: &ReplicaObject,
-    ) -> Option<ReplicaStream> {
+    ) -> Result<ReplicaStream, CallError> {
         let applied = self.cluster.applied();
         if self.store().doubt().is_some() {
-            return None;
+            return Err(IN_DOUBT.into());
         }
-        self.store().send_replica(wanted, applied).await
+        match self.store().send_replica(wanted, applied).await {
+            Ok(Some(object)) => Ok(object),
+            Ok(None) => Err("it lacks the object".into()),
+            Err(error) => Err(CallError(format!("it cannot read the object: {error}"))),
+        }
     }
 
     /// Whether a body that is spread over several members has a slice that no member stores. Returns `false` if a queried member fails to
@@ -55,6 +63,7 @@ impl Replicator {
             }
         });
         let (answers, local) = tokio::join!(join_all(asked), self.holdings(stems));
+        let local = local.inspect_err(note_unlisted).ok();
         others.extend(answers.iter().flatten().map(|(id, _)| *id));
         let mut all: Vec<_> = stems.iter().map(|_| StemCensus::default()).collect();
         for (id, holdings) in
@@ -68,10 +77,10 @@ impl Replicator {
     }
 
     pub(super) async fn holding(&self, stem: &str) -> Option<StemHolding> {
-        self.holdings(&[stem.to_owned()]).await?.pop()
+        self.holdings(&[stem.to_owned()]).await.inspect_err(note_unlisted).ok()?.pop()
     }
 
-    async fn holdings(&self, stems: &[String]) -> Option<Vec<StemHolding>> {
+    async fn holdings(&self, stems: &[String]) -> Result<Vec<StemHolding>, StoreError> {
         let placement = self.placement();
         let holding = |(stem, replicas): (&String, _)| StemHolding {
             duties: placement.duties(stem, self.cluster.id()),
@@ -79,7 +88,7 @@ impl Replicator {
             replicas,
             is_importing: Some(self.members.is_importing(stem)),
         };
-        Some(stems.iter().zip(self.store().replicas(stems).await.ok()?).map(holding).collect())
+        Ok(stems.iter().zip(self.store().replicas(stems).await?).map(holding).collect())
     }
 }
 
@@ -107,4 +116,8 @@ impl ReplicaSource for Replicator {
     fn last_purge(&self) -> u64 {
         self.members.proxy.get().map_or(u64::MAX, |proxy| proxy.last_purge())
     }
+}
+
+fn note_unlisted(error: &StoreError) {
+    tracing::debug!(%error, "this member cannot list its replicas");
 }

@@ -109,9 +109,7 @@ impl PartReader<'_> {
             let opened =
                 match self.keeps.replicas.as_ref().filter(|_| member != self.keeps.local_id()) {
                     Some(replicas) => replicas.pull(member, replica.object(part)).await,
-                    None => {
-                        self.keeps.storage().responses.send_replica(&replica.object(part), 0).await
-                    }
+                    None => self.keeps.storage().open_to_verify(&replica.object(part)).await,
                 };
             let bytes = opened.ok_or(member)?.1.map(|piece| {
                 read_bytes += piece.len() as u64;
