@@ -146,7 +146,12 @@ impl KeepMembers {
             Some((cluster, member)) => {
                 ask(cluster, member, MemberCall::Tagged { tag: tag.to_owned(), cursor }).await
             }
-            None => self.local_tagged(tag, cursor).await.ok(),
+            None => {
+                let note = |error: &KeepError| {
+                    tracing::warn!(%error, "the kept files with a tag cannot be listed; check the disk, and repeat the purge");
+                };
+                self.local_tagged(tag, cursor).await.inspect_err(note).ok()
+            }
         }
     }
 

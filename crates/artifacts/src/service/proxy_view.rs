@@ -153,6 +153,12 @@ impl Membership for ProxyView {
 
     fn purge_softly<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, bool> {
         let what = Purge::Prefix(prefix.to_owned());
-        Box::pin(async move { self.cluster.purge_softly(&what).await.is_ok() })
+        Box::pin(async move {
+            let purged = self.cluster.purge_softly(&what).await;
+            if let Err(error) = &purged {
+                tracing::debug!(%error, "the cluster has not confirmed a soft purge");
+            }
+            purged.is_ok()
+        })
     }
 }

@@ -62,7 +62,8 @@ impl RevocationRecorder {
         let committing = self.ledger.runtime.spawn(async move {
             let _place = place;
             let action = Action::Commit(None, Command::Revoke(revocations));
-            ledger.commit(Requester::default().stamp(now_ms()), action).await
+            let committed = ledger.commit(Requester::default().stamp(now_ms()), action).await;
+            committed.inspect_err(|error| tracing::debug!(%error, "a revocation is not recorded"))
         });
         matches!(timeout(RECORD_TIMEOUT, committing).await, Ok(Ok(Ok(_))))
     }

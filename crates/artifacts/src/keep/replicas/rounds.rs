@@ -116,7 +116,10 @@ impl Replicator {
                 let asked = members.drain(..).map(|id| async move {
                     let names = names.map(<[_]>::to_vec);
                     let report = if id == self.cluster.id() {
-                        self.poll(number, names, leaving).await.ok()?
+                        let report = self.poll(number, names, leaving).await;
+                        report
+                            .inspect_err(|error| tracing::debug!(%error, "the local pass failed"))
+                            .ok()?
                     } else {
                         let call = MemberCall::Pass { number, names, leaving };
                         let MemberAnswer::Pass(report) = ask(&*self.cluster, id, call).await?
