@@ -183,7 +183,7 @@ impl Ask<'_> {
         // The directives are the node's own, for other members.
         sent.remove(CACHE_CONTROL);
         sent.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-        if matches!(self.mirrored.located.resource.form, Form::Document(_)) {
+        if matches!(self.mirrored.form(), Form::Document(_)) {
             return document::prepare(sent);
         }
         let is_other_version = match &self.mirrored.step {
@@ -388,7 +388,7 @@ impl Ask<'_> {
         kept: &HeaderMap,
         former: Option<&HeaderValue>,
     ) -> Result<(), IndexReadError> {
-        let path = &self.mirrored.located.place.path;
+        let path = self.mirrored.path();
         let moved = BodyName::of(kept).filter(|name| {
             former.is_some_and(|former| former != name.etag)
                 && name

@@ -82,7 +82,7 @@ impl<'a> ServiceCall<'a> {
         sent: HeaderMap,
     ) -> Result<FollowedResponse, OriginError> {
         let hints = &self.mirrors.bodies.hints;
-        let url = &self.mirrored.located.target.key;
+        let url = self.mirrored.key();
         let mut is_head_refused = false;
         if !hints.has(url, UrlHint::NoHead) {
             match self.send(destination, &Method::HEAD, sent.clone()).await {
@@ -133,7 +133,7 @@ impl<'a> ServiceCall<'a> {
     ) -> Result<FollowedResponse, OriginError> {
         let route = &*self.request.route;
         let links = &self.mirrors.lfs_links;
-        if let Some((repository, object)) = route.lfs_object(&self.mirrored.located.place.path)
+        if let Some((repository, object)) = route.lfs_object(self.mirrored.path())
             && let scope =
                 (LinkScope { route, repository, login: self.mirrored.credentials.as_ref() })
             && let Some(link) = links.link(scope, &object, self.has_name)

@@ -275,7 +275,7 @@ impl<'a> MirrorVisit<'a> {
             AnswerBasis::forget(&mut response);
         }
         let fields = response.head.headers_mut();
-        if matches!(self.mirrored.located.resource.form, Form::Document(_)) {
+        if matches!(self.mirrored.form(), Form::Document(_)) {
             fields.append(VARY, HeaderValue::from_static("accept, authorization"));
         }
         // For the caches between the node and the client.
@@ -289,7 +289,7 @@ impl<'a> MirrorVisit<'a> {
     /// cached response can be used instead.
     pub(super) fn first_steps(&self) -> (MirrorStep, Option<MirrorRequest>) {
         let is_personal = self.mirrored.credentials.is_some();
-        let (first_step, for_all) = match self.mirrored.located.resource.form {
+        let (first_step, for_all) = match self.mirrored.form() {
             Form::Blob => (MirrorStep::Name, is_personal.then_some(MirrorStep::Name)),
             Form::File if is_personal || self.client.method == Method::HEAD => {
                 (MirrorStep::Name, Some(MirrorStep::Whole))
@@ -305,8 +305,7 @@ impl<'a> MirrorVisit<'a> {
     /// Whether a fresh anonymous response may be served without first checking the client's own access. True if the client is anonymous or
     /// the resource is immutable.
     pub(super) fn prefers_anonymous(&self) -> bool {
-        self.mirrored.credentials.is_none()
-            || self.mirrored.located.resource.class == Class::Immutable
+        self.mirrored.credentials.is_none() || self.mirrored.class() == Class::Immutable
     }
 
     /// Makes the first cache request, and returns its kind and its response. A cached anonymous response is used instead if the resource is
@@ -320,7 +319,7 @@ impl<'a> MirrorVisit<'a> {
             return Ok((anonymous.step.clone(), response));
         }
         if matches!(first_step, MirrorStep::Whole)
-            && matches!(self.mirrored.located.resource.form, Form::File)
+            && matches!(self.mirrored.form(), Form::File)
             && let Some(named) = Box::pin(self.public_name()).await
         {
             return Ok((MirrorStep::Name, named));
@@ -362,7 +361,7 @@ impl<'a> MirrorVisit<'a> {
                 return Ok(named);
             }
             let request = self.request_for_body(name, named.head.headers());
-            if matches!(self.mirrored.located.resource.form, Form::File)
+            if matches!(self.mirrored.form(), Form::File)
                 && !self.mirrors.store.may_hold(request.key())
                 && let Some(whole) =
                     Box::pin(self.public_body(&request, named.head.headers())).await

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, ETAG};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use straightway_mirrors::{Digest, Entry, Form, Hasher};
+use straightway_mirrors::{Class, Digest, Entry, Form, Hasher};
 use tokio::sync::OnceCell;
 
 use crate::route::LocatedResource;
@@ -130,6 +130,26 @@ impl BodyName {
 }
 
 impl MirrorRequest {
+    /// How the resource's body is fetched and stored.
+    pub(crate) fn form(&self) -> Form {
+        self.located.resource.form
+    }
+
+    /// The resource's freshness policy.
+    pub(crate) fn class(&self) -> Class {
+        self.located.resource.class
+    }
+
+    /// The resource's normalized path, relative to the upstream base path.
+    pub(crate) fn path(&self) -> &str {
+        &self.located.place.path
+    }
+
+    /// The resource's cache key, without a `#` suffix.
+    pub(crate) fn key(&self) -> &str {
+        &self.located.target.key
+    }
+
     /// Whether the response is private to the client's credentials. False for anonymous requests and for bodies shared between users.
     pub(crate) fn is_personal(&self) -> bool {
         self.credentials.is_some() && !matches!(self.step, MirrorStep::Body(_))

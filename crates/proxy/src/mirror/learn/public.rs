@@ -21,7 +21,7 @@ impl Lesson {
     /// so a private repository costs one refused request per `ttl`.
     pub(super) async fn is_public(&self) -> bool {
         let lessons = &self.mirrors.lessons;
-        let form = self.mirrored.located.resource.form;
+        let form = self.mirrored.form();
         let closed = ("closed", self.repository());
         let path = path_of(&self.request, &self.mirrored);
         // The list of a hub says which files are absent, and no client of a registry expects a 404.
@@ -30,7 +30,7 @@ impl Lesson {
         if is_useless || lessons.has_failed(&closed) {
             return false;
         }
-        let is_immutable = self.mirrored.located.resource.class == Class::Immutable;
+        let is_immutable = self.mirrored.class() == Class::Immutable;
         if is_immutable && self.is_stored_for_all(&path).await {
             return true;
         }

@@ -527,8 +527,7 @@ fn head_of(
     }
     let policy = request.policy();
     let status = StatusCode::OK;
-    let is_final =
-        request.is_for_shared_body() || mirrored.located.resource.class == Class::Immutable;
+    let is_final = request.is_for_shared_body() || mirrored.class() == Class::Immutable;
     let lifetime = if is_final { FOREVER } else { policy.default_lifetime.unwrap_or_default() };
     fields::set_lifetime(&mut fields, policy, status, Some(lifetime));
     change_response(status, &mut fields, &request.route.settings.response_headers);

@@ -19,7 +19,7 @@ use crate::route::LocatedResource;
 impl MirrorVisit<'_> {
     /// Whether this is a `warm` request to store the document without rewriting its links.
     pub(super) fn warms_for_any_host(&self) -> bool {
-        matches!(self.mirrored.located.resource.form, Form::Document(Some(_)))
+        matches!(self.mirrored.form(), Form::Document(Some(_)))
             && self.client.headers.get(WARMING).is_some_and(|value| value == FOR_ANY_HOST)
     }
 

@@ -33,7 +33,7 @@ impl MirrorVisit<'_> {
     /// information.
     pub(super) async fn known(&self) -> Option<ProxyResponse> {
         let hub = self.hub_request();
-        match self.mirrored.located.resource.form {
+        match self.mirrored.form() {
             Form::Document(_) => {
                 Some(from_list(self.client, self.reader().answer_from_list(&hub?).await?))
             }

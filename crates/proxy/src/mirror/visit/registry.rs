@@ -96,7 +96,7 @@ impl MirrorVisit<'_> {
     /// Reads the cached registry response for the requested path without its query.
     async fn last_list(&self) -> Option<Vec<u8>> {
         let reader = self.reader();
-        let path = &self.mirrored.located.place.path;
+        let path = self.mirrored.path();
         bytes_of(reader.known(&reader.locate(path)?, MirrorStep::Whole).await?, MAX_LIST_BYTES)
             .await
             .ok()

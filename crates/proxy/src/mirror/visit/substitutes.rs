@@ -103,7 +103,7 @@ impl MirrorVisit<'_> {
     fn may_differ_from_service(&self) -> bool {
         let has_records =
             || self.mirrors.cache.record_source().is_some_and(|source| source.has_records());
-        self.mirrored.located.resource.class == Class::Revalidate
+        self.mirrored.class() == Class::Revalidate
             && (self.client.route.settings.offline
                 || self.client.preset().is_some_and(Preset::has_index_pages) && has_records())
     }
@@ -321,7 +321,7 @@ impl MirrorVisit<'_> {
     /// Whether the requested URL, or the hub commit that it belongs to, is kept (protected from eviction).
     async fn is_kept(&self) -> bool {
         match self.hub_request() {
-            _ if self.mirrors.store.is_kept_anywhere(&self.mirrored.located.target.key) => true,
+            _ if self.mirrors.store.is_kept_anywhere(self.mirrored.key()) => true,
             Some(hub) => self.reader().is_kept_commit(&hub).await,
             None => false,
         }
@@ -334,7 +334,7 @@ impl MirrorVisit<'_> {
             return HubRequest::is_absent(response.head.status(), response.head.headers());
         }
         // A gated model shows its list to clients that may not read the file.
-        let is_file = !matches!(self.mirrored.located.resource.form, Form::Document(_));
+        let is_file = !matches!(self.mirrored.form(), Form::Document(_));
         let is_open = !is_file || response.head.extensions().get::<FromList>().is_none();
         if is_open && !matches!(self.source, StepSource::DryRun(_)) {
             self.mirrors.cache.note_withdrawn(&self.request(self.first_steps().0, None), status);
@@ -345,8 +345,7 @@ impl MirrorVisit<'_> {
     /// Removes the public cache entry that points to a file's shared body, after the service has refused the file. Otherwise the file would
     /// be served again during the next outage.
     async fn forget_name(&self) {
-        let is_beside = self.mirrored.located.resource.form == Form::File
-            && self.mirrored.credentials.is_none();
+        let is_beside = self.mirrored.form() == Form::File && self.mirrored.credentials.is_none();
         if is_beside && !matches!(self.source, StepSource::DryRun(_)) {
             let name = self.request(MirrorStep::Name, None);
             let store = &self.mirrors.store;
