@@ -14,7 +14,7 @@ use super::purges::PendingPurges;
 use super::returning::{JoinContext, keeps_of};
 use super::roster::Roster;
 use super::set::{DiskRankFn, DiskSlot, Disks, MAX_DISKS, side_by_side};
-use super::verdict::{RosterEvidence, missing_disks};
+use super::verdict::{RosterEvidence, damaged_witness, missing_disks};
 use crate::config::CacheBuilder;
 use crate::error::CacheError;
 use crate::frames::pools::MemoryPools;
@@ -58,7 +58,9 @@ impl Disks {
         let paths: Vec<PathBuf> = builders.iter().map(|builder| builder.path.clone()).collect();
         let path = witness.clone();
         let witnessed = tokio::task::spawn_blocking(move || Roster::read_file(&path)).await;
-        let witnessed = witnessed.ok().flatten().unwrap_or_default();
+        let witnessed = witnessed.map_err(|_| CacheError::Closed)?;
+        let witnessed =
+            witnessed.map_err(|error| damaged_witness(&witness, &error))?.unwrap_or_default();
         let needs_successor = !policy.has_other_record
             && builders
                 .iter()

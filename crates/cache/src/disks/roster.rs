@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 use crate::format::superblock::Superblock;
-use crate::format::{BLOCK_BYTES, FieldReader, FormatError};
+use crate::format::{BLOCK_BYTES, FieldReader, FormatError, crc32c};
 use crate::open::write_superblock;
 
 /// Maximum number of former member disks that are remembered. A forgotten disk is treated as part of another cache, so its stale objects
@@ -70,12 +70,22 @@ impl Roster {
         written.map_err(|source| cache.io_error("writing the list of disks", source))
     }
 
-    /// Reads the copy of the disk list that [`Self::write_file`] wrote. Returns `None` if the file is missing or unreadable. Blocks.
-    pub(super) fn read_file(path: &Path) -> Option<Self> {
-        Self::decode(&std::fs::read(path).ok()?).ok()
+    /// Reads the copy of the disk list that [`Self::write_file`] wrote. Blocks.
+    ///
+    /// Returns `Ok(None)` if the file is missing. A failed read is logged and counts the same, because the file may lie on a broken disk
+    /// that the node must start without.
+    pub(super) fn read_file(path: &Path) -> Result<Option<Self>, FormatError> {
+        match std::fs::read(path) {
+            Ok(bytes) => Self::decode_file(&bytes).map(Some),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "the list of disks cannot be read, so a missing or outdated disk may go unnoticed; check --data-dir");
+                Ok(None)
+            }
+        }
     }
 
-    /// Atomically writes an extra copy of the disk list to `path`, with `secret` zeroed. Creates the parent directory but no higher ones,
+    /// Atomically writes an extra copy of the disk list to `path`, without `secret`. Creates the parent directory but no higher ones,
     /// because those may belong on a disk that is not mounted. Blocks.
     pub(super) fn write_file(&self, path: &Path) -> io::Result<()> {
         let path = std::path::absolute(path)?;
@@ -85,10 +95,24 @@ impl Roster {
             std::fs::create_dir(folder)?;
         }
         let mut file = std::fs::File::create(&new)?;
-        file.write_all(&Self { secret: [0; 16], ..self.clone() }.encode())?;
+        file.write_all(&Self { secret: self.checksum(), ..self.clone() }.encode())?;
         file.sync_all()?;
         std::fs::rename(&new, &path)?;
         path.ancestors().skip(1).take(2).try_for_each(crate::sys::file::sync_folder)
+    }
+
+    /// The checksum that the file has in place of `secret`, where earlier releases ignore it.
+    fn checksum(&self) -> [u8; 16] {
+        u128::from(crc32c(&self.encode()[self.secret.len()..])).to_le_bytes()
+    }
+
+    fn decode_file(bytes: &[u8]) -> Result<Self, FormatError> {
+        let roster = Self::decode(bytes)?;
+        let is_of_earlier_release = roster.secret == [0; 16] && !roster.members.is_empty();
+        if !is_of_earlier_release && roster.secret != roster.checksum() {
+            return Err(FormatError::Checksum { what: "the list of disks" });
+        }
+        Ok(Self { secret: [0; 16], ..roster })
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -141,4 +165,29 @@ fn read_superblock(cache: &RawDiskCache) -> io::Result<Superblock> {
         Superblock::decode(block).map_err(io::Error::other)
     };
     read(0).or_else(|_| read(BLOCK_BYTES as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_cut_and_flipped_bit_of_the_file_is_noticed() {
+        let roster = Roster {
+            members: vec![1, 2],
+            departed: vec![3],
+            kept_until_ms: 4,
+            ..Roster::default()
+        };
+        let bytes = Roster { secret: roster.checksum(), ..roster.clone() }.encode();
+        assert_eq!(Roster::decode_file(&bytes).expect("sound"), roster);
+        assert_eq!(Roster::decode_file(&roster.encode()).expect("of an earlier release"), roster);
+        assert!(Roster::decode_file(&vec![0; bytes.len()]).is_err());
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(Roster::decode_file(&flipped).is_err(), "bit {bit}");
+            assert!(Roster::decode_file(&bytes[..bit / 8]).is_err(), "cut before bit {bit}");
+        }
+    }
 }

@@ -6,6 +6,7 @@ use super::found::FoundDisk;
 use super::returning::keeps_of;
 use super::roster::Roster;
 use crate::error::CacheError;
+use crate::format::FormatError;
 use crate::format::keep::Keep;
 
 /// The disk membership lists found at startup, used to decide which disks are outdated.
@@ -113,6 +114,15 @@ pub(super) fn missing_disks(witness: &Path) -> CacheError {
     let reason = format!(
         "the disks of the node's last run are missing, and only they know what is kept. Mount them, and name them with --cache. If they are \
          gone for good, delete {}: the node then goes on without their kept files, and an older disk may serve what was purged since",
+        witness.display()
+    );
+    CacheError::KeepsAtStake { reason }
+}
+
+pub(super) fn damaged_witness(witness: &Path, error: &FormatError) -> CacheError {
+    let reason = format!(
+        "{} is damaged ({error}), so the node cannot tell whether a disk is missing or outdated. Check that all disks of its last run \
+         are mounted and named with --cache. Then delete that file and start again, which loses nothing",
         witness.display()
     );
     CacheError::KeepsAtStake { reason }

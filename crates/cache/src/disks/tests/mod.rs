@@ -386,3 +386,19 @@ async fn a_new_disk_does_not_decide_between_two_that_have_run_without_each_other
     let refused = try_open(dir.path(), "abc").await;
     assert!(matches!(refused, Err(CacheError::KeepsAtStake { .. })));
 }
+
+#[tokio::test]
+async fn a_damaged_witness_stops_the_start_until_it_is_deleted() {
+    let dir = all_kept("ab").await;
+    let witness = dir.path().join("witness");
+    let mut bytes = std::fs::read(&witness).expect("read");
+    *bytes.last_mut().expect("a byte") ^= 1;
+    std::fs::write(&witness, bytes).expect("written");
+    for names in ["x", "b"] {
+        let refused = try_open(dir.path(), names).await;
+        assert!(refused.is_err_and(|error| error.to_string().contains("is damaged")), "{names}");
+    }
+    assert!(!dir.path().join("x").exists());
+    std::fs::remove_file(witness).expect("removed");
+    assert_eq!(count(&open(dir.path(), "ab").await, 1).await, 60);
+}
