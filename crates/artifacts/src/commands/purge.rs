@@ -151,7 +151,7 @@ impl Artifacts {
             if is_for_history && (purged.objects > 0 || !purged.complete) {
                 // The purge is in force already, so it does not fail with this.
                 Box::pin(copy.record_purge(stamp)).await.unwrap_or_else(|error| {
-                    tracing::warn!(%error, "purges are missing from the history; check the cache's disk");
+                    tracing::warn!(%error, "purges are missing from the history until it can be written; check the cache's disk");
                 });
             }
             return Ok(purged);

@@ -28,6 +28,8 @@ use crate::storage::KeepStorage;
 /// Maximum number of legacy keeps deleted per acquisition of the write lock. Each deletion needs a disk flush, and blocks ledger changes
 /// meanwhile.
 const RELEASES_IN_A_TURN: usize = 16;
+/// Maximum number of purges whose history entries wait for another attempt after a failed write. Later ones are dropped.
+const MAX_UNRECORDED_PURGES: usize = 1024;
 
 #[derive(Debug)]
 pub(crate) struct LedgerCopy {
@@ -45,7 +47,7 @@ pub(crate) struct LedgerCopy {
     ledger: RwLock<Ledger>,
     /// The items that have changed since the last [`Self::take_edited`].
     edited: Mutex<ItemSelection>,
-    /// The history entries queued by [`Self::record_purge`] calls that are waiting for the write lock.
+    /// The history entries of [`Self::record_purge`] that wait for the write lock, or for another attempt after a failed write.
     unrecorded_purges: Mutex<Vec<Change>>,
     /// The write lock. Held from the validation of a change until the change has been applied to the cache.
     writer: tokio::sync::RwLock<Writer>,
@@ -188,14 +190,28 @@ impl LedgerCopy {
     pub(crate) async fn record_purge(&self, stamp: Stamp) -> Result<(), KeepError> {
         let command = Command::Purge { purges: Vec::new(), tagged_keys: Vec::new() };
         self.unrecorded_purges.lock().push(Change { stamp, action: Action::Commit(None, command) });
+        self.write_unrecorded_purges().await
+    }
+
+    /// Writes the queued history entries of purges. If the write fails, they stay queued for the next call.
+    pub(super) async fn write_unrecorded_purges(&self) -> Result<(), KeepError> {
         let mut turn = self.turn().await;
         let changes = std::mem::take(&mut *self.unrecorded_purges.lock());
         if changes.is_empty() {
             return Ok(());
         }
-        turn.branch().await?;
         let lines: Vec<u8> = changes.iter().flat_map(json_line).collect();
-        turn.writer.store.append(&lines, None, true).await?;
+        let mut written = turn.branch().await;
+        if written.is_ok() {
+            written = turn.writer.store.append(&lines, None, true).await.map_err(KeepError::from);
+        }
+        if written.is_err() {
+            let mut queued = self.unrecorded_purges.lock();
+            let later = std::mem::replace(&mut *queued, changes);
+            queued.extend(later);
+            queued.truncate(MAX_UNRECORDED_PURGES);
+            return written;
+        }
         changes.into_iter().try_for_each(|change| turn.apply(change).map(drop))
     }
 
@@ -552,3 +568,6 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> Result<T, KeepError> {
     spawn_blocking(work).await.map_err(|_| KeepError::STOPPING)
 }
+
+#[cfg(test)]
+mod tests;

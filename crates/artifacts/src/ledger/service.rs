@@ -212,7 +212,8 @@ impl SiteLedger {
         }
         self.copy.turn().await.protect().await?;
         while self.copy.turn().await.release_legacy_keeps().await? {}
-        self.copy.compact().await
+        self.copy.compact().await?;
+        Box::pin(self.copy.write_unrecorded_purges()).await
     }
 
     /// Makes one attempt to catch up with the cluster's ledger, unless this member is up to date.
