@@ -13,7 +13,7 @@ use crate::store::StoreError;
 #[non_exhaustive]
 pub enum ClusterError {
     /// A file or folder of the data folder could not be used.
-    #[error("cannot {act} {}", path.display())]
+    #[error("cannot {act} {}{}", path.display(), advice_for(source))]
     File {
         /// The operation that failed.
         act: &'static str,
@@ -133,6 +133,21 @@ impl ClusterError {
     ) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| Self::File { act, path, source }
+    }
+}
+
+/// Whether a write failed because there is no room for it.
+pub(crate) fn is_full(error: &io::Error) -> bool {
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
+}
+
+/// The end of a message about a failed write in the data folder. Empty unless the folder is full.
+pub(crate) fn advice_for(error: &io::Error) -> &'static str {
+    if is_full(error) {
+        "; the data folder is full, so make room on its disk without deleting the folder's files, and start the node again"
+    } else {
+        ""
     }
 }
 

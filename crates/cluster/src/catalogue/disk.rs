@@ -17,7 +17,7 @@ use super::rows::{
     FORMAT_KEY, RowCounts, RowEncoder, STATE_KEY, StateLoader, Table, node_key, request_key,
 };
 use super::state::{CatalogueMeta, CatalogueState};
-use crate::error::ClusterError;
+use crate::error::{ClusterError, advice_for};
 
 /// The name of the catalogue's file in the data folder.
 pub const FILE: &str = "catalogue.redb";
@@ -132,7 +132,11 @@ fn sync_folder(folder: &Path) -> Result<(), ClusterError> {
 
 /// Returns a closure that converts a redb error to [`ClusterError::Catalogue`]. `act` names the failed operation, such as `"written"`.
 pub(super) fn failed<E: Into<redb::Error>>(act: &'static str) -> impl Fn(E) -> ClusterError {
-    move |error| ClusterError::Catalogue { act, reason: error.into().to_string() }
+    move |error| {
+        let error: redb::Error = error.into();
+        let advice = if let redb::Error::Io(source) = &error { advice_for(source) } else { "" };
+        ClusterError::Catalogue { act, reason: format!("{error}{advice}") }
+    }
 }
 
 /// A redb database that catches panics when it is closed. redb writes on close, and panics on damaged pages.
@@ -391,5 +395,23 @@ fn unreadable(place: &DatabaseLocation) -> impl Fn(StorageError) -> ClusterError
     move |error| match error {
         StorageError::Corrupted(reason) => place.damaged(reason),
         other => failed("read")(other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind::{PermissionDenied, StorageFull};
+
+    use super::{ClusterError, failed};
+
+    #[test]
+    fn only_a_full_data_folder_gets_the_advice_to_make_room() {
+        for kind in [StorageFull, PermissionDenied] {
+            let of_catalogue = failed::<redb::Error>("committed")(redb::Error::Io(kind.into()));
+            let of_file = ClusterError::file("write", "node.json")(kind.into());
+            for error in [of_catalogue, of_file] {
+                assert_eq!(error.to_string().contains("make room"), kind == StorageFull, "{error}");
+            }
+        }
     }
 }

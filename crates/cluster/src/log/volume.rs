@@ -69,12 +69,6 @@ pub(super) fn write_all(
     Ok(calls)
 }
 
-/// Whether a write failed because there is no room for it.
-pub(super) fn is_full(error: &io::Error) -> bool {
-    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
-    matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
-}
-
 /// Durably fills `from..to` with zeros. This speeds up later log writes, because the first write to allocated but unwritten space costs a
 /// file system journal update.
 pub(super) fn zero(file: &dyn SegmentFile, from: u64, to: u64) -> io::Result<()> {

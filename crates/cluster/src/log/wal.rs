@@ -11,9 +11,9 @@ use super::prepare::{PreparedSegment, SegmentFactory, SegmentPreparer, segment_n
 use super::record::{self, EncodedBatch, LAST, REPLACES, RecordKind};
 use super::recover::{self, ScannedLog, UsedSegment};
 use super::shape::LogOutline;
-use super::volume::{LockedFolder, SegmentFile, Volume, is_full, write_all, zero};
+use super::volume::{LockedFolder, SegmentFile, Volume, write_all, zero};
 use super::{Batch, LogMark, LogOptions, LogStats, LogStore, Recovered, Synced};
-use crate::error::ClusterError;
+use crate::error::{ClusterError, is_full};
 
 /// Size of a page. Segments are a multiple of it.
 const PAGE: usize = 4096;

@@ -30,7 +30,8 @@ pub(crate) fn start(
             let ended = std::panic::catch_unwind(AssertUnwindSafe(run));
             let reason = match ended {
                 Ok(Ok(())) => return,
-                Ok(Err(error)) => full(&error),
+                Ok(Err(ClusterError::Stopped { reason })) => reason,
+                Ok(Err(error)) => format!("has stopped: {}", full(&error)),
                 Err(_) => "has stopped after an internal error, which it printed; report it, and start the node again"
                     .to_owned(),
             };
