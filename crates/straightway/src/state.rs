@@ -83,6 +83,8 @@ pub struct NodeState {
     reuse_grace: OnceLock<Duration>,
     pub(crate) deliveries: PendingDeliveries,
     pub(crate) troubles: RecentTroubles,
+    /// Whether this node is a member whose data folder had too little free space at the last check.
+    pub(crate) is_data_folder_full: AtomicBool,
     pub(crate) catalogue: catalogue::SharedRows,
     pub(crate) warm_jobs: warm_jobs::WarmJobs,
     /// The runtime of the first network thread, which runs the requests that the node makes on its own behalf. Those tasks end with the
@@ -153,6 +155,7 @@ impl NodeState {
             reuse_grace: OnceLock::new(),
             deliveries: PendingDeliveries::new(),
             troubles: RecentTroubles::default(),
+            is_data_folder_full: AtomicBool::new(false),
             catalogue: catalogue::SharedRows::default(),
             warm_jobs: warm_jobs::WarmJobs::default(),
             first_thread: OnceLock::new(),

@@ -230,6 +230,11 @@ impl Storage {
         Sha256::new_with_prefix("identity").chain_update(self.disks.secret()).finalize().into()
     }
 
+    /// Returns the path of the data folder.
+    pub(crate) fn data_dir(&self) -> &Path {
+        &self.opener.files.data_dir
+    }
+
     /// Returns the store of cached origin responses.
     pub(crate) fn responses(&self) -> &ResponseStore {
         &self.responses

@@ -9,6 +9,7 @@ use straightway_cluster::timer::next_check;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout_at};
 
+use super::data_folder;
 use crate::state::NodeState;
 
 /// Interval between checks that the cache files are still in place.
@@ -41,7 +42,8 @@ pub(super) async fn watch_disk(node: Arc<NodeState>, mut stop: watch::Receiver<b
     }
 }
 
-/// Periodically checks that the cache files are still at their paths, and logs when that changes. Runs until `stop` is signalled.
+/// Periodically checks that the cache files are still at their paths and that the data folder has room, and logs when that changes.
+/// Runs until `stop` is signalled.
 pub(super) async fn watch(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -51,6 +53,7 @@ pub(super) async fn watch(node: Arc<NodeState>, mut stop: watch::Receiver<bool>)
             _ = ticks.tick() => {}
             _ = stop.changed() => return,
         }
+        data_folder::check_space(&node).await;
         match node.storage.look_for_files(report).await {
             Ok(()) => unknown = false,
             Err(error) if !unknown => {

@@ -1,4 +1,5 @@
 //! Whether the node is well: one verdict with its reasons, for `/api/stats`, `/metrics`, `stat` and the dashboard.
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -9,6 +10,7 @@ use straightway_cluster::Metrics;
 use straightway_proxy::{OriginFault, OriginStats, Outage};
 
 use super::cache_watch::{STALLED, loss};
+use super::data_folder;
 use crate::config::units::human_duration;
 use crate::shown::counted;
 use crate::state::TroubleCounts;
@@ -47,7 +49,7 @@ pub(crate) enum ReasonKind {
 pub(crate) struct HealthReason {
     status: HealthStatus,
     pub(crate) kind: ReasonKind,
-    /// The affected item: an origin's address, a member's ID, a cache file's path or a keep's name. Empty if the whole node is affected.
+    /// The affected item: an origin's address, a member's ID, a path or a keep's name. Empty if the whole node is affected.
     subject: String,
     /// A message for the operator that describes the problem and its remedy.
     text: String,
@@ -65,6 +67,8 @@ pub(crate) struct Health {
 pub(super) struct HealthSigns<'a> {
     pub(super) is_draining: bool,
     pub(super) disks: &'a [DiskReport],
+    /// The path of a member's data folder, if it is full or nearly so.
+    pub(super) full_data_folder: Option<&'a Path>,
     pub(super) troubles: TroubleCounts,
     /// Whether the node may have missed purges, so that its cached responses or its record of kept artifacts may still include purged
     /// content.
@@ -126,6 +130,10 @@ impl Health {
             health.add(HealthStatus::Failing, ReasonKind::Draining, "", text);
         }
         health.judge_cache(signs);
+        if let Some(folder) = signs.full_data_folder {
+            let path = folder.to_string_lossy();
+            health.add(HealthStatus::Degraded, ReasonKind::Disk, &path, data_folder::FULL);
+        }
         health.judge_keeps(signs.losses);
         if let Some(cluster) = signs.cluster {
             health.judge_cluster(cluster);
@@ -378,6 +386,7 @@ mod tests {
         let well = HealthSigns {
             is_draining: false,
             disks: &sound,
+            full_data_folder: None,
             troubles: none,
             losses: &[],
             shortages: &[],
@@ -401,6 +410,7 @@ mod tests {
             });
         for (signs, expected) in [
             (well, "ok"),
+            (HealthSigns { full_data_folder: Some(Path::new("d")), ..well }, "degraded disk=d"),
             (HealthSigns { shortages: &shortages, ..well }, "degraded replicas=c replicas=b"),
             (HealthSigns { cluster: Some(&whole), ..well }, "ok"),
             (HealthSigns { is_draining: true, ..well }, "failing draining="),

@@ -10,6 +10,7 @@ mod catalogue;
 mod changes;
 mod cluster;
 mod dashboard;
+mod data_folder;
 mod du;
 mod events;
 pub(crate) mod explain;

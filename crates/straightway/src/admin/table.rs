@@ -1,6 +1,8 @@
 //! The table of all statistics: name, unit, kind, meaning, and the source of the value.
 //!
 //! `/metrics`, `/api/stats` and the table in the documentation are generated from it, so they always agree.
+use std::sync::atomic::Ordering;
+
 use serde_json::{Map, Value, json};
 use straightway_buffer::{CopyStats, PoolStats};
 use straightway_cache::{CacheInfo, CacheStats, DiskReport, MemoryStats, Presence, ZeroCopyStats};
@@ -256,9 +258,11 @@ impl StatsSnapshot {
             uptime_s: node.uptime().as_secs_f64(),
             health: Health::default(),
         };
+        let is_data_folder_full = node.is_data_folder_full.load(Ordering::Relaxed);
         snapshot.health = Health::of(HealthSigns {
             is_draining: node.is_draining(),
             disks: &snapshot.disks,
+            full_data_folder: is_data_folder_full.then(|| node.storage.data_dir()),
             is_in_doubt: node.storage.responses().doubt().is_some()
                 || node.artifacts.keeps.is_behind(),
             losses: &snapshot.keeps.losses,

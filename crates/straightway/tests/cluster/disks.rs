@@ -3,6 +3,7 @@
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use std::time::{Duration, Instant};
 
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use straightway_testing::Disk;
 
 use crate::nodes::{Nodes, PATIENCE, Setup};
@@ -16,6 +17,14 @@ fn start(disk: &Disk) -> Nodes {
     let elsewhere = Setup { size: "64MiB", ..Setup::default() };
     let there = Setup { size: "16MiB", folder: Some(disk.path()), ..Setup::default() };
     Nodes::start_as(3, &[], vec![elsewhere.clone(), elsewhere, there])
+}
+
+/// Leaves 20 MiB free, with which a member still works.
+fn fill_nearly(disk: &Disk) {
+    let mount = statvfs(disk.path()).expect("a file system");
+    let len = mount.f_bavail * mount.f_frsize - (20 << 20);
+    let file = std::fs::File::create(disk.path().join("ballast")).expect("a file");
+    fallocate(&file, FallocateFlags::empty(), 0, len).expect("room");
 }
 
 /// Has a node lead.
@@ -104,6 +113,10 @@ fn a_full_disk_ends_one_node_and_no_other() {
     lead(&nodes, 0);
     let mut written = Written::named("full");
     written.put(&nodes, ON_DISK, "first");
+    fill_nearly(&disk);
+    nodes.wait_for("a warning", |nodes| {
+        nodes.stats(ON_DISK)["health"].to_string().contains("data folder is full")
+    });
     disk.fill();
     let tags = tags();
     let began = Instant::now();
@@ -130,6 +143,7 @@ fn a_full_disk_ends_one_node_and_no_other() {
 
     // It still cannot start, or starts and ends again; with room it goes on where it stopped.
     disk.make_room();
+    std::fs::remove_file(disk.path().join("ballast")).expect("removed");
     nodes.restart(ON_DISK);
     written.check(&nodes, &[ON_DISK]);
     nodes.assert_gone(ON_DISK, "/full/0", &[]);

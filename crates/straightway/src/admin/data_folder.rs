@@ -1,0 +1,39 @@
+//! Notices that a member's data folder runs out of space, before a failed write stops the member.
+use std::sync::atomic::Ordering;
+
+use rustix::fs::statvfs;
+use tokio::task::spawn_blocking;
+
+use crate::state::NodeState;
+
+/// The folder counts as full below this free space, which lasts for four segments of the Raft log.
+const MIN_FREE_BYTES: u64 = 32 << 20;
+
+/// The message for a full data folder, with its effects and the remedy.
+pub(super) const FULL: &str = "the disk of the data folder is full or nearly so, and without space this member stops and cannot start \
+     again; make room on that disk without deleting the files in --data-dir";
+
+/// Updates [`NodeState::is_data_folder_full`] on a member, and logs when it changes.
+pub(super) async fn check_space(node: &NodeState) {
+    if node.cluster().is_none() {
+        return;
+    }
+    let path = node.storage.data_dir().to_owned();
+    let Ok(measured) = spawn_blocking(move || statvfs(path)).await else { return };
+    let path = node.storage.data_dir().display();
+    let mount = match measured {
+        Ok(mount) => mount,
+        Err(error) => {
+            tracing::debug!(%path, %error, "the free space of the data folder is unknown");
+            return;
+        }
+    };
+    let free_bytes = mount.f_bavail.saturating_mul(mount.f_frsize);
+    // Some file systems report no size at all.
+    let is_full = mount.f_blocks > 0 && free_bytes < MIN_FREE_BYTES;
+    match (node.is_data_folder_full.swap(is_full, Ordering::Relaxed), is_full) {
+        (false, true) => tracing::warn!(%path, free_bytes, "{FULL}"),
+        (true, false) => tracing::info!(%path, "the data folder has room again"),
+        _ => {}
+    }
+}
