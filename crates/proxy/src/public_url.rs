@@ -73,6 +73,22 @@ impl PublicUrl {
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
+
+    /// Returns the `ETag` that a document with the tag `stored` has once its links lead to this address.
+    pub(crate) fn tag(&self, stored: &str) -> Option<String> {
+        Some(format!("{}@{self}\"", stored.strip_suffix('"')?))
+    }
+
+    /// Reverses [`Self::tag`] in a value of `If-None-Match`, and drops the tags of other addresses. Returns `None` if no tag is left.
+    pub(crate) fn stored_tags(&self, sent: &str) -> Option<String> {
+        if sent == "*" {
+            return Some(sent.to_owned());
+        }
+        let end = format!("@{self}\"");
+        let stored = |tag: &str| Some(format!("{}\"", tag.trim().strip_suffix(end.as_str())?));
+        let tags: Vec<String> = sent.split(',').filter_map(stored).collect();
+        (!tags.is_empty()).then(|| tags.join(", "))
+    }
 }
 
 impl FromStr for PublicUrl {
@@ -135,6 +151,15 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_tag_holds_only_for_its_address(stored in "(W/)?\"[a@/%]{0,6}\"") {
+            let url = parse("http://a/p").unwrap();
+            let other = parse("http://b/p").unwrap();
+            let sent = format!("{stored}, {}", url.tag(&stored).unwrap());
+            prop_assert_eq!(other.stored_tags(&sent), None);
+            prop_assert_eq!(url.stored_tags(&sent), Some(stored));
+        }
+
         #[test]
         fn a_prefix_needs_no_escapes_and_names_no_host(prefix in "(/?[a.]{0,2}[ -~]?){0,3}") {
             if let Some(url) = parse("http://a").unwrap().with_prefix(&prefix) {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use http::header::{
-    ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, VARY, WWW_AUTHENTICATE,
+    ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LOCATION, VARY,
+    WWW_AUTHENTICATE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use straightway_mirrors::Rewriter;
@@ -66,7 +67,7 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
         path: settings.path.clone(),
         public: public.clone(),
     };
-    let is_whole = response.head.status() == StatusCode::OK;
+    let status = response.head.status();
     let fields = response.head.headers_mut();
     if !public.prefix().is_empty() {
         // A caching proxy may pass on a prefix that its client has made up.
@@ -81,10 +82,15 @@ pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
             links.map(location).filter(|_| lacks_prefix)
         });
     }
-    let is_text = is_whole && !fields.contains_key(CONTENT_ENCODING);
+    let is_text = matches!(status, StatusCode::OK | StatusCode::NOT_MODIFIED)
+        && !fields.contains_key(CONTENT_ENCODING);
     let Some(rewrite) = request.public_rewrite().filter(|_| is_text) else { return };
+    map_field(fields, &ETAG, |stored| public.tag(stored));
     fields.remove(CONTENT_LENGTH);
     fields.remove(ACCEPT_RANGES);
+    if status == StatusCode::NOT_MODIFIED {
+        return;
+    }
     let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let map = Box::new(move |link: &str| links.map(link));
     let rewriter = Rewriter::new(rewrite, content_type.unwrap_or_default(), map);

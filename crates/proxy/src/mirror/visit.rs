@@ -545,6 +545,7 @@ impl<'a> MirrorVisit<'a> {
             MirrorStep::Body(_) => only(sent, &BY_TAG),
             MirrorStep::Whole => only(sent, [BY_TAG, BY_DATE].as_flattened()),
         };
+        self.client.map_public_conditions(&mut fields);
         // A client that was cut off for a wrong digest must not complete its wrong bytes, so it gets the whole file.
         let was_wrong = |key: &str| self.mirrors.bodies.hints.has(key, UrlHint::WrongDigest);
         let is_checked = self.client.client.checks_no_digest

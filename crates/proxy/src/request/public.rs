@@ -1,6 +1,6 @@
 //! Support for clients that reach the node through a different public address, such as a reverse proxy.
-use http::Method;
-use http::header::{ACCEPT, RANGE};
+use http::header::{ACCEPT, IF_MODIFIED_SINCE, IF_NONE_MATCH, RANGE};
+use http::{HeaderMap, HeaderValue, Method};
 use straightway_mirrors::Rewrite;
 
 use super::ProxyRequest;
@@ -29,6 +29,24 @@ impl ProxyRequest {
             Rewrite::Paths(_) => !public.prefix().is_empty(),
             other => other.names_node(),
         })
+    }
+
+    /// Makes the client's conditions in `fields` apply to the stored document, if its links must be rewritten. Removes dates and the tags
+    /// of other addresses, because a 304 could then confirm a copy with other links.
+    pub(crate) fn map_public_conditions(&self, fields: &mut HeaderMap) {
+        let Some(public) = &self.client.public_url else { return };
+        let is_conditional =
+            fields.contains_key(IF_NONE_MATCH) || fields.contains_key(IF_MODIFIED_SINCE);
+        if !is_conditional || self.public_rewrite().is_none() {
+            return;
+        }
+        fields.remove(IF_MODIFIED_SINCE);
+        if let Some(sent) = fields.remove(IF_NONE_MATCH)
+            && let Some(tags) = sent.to_str().ok().and_then(|tags| public.stored_tags(tags))
+            && let Ok(tags) = HeaderValue::try_from(tags)
+        {
+            fields.insert(IF_NONE_MATCH, tags);
+        }
     }
 
     /// Removes the range and turns off memory mapping if the document's links must be rewritten, because this thread

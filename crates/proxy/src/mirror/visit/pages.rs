@@ -298,7 +298,7 @@ impl MirrorVisit<'_> {
     }
 
     fn respond_with(&self, mut made: Response<Bytes>) -> ProxyResponse {
-        if self.client.headers.get(IF_NONE_MATCH) == made.headers().get(ETAG) {
+        if self.selection(&MirrorStep::Whole).get(IF_NONE_MATCH) == made.headers().get(ETAG) {
             *made.status_mut() = StatusCode::NOT_MODIFIED;
             *made.body_mut() = Bytes::new();
         }
