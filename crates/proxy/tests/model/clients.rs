@@ -3,12 +3,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
+use http::header::{ETAG, IF_NONE_MATCH};
 use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, Uri};
 use straightway_cache::{Purge, RawDiskCache};
 use straightway_caching::CacheStatus;
 use straightway_proxy::{
     CacheResult, ClientInfo, HotBody, HotHit, Proxy, ProxyBody, ProxyError, ProxyRequest,
-    ProxyResponse, ResponseStore, Route, Served,
+    ProxyResponse, PublicUrl, ResponseStore, Route, Served, use_public_links,
 };
 use tokio::sync::watch;
 
@@ -90,18 +91,26 @@ impl Node {
         let address = Some(IpAddr::from([192, 0, 2, if client.is_abroad { 1 } else { 2 }]));
         // The proxy may keep the schemes apart, so they differ only where the scenario is about them.
         let is_https = client.is_abroad && self.resource.vary == Vary::Scheme;
-        let info = ClientInfo { address, is_https, ..ClientInfo::default() };
+        let public_url =
+            client.public_url.map(|url| Arc::new(url.parse::<PublicUrl>().expect("an address")));
+        let info = ClientInfo { address, is_https, public_url, ..ClientInfo::default() };
         let (mut parts, ()) = Request::new(()).into_parts();
         parts.method = method;
         parts.uri = uri;
         parts.headers = headers(&self.resource, number, &client);
+        parts.headers.extend(self.tag_of_copy(number).map(|tag| (IF_NONE_MATCH, tag)));
+        if let Some(url) = &info.public_url {
+            parts.extensions.insert(url.clone());
+        }
         let hit = self.proxy.find_hot(&parts, is_https);
         let route = self.route.clone();
         let proxy = self.proxy.clone();
         let request =
             Arc::new(ProxyRequest::new(route, HOST, parts.method, parts.uri, parts.headers, info));
         let Some((HotHit { status, fields, body, .. }, of_mirror)) = hit else {
-            return proxy.get(&request, Extensions::new).await;
+            let mut response = proxy.get(&request, Extensions::new).await?;
+            use_public_links(&mut response, &request);
+            return Ok(response);
         };
         let mut head = Response::new(());
         *head.status_mut() = status;
@@ -138,6 +147,11 @@ impl Node {
             }
         }
         has_succeeded
+    }
+
+    fn tag_of_copy(&self, number: usize) -> Option<HeaderValue> {
+        let history = self.recorder.history.lock();
+        history.copy_of(history.visits.get(number)?)?.headers.get(ETAG).cloned()
     }
 
     async fn download(&self, number: usize, client: Client) -> Result<State, ProxyError> {
@@ -202,7 +216,7 @@ pub(crate) fn range(resource: &Resource, client: &Client) -> Option<String> {
 /// The field with the client's condition, if the resource has a validator for it.
 pub(crate) fn condition(resource: &Resource, client: &Client) -> Option<(&'static str, String)> {
     match client.condition {
-        Condition::None => None,
+        Condition::None | Condition::HasLastCopy => None,
         Condition::NoCache => Some(("cache-control", "no-cache".to_owned())),
         Condition::NoStore => Some(("cache-control", "no-store".to_owned())),
         Condition::IfNoneMatch(version) => {

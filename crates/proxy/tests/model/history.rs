@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use straightway_proxy::Reason;
 
 use crate::content::Content;
-use crate::scenario::{Caching, Client, Fault, Scope, User};
+use crate::scenario::{Caching, Client, Condition, Fault, Scope, User, Wants};
 use crate::tally::Situation;
 
 /// The position of an event among all events of a run.
@@ -124,6 +124,19 @@ pub(crate) struct PurgeCall {
 }
 
 impl History {
+    /// The earlier response that `visit` revalidates with [`Condition::HasLastCopy`].
+    pub(crate) fn copy_of(&self, visit: &Visit) -> Option<&Visit> {
+        if visit.client.condition != Condition::HasLastCopy {
+            return None;
+        }
+        self.visits.iter().rfind(|earlier| {
+            earlier.ended < visit.began
+                && earlier.state == State::Complete
+                && earlier.status == 200
+                && earlier.client.wants != Wants::Head
+        })
+    }
+
     /// The responses with a body that the origin is sending.
     pub(crate) fn transfers(&self) -> usize {
         self.exchanges

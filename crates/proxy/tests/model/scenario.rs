@@ -213,6 +213,8 @@ pub(crate) struct Client {
     pub(crate) pace: Pace,
     /// The member that it asks.
     pub(crate) member: usize,
+    /// The address of the reverse proxy through which it comes.
+    pub(crate) public_url: Option<&'static str>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -244,6 +246,8 @@ pub(crate) enum Condition {
     None,
     IfNoneMatch(usize),
     IfRange(usize),
+    /// `If-None-Match` with the tag of the last whole response that any client has got.
+    HasLastCopy,
     NoCache,
     NoStore,
 }
@@ -312,6 +316,7 @@ impl Client {
         condition: Condition::None,
         pace: Pace::Fast,
         member: 0,
+        public_url: None,
     };
 
     pub(crate) fn generate(random: &mut Random, len: usize, mix: Mix) -> Self {

@@ -61,6 +61,7 @@ fn simpler(scenario: &Scenario) -> Vec<Scenario> {
             Client { condition: plain.condition, ..client },
             Client { pace: plain.pace, ..client },
             Client { member: plain.member, ..client },
+            Client { public_url: plain.public_url, ..client },
         ] {
             add(&|simpler| simpler.steps[index].0 = Step::Start(client));
         }

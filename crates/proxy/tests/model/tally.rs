@@ -63,6 +63,8 @@ pub(crate) enum Situation {
     LaggingOwner,
     /// A member is asked that has missed a purge which was answered.
     MissedPurge,
+    /// A client behind a reverse proxy gets a 304.
+    ConfirmedPublicCopy,
 }
 
 /// The counts of one series of runs.

@@ -47,6 +47,16 @@ fn every_member_keeps_the_promises() {
     run_series(generate, SHORT_SERIES).check(&cluster::SITUATIONS);
 }
 
+#[test]
+fn every_client_gets_the_links_of_its_public_address() {
+    let generate = |seed: u64| {
+        let scenario =
+            if seed.is_multiple_of(4) { cluster::generate(seed) } else { Scenario::generate(seed) };
+        Mirror::generate_pages(scenario, seed)
+    };
+    run_series(generate, SHORT_SERIES).check(&[Situation::ConfirmedPublicCopy]);
+}
+
 fn run_series(generate: fn(u64) -> (Mirror, Scenario), count: u64) -> Tally {
     let first = variable("MODEL_SEED", 0);
     let count = variable("MODEL_SCENARIOS", count);
@@ -91,6 +101,9 @@ fn run(
     let log = service.log.lock();
     let verdict = oracle::judge(mirror, scenario, &history, &log, tally);
     let renewed = (!log.expired.is_empty()).then_some(Situation::RenewedSignature);
-    tally.end_run(fills::situations(&history).into_iter().chain(renewed));
+    let is_confirmed =
+        history.visits.iter().any(|visit| visit.status == 304 && visit.client.public_url.is_some());
+    let confirmed = is_confirmed.then_some(Situation::ConfirmedPublicCopy);
+    tally.end_run(fills::situations(&history).into_iter().chain(renewed).chain(confirmed));
     Some((verdict.err()?, history))
 }

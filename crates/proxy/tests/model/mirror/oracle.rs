@@ -3,6 +3,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use straightway_caching::ContentRange;
+use straightway_proxy::PublicUrl;
 
 use super::scenario::{Kind, Mirror};
 use super::service::{Log, SIGNED, bytes, index};
@@ -104,7 +105,7 @@ impl Case<'_> {
             (visit.version, visit.version)
         };
         let rule = if self.mirror.wants_index(&visit.client) {
-            "the links of an index lead to the node"
+            "the links of an index lead to the client's address of the node"
         } else {
             "a client gets the bytes that it has asked for, with the promised digest"
         };
@@ -198,7 +199,10 @@ impl Case<'_> {
         let visit = self.visit;
         let resource = &self.scenario.resource;
         let whole = if self.mirror.wants_index(&visit.client) {
-            Cow::Owned(index(resource, "/pypi/", version).into_bytes())
+            let public =
+                visit.client.public_url.map(|url| url.parse::<PublicUrl>().expect("an address"));
+            let root = format!("{}/pypi/", public.as_ref().map_or("", PublicUrl::prefix));
+            Cow::Owned(index(resource, &root, version).into_bytes())
         } else {
             Cow::Borrowed(bytes(resource, version))
         };
@@ -206,7 +210,10 @@ impl Case<'_> {
         let part =
             visit.field("content-range").and_then(|value| ContentRange::parse(value.as_bytes()));
         match (visit.status, asked, part) {
-            (304, ..) => visit.client.condition == Condition::IfNoneMatch(version),
+            (304, ..) => {
+                visit.client.condition == Condition::IfNoneMatch(version)
+                    || self.history.copy_of(visit).is_some_and(|copy| copy.body[..] == whole[..])
+            }
             (416, Some(asked), _) => asked.is_empty(),
             (200, ..) if visit.client.wants == Wants::Head => {
                 visit.field("content-length").is_none_or(|len| len == whole.len().to_string())

@@ -1,10 +1,18 @@
 //! What a scenario needs beyond a plain one to run behind a mirror.
 use straightway_testing::Random;
 
-use crate::scenario::{Client, Pace, Scenario, Step, Store, User, Validator, Vary, sometimes};
+use crate::scenario::{
+    Client, Condition, Pace, Scenario, Step, Store, User, Validator, Vary, Wants, sometimes,
+};
 
 /// Longest body. Each request for it costs a hash at the service.
 const MAX_BODY_BYTES: usize = 1_200_000;
+const PUBLIC_URLS: [Option<&str>; 4] = [
+    None,
+    Some("http://model.example/one"),
+    Some("http://model.example/one"),
+    Some("https://other.example/two/levels"),
+];
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Mirror {
@@ -36,7 +44,28 @@ pub(super) enum Kind {
 impl Mirror {
     /// Puts the scenario of a seed behind a mirror.
     pub(super) fn generate(scenario: Scenario, seed: u64) -> (Self, Scenario) {
-        Self::around(scenario, &mut Random::new(!seed))
+        let random = &mut Random::new(!seed);
+        let (mirror, mut scenario) = Self::around(scenario, random);
+        for (step, _) in &mut scenario.steps {
+            let Step::Start(client) = step else { continue };
+            client.public_url = random.one_of(&PUBLIC_URLS);
+        }
+        (mirror, scenario)
+    }
+
+    /// As [`Self::generate`], but all clients ask for the index, and many have a copy that may be from another address.
+    pub(super) fn generate_pages(scenario: Scenario, seed: u64) -> (Self, Scenario) {
+        let random = &mut Random::new(seed.rotate_left(32));
+        let (mirror, mut scenario) = Self::generate(scenario, seed);
+        // A page cannot be resumed, so a failure would excuse its clients.
+        scenario.faults.retain(|fault| !fault.is_failure());
+        for (step, _) in &mut scenario.steps {
+            let Step::Start(client) = step else { continue };
+            client.is_abroad = true;
+            client.wants = sometimes(random, 8, &[Wants::Head], client.wants);
+            client.condition = sometimes(random, 2, &[Condition::HasLastCopy], client.condition);
+        }
+        (Self { kind: Kind::PyPi, ..mirror }, scenario)
     }
 
     /// As [`Self::generate`], with signatures that may serve several ranges.
