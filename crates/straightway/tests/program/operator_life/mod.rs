@@ -2,12 +2,16 @@
 //!
 //! After each step, nothing that was removed is served, and each kept artifact is served whole or named by health. With all disks and the
 //! routes back, all are whole. `LIFE_SEED` and `LIFE_RUNS` choose other lives.
+//!
+//! The node's public address changes between starts, and a download that has begun before a stop must end well. An office, which has the
+//! node as its origin, must serve the node's newest versions, and at the end also while the node is down.
+mod drain;
 mod site;
 
 use serde_json::json;
 use straightway_testing::{Random, rounds, wait_until};
 
-use self::site::{MODELS, Site, artifacts, model_name};
+use self::site::{MODELS, Site, any_model, artifacts, model_name};
 
 #[derive(Debug, Clone, Copy)]
 enum Step {
@@ -86,18 +90,27 @@ fn kept_models_outlast_the_founding_of_a_cluster_and_its_other_settings() {
 }
 
 fn live(seed: u64, steps: &[Step]) {
-    let mut life =
-        Life { site: Site::new(), random: Random::new(seed), models: [(0, true); MODELS] };
+    // Differs between the fixed lives, which share their seed.
+    let mut surroundings = Random::new(seed.rotate_left(32) ^ steps.len() as u64);
+    let office_model = any_model(&mut surroundings);
+    let site = Site::new(Random::new(surroundings.next_u64()));
+    let mut life = Life { site, random: Random::new(seed), models: [(0, true); MODELS] };
     (0..MODELS).for_each(|model| life.site.import(model, 0));
     for step in steps {
         println!("LIFE_SEED={seed}: {step:?}");
         life.take(*step);
         life.check();
+        if surroundings.one_in(rounds(8, 2)) {
+            life.pull_at_office(office_model);
+        }
     }
     life.site.has_route = true;
     life.site.mount_all();
     life.site.restart();
     life.check();
+    let pulled = life.pull_at_office(office_model);
+    life.site.kill();
+    life.site.check_office(office_model, life.models[office_model].0, pulled);
 }
 
 impl Life {
@@ -105,7 +118,7 @@ impl Life {
         let site = &mut self.site;
         let random = &mut self.random;
         let disk = random.one_of(&site.present());
-        let model = random.one_of(&(0..MODELS).collect::<Vec<_>>());
+        let model = any_model(random);
         match step {
             Kill => {
                 site.kill();
@@ -163,6 +176,14 @@ impl Life {
             }
             Unmount | Forget | Remove | Purge | Import => {}
         }
+    }
+
+    /// Returns which of the model's artifacts the node serves. The office must serve those too.
+    fn pull_at_office(&self, model: usize) -> [bool; 3] {
+        let version = self.models[model].0;
+        let served = self.site.pulls(self.site.puller(), model, version);
+        self.site.check_office(model, version, served);
+        served
     }
 
     fn check(&self) {

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use straightway_testing::{quiet_port, wait_until};
+use straightway_testing::{Random, quiet_port, wait_until};
 
+use super::drain::stop_during_download;
 use crate::origins::publisher::Publisher;
 use crate::origins::pulls::Puller;
 use crate::origins::releases::{Release, Services, Source};
@@ -26,6 +27,13 @@ pub(super) struct Site {
     pub(super) allows_more: bool,
     pub(super) is_cluster: bool,
     cluster_port: u16,
+    data_port: u16,
+    /// The host and port in the node's public address. The office knows the node by another name.
+    public_host: &'static str,
+    /// The prefix of `public_url`, if that is set.
+    public_prefix: Option<&'static str>,
+    /// Chooses the public address of each start, and the download during each stop.
+    random: Random,
     /// By model and version.
     commits: Vec<[String; 2]>,
     /// The wheel and the npm package that travel with a model, by model and version.
@@ -41,6 +49,14 @@ pub(super) struct SiteDisk {
 
 pub(super) fn model_name(model: usize) -> String {
     format!("org/m{model}")
+}
+
+pub(super) fn any_model(random: &mut Random) -> usize {
+    random.one_of(&(0..MODELS).collect::<Vec<_>>())
+}
+
+fn newest_weights(model: usize) -> String {
+    format!("/huggingface/{}/resolve/main/weights", model_name(model))
 }
 
 /// The artifacts in a model's bundle.
@@ -68,7 +84,7 @@ fn run(node: &Node, words: &[&str]) {
 }
 
 impl Site {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(random: Random) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let hub = Publisher::start();
         let origin = hub.origin.url();
@@ -99,6 +115,7 @@ impl Site {
         };
         let (commits, packages) = (0..MODELS).map(export_both).unzip();
         let cluster_port = quiet_port();
+        let data_port = quiet_port();
         let mut site = Self {
             node: None,
             folder,
@@ -110,6 +127,10 @@ impl Site {
             allows_more: false,
             is_cluster: false,
             cluster_port,
+            data_port,
+            public_host: format!("localhost:{data_port}").leak(),
+            public_prefix: None,
+            random,
             commits,
             packages,
         };
@@ -167,13 +188,19 @@ impl Site {
     }
 
     pub(super) fn stop(&mut self) {
-        if let Some(mut node) = self.node.take() {
+        let Some(mut node) = self.node.take() else { return };
+        if cfg!(target_os = "linux") && self.random.one_in(2) {
+            let path = newest_weights(any_model(&mut self.random));
+            stop_during_download(node, &path, self.random.one_of(&["close", "keep-alive"]));
+        } else {
             node.child.terminate();
         }
     }
 
     pub(super) fn restart(&mut self) {
         self.stop();
+        self.public_prefix =
+            self.random.one_of(&[None, None, Some(""), Some("/one"), Some("/two")]);
         self.node = Some(self.start().expect("the node starts"));
         wait_until("it is ready", || self.admin().get("/health/ready").unwrap().status == 200);
     }
@@ -211,7 +238,7 @@ impl Site {
 
     /// For each file of each of the [`artifacts`], whether it is served. Panics at other bytes.
     pub(super) fn served(&self, model: usize, version: usize, as_newest: bool) -> [Vec<bool>; 3] {
-        let client = Puller::new(self.node().data);
+        let client = self.puller();
         let [wheel, tarball] = self.packages[model][version].each_ref().map(|release| {
             let is_right = if as_newest {
                 client.pull_newest(release).map(|pulled| pulled.is_of(release))
@@ -233,6 +260,54 @@ impl Site {
                 .inspect(|answer| assert!(answer.body == body, "{path} has other bytes"))
                 .is_some()
         })
+    }
+
+    /// For each of the [`artifacts`], whether `client` gets this version as the newest one.
+    pub(super) fn pulls(&self, client: Puller, model: usize, version: usize) -> [bool; 3] {
+        let [.., (_, weights)] = files(model, version);
+        let has_weights =
+            client.found(&newest_weights(model)).is_ok_and(|answer| answer.body == weights);
+        let [has_wheel, has_tarball] = self.packages[model][version]
+            .each_ref()
+            .map(|release| client.pull_newest(release).is_ok_and(|pulled| pulled.is_of(release)));
+        [has_weights, has_wheel, has_tarball]
+    }
+
+    pub(super) fn puller(&self) -> Puller {
+        Puller { host: self.public_host, ..Puller::new(self.node().data) }
+    }
+
+    /// Starts the office, whose origin is the node, and checks that it serves the `expected` ones of [`Self::pulls`] without the services.
+    /// Its cache outlasts the call, but not its process, because its idle connections would delay each stop of the node.
+    pub(super) fn check_office(&self, model: usize, version: usize, expected: [bool; 3]) {
+        // The wheel of a second version is below `/pypi/-/HOST/`.
+        let file_host = self.packages[model][1][0].path.split('/').nth(3).unwrap();
+        let routes = ["huggingface", "pypi", "npm"].map(|kind| {
+            format!(
+                "[[route]]\nmirror = '{kind}'\norigin = 'http://127.0.0.1:{}/{kind}/'\n\
+                 allow_hosts = ['{file_host}']\nttl = '0s'\nnot_found_ttl = '0s'\n",
+                self.data_port
+            )
+        });
+        let settings = self.path("office.toml");
+        fs::write(
+            &settings,
+            format!("data_dir = {}\n{}", json!(self.path("office")), routes.concat()),
+        )
+        .unwrap();
+        let requests_before = self.indexes.requests();
+        let flags = ["--size", "64MiB", "--config", settings.to_str().unwrap()];
+        let mut office = Node::start(&self.path("office.cache"), &flags);
+        // An office answers with its older version if the centre is slow.
+        wait_until(&format!("the office serves {expected:?} of {:?}", artifacts(model)), || {
+            let pulled = self.pulls(Puller::new(office.data), model, version);
+            pulled
+                .into_iter()
+                .zip(expected)
+                .all(|(is_pulled, is_expected)| is_pulled || !is_expected)
+        });
+        office.child.terminate();
+        assert_eq!(self.indexes.requests(), requests_before, "the office has gone past its centre");
     }
 
     /// The keeps that health names, in one text.
@@ -277,14 +352,18 @@ impl Site {
             route = route.replace("allow_hosts = [", &hosts);
         }
         let route = if self.has_route { &route } else { "" };
-        let settings = format!("cache = {}\ndata_dir = 'data'\n{route}", json!(files));
+        let public = self.public_prefix.map_or_else(String::new, |prefix| {
+            format!("public_url = 'http://{}{prefix}'\n", self.public_host)
+        });
+        let settings = format!("cache = {}\ndata_dir = 'data'\n{public}{route}", json!(files));
         fs::write(self.path("straightway.toml"), settings).unwrap();
     }
 
     fn start(&self) -> std::io::Result<Node> {
         self.write_settings();
         let mut command = Command::new(env!("CARGO_BIN_EXE_straightway"));
-        command.args(["serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
+        let listen = format!("127.0.0.1:{}", self.data_port);
+        command.args(["serve", "--listen", &listen, "--admin", "127.0.0.1:0"]);
         if self.is_cluster {
             command.args([
                 "--cluster",
