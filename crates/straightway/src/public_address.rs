@@ -4,7 +4,7 @@ use http::header::VIA;
 use straightway_proxy::{PublicUrl, WARMING};
 
 use crate::certificate::ServedCertificate;
-use crate::config::settings::RouteSettings;
+use crate::config::settings::{RouteSettings, ServedHost};
 use crate::mirror_list::{needs_root, split_port};
 use crate::state::NodeState;
 
@@ -21,8 +21,19 @@ pub(crate) fn suggested(node: &NodeState, guess: &str) -> Option<PublicUrl> {
     let names = certificate.map(ServedCertificate::names).unwrap_or_default();
     let is_shared = node.listeners.data.first().is_some_and(|first| !first.ip().is_loopback());
     let names = if is_shared { for_other_machines(names) } else { names };
-    let (host, port) = split_port(guess);
-    PublicUrl::of_host(is_https, &(certified(&host.to_ascii_lowercase(), &names) + port))
+    PublicUrl::of_host(is_https, &corrected(guess, &names, &node.requests.host_ports))
+}
+
+/// Gives `guess` a host that the certificate's `names` cover, and the port that `--host` names for that host or else for the guessed one.
+fn corrected(guess: &str, names: &[String], host_ports: &[(ServedHost, u16)]) -> String {
+    let guess = guess.to_ascii_lowercase();
+    let (guessed_host, guessed_port) = split_port(&guess);
+    let host = certified(guessed_host, names);
+    let listed = |name: &str| host_ports.iter().find(|(served, _)| served.as_str() == name);
+    match listed(&host).or_else(|| listed(guessed_host)) {
+        Some((_, port)) => format!("{host}:{port}"),
+        None => host + guessed_port,
+    }
 }
 
 fn is_local(name: &str) -> bool {
@@ -121,6 +132,19 @@ mod tests {
         ] {
             let names: Vec<String> = names.split_whitespace().map(str::to_owned).collect();
             assert_eq!(certified(host, &names), expected, "{host} {names:?}");
+        }
+    }
+
+    #[test]
+    fn the_suggested_port_is_that_of_the_host() {
+        let host_ports = [(ServedHost::new("service").unwrap(), 8080)];
+        for (guess, name, expected) in [
+            ("service:8443", "service", "service:8080"),
+            ("localhost:8443", "service", "service:8080"),
+            ("service:8443", "service.example", "service.example:8080"),
+            ("localhost:8443", "localhost", "localhost:8443"),
+        ] {
+            assert_eq!(corrected(guess, &[name.to_owned()], &host_ports), expected);
         }
     }
 

@@ -92,6 +92,10 @@ class Rendering(unittest.TestCase):
         for hosts in (["a", "b"], "a,b"):
             self.assertEqual(settings({"config": {"host": hosts}})["host"], [SERVICE_HOST, "a", "b"])
 
+    def test_the_first_host_has_the_port_of_the_service(self) -> None:
+        self.assertEqual(settings({"tls": {"existingSecret": "tls"}})["host"], [f"{SERVICE_HOST}:8080"])
+        self.assertEqual(settings({"service": {"port": 80}})["host"], [f"{SERVICE_HOST}:80"])
+
     def test_the_ingress_is_the_public_address_only_if_links_would_lack_tls(self) -> None:
         ingress = OPTIONS["ingress"] | {"tlsSecret": "tls"}
         cases: list[tuple[Json, str | None]] = [

@@ -52,6 +52,7 @@ pub(crate) struct ListenerSettings {
 #[derive(Debug, Clone)]
 pub(crate) struct RequestSettings {
     pub(crate) hosts: Vec<ServedHost>,
+    pub(crate) host_ports: Vec<(ServedHost, u16)>,
     pub(crate) public_url: Option<PublicUrl>,
     pub(crate) keep_headers: KeptHeaders,
     pub(crate) trust_proxy: Vec<Network>,
@@ -211,6 +212,7 @@ impl Settings {
             s3,
             http1_only,
             hosts,
+            host_ports,
             public_url,
             keep_headers,
             keep_size,
@@ -264,6 +266,7 @@ impl Settings {
             },
             requests: RequestSettings {
                 hosts,
+                host_ports,
                 public_url,
                 keep_headers,
                 trust_proxy,

@@ -29,6 +29,10 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{ if .Values.tls.existingSecret }}https{{ else }}http{{ end }}
 {{- end }}
 
+{{- define "straightway.listenerPort" -}}
+{{ if .Values.tls.existingSecret }}8443{{ else }}8080{{ end }}
+{{- end }}
+
 {{/* The DNS name of a pod. Takes a list of the context and the ordinal. */}}
 {{- define "straightway.podHost" -}}
 {{- $top := first . }}
@@ -91,6 +95,9 @@ A trusted proxy names the scheme in each request.
 {{- $config := .Values.config | default dict | deepCopy }}
 {{- /* The log suggests the first host to clients. The node serves other names as before. */}}
 {{- $service := printf "%s.%s.svc" (include "straightway.fullname" .) .Release.Namespace }}
+{{- if ne (toString .Values.service.port) (include "straightway.listenerPort" .) }}
+{{- $service = printf "%s:%v" $service .Values.service.port }}
+{{- end }}
 {{- $hosts := $config.host | default list }}
 {{- if not (kindIs "slice" $hosts) }}
 {{- $hosts = toString $hosts | splitList "," }}

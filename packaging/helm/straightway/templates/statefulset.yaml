@@ -1,6 +1,6 @@
 {{- $isCluster := gt (int .Values.replicaCount) 1 }}
 {{- $tls := .Values.tls.existingSecret }}
-{{- $port := empty $tls | ternary 8080 8443 }}
+{{- $port := include "straightway.listenerPort" . }}
 {{- $probes := pick .Values "startupProbe" "livenessProbe" "readinessProbe" }}
 {{- if and .Values.readinessProbe (include "straightway.isGrowing" .) }}
 {{- $command := concat (include "straightway.script" (list . "monitor" "growing") | fromYamlArray) (include "straightway.peers" . | splitList ",") }}

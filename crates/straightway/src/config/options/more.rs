@@ -62,9 +62,9 @@ options! {
         /// Accept HTTP/2 beside HTTP/1.1 on the data listeners: yes or no [default: yes]
         #[arg(env = "STRAIGHTWAY_HTTP2", value_name = "BOOL")]
         http2: Option<String>, Restart => more.http1_only = !yes_or_no(text)?,
-        /// Further name of this node in absolute request targets (`GET http://NAME/KEY`); repeatable
+        /// Further name of this node in absolute request targets (`GET http://NAME/KEY`), with :PORT if clients use another; repeatable
         #[arg(env = "STRAIGHTWAY_HOST", value_name = "NAME", value_delimiter = ',')]
-        host: Vec<String>, Restart => more.hosts.push(ServedHost::new(clean(text))?),
+        host: Vec<String>, Restart => add_host(more, clean(text))?,
         /// Address by which clients reach this node, such as `https://mirror.example/prefix`, for links and the clients' settings
         #[arg(env = "STRAIGHTWAY_PUBLIC_URL", value_name = "URL")]
         public_url: Option<String>, Restart => more.public_url = Some(clean(text).parse()?),
@@ -173,6 +173,18 @@ fn add_origin(routes: &mut Vec<RouteSettings>, text: &str) -> Result<(), String>
     Ok(())
 }
 
+/// Adds a `--host` value, which is `NAME` or `NAME:PORT`.
+fn add_host(more: &mut MoreSettings, text: &str) -> Result<(), String> {
+    let with_port =
+        text.rsplit_once(':').and_then(|(name, port)| Some((name, port.parse::<u16>().ok()?)));
+    let Ok(host) = ServedHost::new(with_port.map_or(text, |(name, _)| name)) else {
+        return Err(format!("{text:?} is not a host name; write it as NAME or NAME:PORT"));
+    };
+    more.host_ports.extend(with_port.map(|(_, port)| (host.clone(), port)));
+    more.hosts.push(host);
+    Ok(())
+}
+
 /// Sets the `Host` header policy of the `--origin` route, if there is one. Mirrors and `[[route]]` tables are added later, so they are not
 /// affected.
 fn set_host_header(routes: &mut [RouteSettings], text: &str) -> Result<(), String> {
@@ -242,6 +254,19 @@ mod tests {
         assert_eq!((routes.len(), routes[0].origins.len()), (1, 3));
         assert!(routes[0].takes("any.example", "/any"));
         assert!(MoreOptions::default().settings().expect("good").routes.is_empty());
+    }
+
+    #[test]
+    fn a_host_may_have_a_port() {
+        let mut more = MoreSettings::default();
+        for good in ["A:80", "[::1]"] {
+            add_host(&mut more, good).expect("good");
+        }
+        for bad in [":80", "a:", "a:65536", "http://a", "http://a:80"] {
+            assert!(add_host(&mut more, bad).is_err(), "{bad}");
+        }
+        assert_eq!(more.hosts.iter().map(ServedHost::as_str).collect::<Vec<_>>(), ["a", "[::1]"]);
+        assert_eq!(more.host_ports, [(more.hosts[0].clone(), 80)]);
     }
 
     #[test]

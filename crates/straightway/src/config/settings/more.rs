@@ -28,6 +28,8 @@ pub struct MoreSettings {
     /// Extra host names that refer to this node in absolute request targets (`GET http://host/path`). The node's addresses, `localhost` and
     /// the machine's name are always accepted.
     pub hosts: Vec<ServedHost>,
+    /// The hosts whose clients use another port than the listener's, as behind a Kubernetes Service.
+    pub(crate) host_ports: Vec<(ServedHost, u16)>,
     /// The address by which clients reach the node.
     pub(crate) public_url: Option<PublicUrl>,
     /// Extra PUT request headers to store with an object, in addition to the standard set.
