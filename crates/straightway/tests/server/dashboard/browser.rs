@@ -55,6 +55,8 @@ impl Browser {
             "--disable-background-networking",
             "--disable-component-update",
             "--disable-sync",
+            // The hidden pages of the address bar take more processor time than the rest of the start.
+            "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup",
             "--window-size=1280,900",
         ];
         let mut arguments: Vec<String> = arguments.map(str::to_owned).to_vec();
@@ -139,7 +141,8 @@ impl Browser {
                 "{what}\n{}",
                 self.run("return document.body.innerText").await
             );
-            tokio::task::yield_now().await;
+            // Pause: the browser is asked again, and needs the processor for the page meanwhile.
+            tokio::time::sleep(Duration::from_millis(40)).await;
         }
     }
 
