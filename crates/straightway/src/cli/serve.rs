@@ -187,8 +187,9 @@ fn log_to_stderr(json: bool) -> Tracing {
     use tracing_subscriber::Layer;
     use tracing_subscriber::layer::SubscriberExt;
     use tracing_subscriber::util::SubscriberInitExt;
-    let filter =
-        EnvFilter::try_from_env("STRAIGHTWAY_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
+    // At `info`, this module of iroh formats a span for every packet that a member sends.
+    let filter = EnvFilter::try_from_env("STRAIGHTWAY_LOG")
+        .unwrap_or_else(|_| EnvFilter::new("info,iroh::socket::transports=warn"));
     // A line that cannot be written is dropped: the terminal may be closed, and a message about it would end the node.
     let mut lines =
         tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
@@ -205,7 +206,11 @@ fn log_to_stderr(json: bool) -> Tracing {
     #[cfg(feature = "otel")]
     {
         let (layer, spans) = crate::cli::spans::start();
-        let _first = registry.with(layer).try_init();
+        // A layer that is `None` would make the registry create the spans that the filter rejects.
+        let _first = match layer {
+            Some(layer) => registry.with(layer).try_init(),
+            None => registry.try_init(),
+        };
         Tracing { spans }
     }
     #[cfg(not(feature = "otel"))]
