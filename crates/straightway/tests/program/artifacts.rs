@@ -13,7 +13,7 @@ use crate::support::pattern;
 const LEN: usize = 100_000;
 
 /// The exit code, and all that the command has printed.
-pub(crate) fn said(setup: &Setup, words: &str) -> (i32, String) {
+pub(crate) fn code_and_output(setup: &Setup, words: &str) -> (i32, String) {
     let output = run(&setup.node, &words.split(' ').collect::<Vec<_>>());
     (
         output.status.code().unwrap(),
@@ -63,7 +63,7 @@ fn models_are_listed_whichever_way_they_were_pulled_and_their_pulls_outlast_a_re
     let [whole, half] = ["Org/Whole", "org/half"].map(|name| hub.push_model(name, &files));
     let mut setup = Setup::start(&hub.routes(), &[]);
     assert_eq!(
-        said(&setup, "ls huggingface:"),
+        code_and_output(&setup, "ls huggingface:"),
         (0, "nothing that is stored matches huggingface:\n".into())
     );
     pull(&setup, "Org/Whole", "main", &["a b.json", "empty", "a b.json"]);
@@ -77,8 +77,8 @@ fn models_are_listed_whichever_way_they_were_pulled_and_their_pulls_outlast_a_re
     ]);
     wait_for_rows(&setup, "huggingface:", fields, &expected);
     assert_eq!(rows(&setup, "huggingface:ORG/WH", "complete pointers"), json!([[true, ["main"]]]));
-    assert_eq!(said(&setup, "stat huggingface:org/whole@main").0, 0);
-    let (code, text) = said(&setup, "stat huggingface:org/half");
+    assert_eq!(code_and_output(&setup, "stat huggingface:org/whole@main").0, 0);
+    let (code, text) = code_and_output(&setup, "stat huggingface:org/half");
     let line = text.lines().find(|line| line.starts_with("x/v")).unwrap();
     assert!(
         code == 1 && line.ends_with("it was never fetched") && text.contains("by 127.0.0.1"),
@@ -98,17 +98,21 @@ fn models_are_listed_whichever_way_they_were_pulled_and_their_pulls_outlast_a_re
             .iter()
             .all(|row| row["url"].as_str().unwrap().contains("half"))
     );
-    let stored = said(&setup, "watch huggingface:org/half --from 1 --count 2").1;
+    let stored = code_and_output(&setup, "watch huggingface:org/half --from 1 --count 2").1;
     assert!(stored.lines().all(|line| line.contains("/org/half")), "{stored}");
-    assert!(said(&setup, "watch /huggingface/api/ --from 1 --count 1").1.contains("/hub/api/"));
+    assert!(
+        code_and_output(&setup, "watch /huggingface/api/ --from 1 --count 1")
+            .1
+            .contains("/hub/api/")
+    );
     for command in ["ls", "du", "stat", "explain", "rm", "purge", "purge --prefix"] {
-        let (code, text) = said(&setup, &format!("{command} huggingface:org/none"));
+        let (code, text) = code_and_output(&setup, &format!("{command} huggingface:org/none"));
         assert!(
             code == 1 && text.contains("nothing that is stored matches huggingface:org/none"),
             "{command}: {text}"
         );
     }
-    assert_eq!(said(&setup, "stat huggingface:a/../b").0, 2);
+    assert_eq!(code_and_output(&setup, "stat huggingface:a/../b").0, 2);
     let mut admin = Client::connect(setup.node.admin).unwrap();
     let found: Value =
         serde_json::from_slice(&admin.get("/api/artifacts?search=HOL").unwrap().body).unwrap();
@@ -153,7 +157,7 @@ fn rm_frees_the_files_of_a_version_or_a_model_that_no_other_one_has() {
     assert_eq!(blobs(), 4);
 
     assert_eq!(
-        said(&setup, &format!("rm huggingface:org/m@{}", &first[..7])),
+        code_and_output(&setup, &format!("rm huggingface:org/m@{}", &first[..7])),
         (0, format!("huggingface:org/m@{first}: removed\n"))
     );
     assert_eq!(
@@ -164,7 +168,7 @@ fn rm_frees_the_files_of_a_version_or_a_model_that_no_other_one_has() {
         ),
         (0, 3, 3)
     );
-    assert_eq!(said(&setup, "rm huggingface:ORG/M").0, 0);
+    assert_eq!(code_and_output(&setup, "rm huggingface:ORG/M").0, 0);
     assert_eq!(
         (
             served(&setup, "org/m", &second, &files),
@@ -178,7 +182,7 @@ fn rm_frees_the_files_of_a_version_or_a_model_that_no_other_one_has() {
         json!([["huggingface:org/m2", true]])
     );
 
-    assert_eq!(said(&setup, "purge --soft huggingface:org/m2").0, 0);
+    assert_eq!(code_and_output(&setup, "purge --soft huggingface:org/m2").0, 0);
     assert_eq!(served(&setup, "org/m2", &third, &files), 3);
     let objects = json_of(&setup, &["du"])["objects"].take();
     assert_eq!(json_of(&setup, &["ls"]).as_array().unwrap().len() as u64, objects);
@@ -202,11 +206,11 @@ fn rm_of_a_version_leaves_the_unchanged_files_that_a_later_one_has_not_fetched_a
         commit
     });
     setup.reload(&format!("offline = true\n{}", hub.routes()));
-    assert_eq!(said(&setup, &format!("rm huggingface:org/m@{old}")).0, 0);
+    assert_eq!(code_and_output(&setup, &format!("rm huggingface:org/m@{old}")).0, 0);
     assert_eq!(served(&setup, "org/m", &old, &["config"]), 0);
     assert_eq!(served(&setup, "org/m", &new, &files), 3);
     assert_eq!(rows(&setup, "huggingface:", "revision complete"), json!([[new, true]]));
-    assert_eq!(said(&setup, &format!("rm huggingface:org/m@{new}")).0, 0);
+    assert_eq!(code_and_output(&setup, &format!("rm huggingface:org/m@{new}")).0, 0);
     assert_eq!(json_of(&setup, &["ls"]), json!([]));
 }
 
@@ -257,7 +261,7 @@ fn moved_models() -> (Setup, Vec<(String, [String; 2])>) {
 fn rm_of_the_former_commit_of_a_branch_leaves_all_that_the_present_one_needs() {
     let (setup, models) = moved_models();
     for (name, [old, new]) in &models {
-        assert_eq!(said(&setup, &format!("rm huggingface:{name}@{old}")).0, 0);
+        assert_eq!(code_and_output(&setup, &format!("rm huggingface:{name}@{old}")).0, 0);
         assert_eq!(served(&setup, name, old, &["config", "own"]), 0, "{name}");
         for (file, len) in UNCHANGED.into_iter().chain([("config", 1), ("own", LEN)]) {
             for revision in ["main", new] {
@@ -269,7 +273,7 @@ fn rm_of_the_former_commit_of_a_branch_leaves_all_that_the_present_one_needs() {
         }
         let left = rows(&setup, &format!("huggingface:{name}"), "revision complete pointers");
         assert_eq!(left, json!([[new, true, ["main"]]]), "{name}");
-        assert_eq!(said(&setup, &format!("rm huggingface:{name}@main")).0, 0);
+        assert_eq!(code_and_output(&setup, &format!("rm huggingface:{name}@main")).0, 0);
     }
     assert_eq!(json_of(&setup, &["ls"]), json!([]));
 }
@@ -278,7 +282,7 @@ fn rm_of_the_former_commit_of_a_branch_leaves_all_that_the_present_one_needs() {
 fn rm_of_a_model_also_frees_the_files_that_its_branch_has_left_behind() {
     let (setup, models) = moved_models();
     for (name, _) in models {
-        assert_eq!(said(&setup, &format!("rm huggingface:{name}")).0, 0);
+        assert_eq!(code_and_output(&setup, &format!("rm huggingface:{name}")).0, 0);
     }
     assert_eq!(json_of(&setup, &["ls"]), json!([]));
     assert_eq!(setup.node.stats()["cache"]["objects"], 0);
@@ -295,7 +299,7 @@ fn rm_of_an_image_leaves_one_whose_name_lies_in_its_folders() {
         paths
     });
     setup.reload(&format!("offline = true\n{}", registry.routes()));
-    assert_eq!(said(&setup, "rm docker:team/app").0, 0);
+    assert_eq!(code_and_output(&setup, "rm docker:team/app").0, 0);
     let served = pulls.map(|paths| paths.iter().filter(|path| setup.get(path).0 == 200).count());
     assert_eq!(served, [0, 3]);
 }
@@ -323,14 +327,14 @@ fn an_image_has_a_row_for_each_tag_and_keeps_the_layers_of_the_others() {
     assert_eq!(count(&pull_two), 4);
     wait_for_rows(&setup, &format!("docker:app@{second_digest}"), "complete", &json!([[true]]));
     setup.reload(&format!("offline = true\n{}", registry.routes()));
-    assert_eq!(said(&setup, "rm docker:app:1").0, 0);
+    assert_eq!(code_and_output(&setup, "rm docker:app:1").0, 0);
     assert_eq!(
         (count(&pull_one), count(&pull_two)),
         (1, 4),
         "only the shared layer of the first is left"
     );
     assert_eq!(rows(&setup, "docker:", "name"), json!([["docker:library/app:2"]]));
-    assert_eq!(said(&setup, "rm docker:library/app").0, 0);
+    assert_eq!(code_and_output(&setup, "rm docker:library/app").0, 0);
     assert_eq!(json_of(&setup, &["ls"]), json!([]));
 }
 
@@ -347,16 +351,20 @@ fn packages_have_names_and_an_own_key_that_looks_like_one_stays_reachable() {
             json_of(&setup, &["du", &format!("/{}/", service.kind.preset())])["rows"][0]["path"],
             name
         );
-        assert_eq!(said(&setup, &format!("rm {}", name.as_str().unwrap())).0, 0);
+        assert_eq!(code_and_output(&setup, &format!("rm {}", name.as_str().unwrap())).0, 0);
     }
     assert_eq!(json_of(&setup, &["ls"]), json!([]));
     let file = tempfile::NamedTempFile::new().unwrap();
     for key in ["pypi:own", "/pypi:own", "docker:own", "/docker:own", "npm:no//name"] {
-        assert_eq!(said(&setup, &format!("put {} {key}", file.path().display())).0, 0);
-        assert_eq!(said(&setup, &format!("ls {key}")), (0, format!("{key}\n")));
+        assert_eq!(code_and_output(&setup, &format!("put {} {key}", file.path().display())).0, 0);
+        assert_eq!(code_and_output(&setup, &format!("ls {key}")), (0, format!("{key}\n")));
         assert_eq!(json_of(&setup, &["stat", key])["key"], key);
         for command in ["get", "du", "explain", "rm"] {
-            assert_eq!(said(&setup, &format!("{command} {key}")).0, 0, "{command} {key}");
+            assert_eq!(
+                code_and_output(&setup, &format!("{command} {key}")).0,
+                0,
+                "{command} {key}"
+            );
         }
         assert_eq!(json_of(&setup, &["ls"]), json!([]), "{key}");
     }
@@ -393,9 +401,9 @@ fn a_missing_file_was_evicted_or_is_too_large() {
     });
     wait_until("the name", || json_of(&setup, &["ls", &path])[0]["stored_bytes"] == 0);
     assert_eq!(json_of(&setup, &["ls", &path])[0]["len"], weights.len());
-    assert_eq!(said(&setup, &format!("stat {path}")).0, 1);
+    assert_eq!(code_and_output(&setup, &format!("stat {path}")).0, 1);
     assert_eq!(json_of(&setup, &["explain", &path])["reason"], "evicted");
-    let text = said(&setup, "explain huggingface:org/m").1;
+    let text = code_and_output(&setup, "explain huggingface:org/m").1;
     assert!(text.contains("1 file was evicted, 1 file is too large"), "{text}");
 }
 
@@ -431,15 +439,19 @@ fn ls_shows_the_keeps_of_versions_and_rm_releases_them() {
     let until = keep_model(&first, Some(3_600_000));
     assert_eq!([kept(&first), kept(&second)], [json!([[true, until]]), json!([[false, null]])]);
     keep_model(&second, None);
-    assert_eq!(said(&setup, "purge --soft huggingface:org/m").0, 0);
-    assert_eq!(said(&setup, &format!("rm huggingface:org/m@{}", &first[..7])).0, 0);
+    assert_eq!(code_and_output(&setup, "purge --soft huggingface:org/m").0, 0);
+    assert_eq!(code_and_output(&setup, &format!("rm huggingface:org/m@{}", &first[..7])).0, 0);
     assert_eq!((count(), kept(&second)), (1, json!([[true, null]])));
     api("DELETE", &format!("/api/keeps?name=huggingface:org/m@{}", &second[..7]), Value::Null);
     assert_eq!(kept(&second), json!([[false, null]]));
     keep_model(&second, None);
-    assert_eq!((said(&setup, "purge --prefix huggingface:org/").0, count()), (0, 0));
+    assert_eq!((code_and_output(&setup, "purge --prefix huggingface:org/").0, count()), (0, 0));
     keep_model(&first, None);
-    assert_eq!((said(&setup, "rm huggingface:org/m").0, count()), (0, 0), "nothing is stored");
+    assert_eq!(
+        (code_and_output(&setup, "rm huggingface:org/m").0, count()),
+        (0, 0),
+        "nothing is stored"
+    );
 
     let images = ["1", "2"].map(|tag| service.push_image("library/app", tag, &[&file]));
     assert!(images.iter().flat_map(|(_, paths)| paths).all(|path| setup.get(path).0 == 200));
@@ -447,7 +459,7 @@ fn ls_shows_the_keeps_of_versions_and_rm_releases_them() {
     keep(format!("docker:app@{digest}"), "docker:app:2", paths, None);
     wait_for_rows(&setup, "docker:app:1", "complete", &json!([[true]]));
     wait_for_rows(&setup, "docker:app:2", "complete kept", &json!([[true, true]]));
-    assert_eq!((said(&setup, "rm docker:app:1").0, count()), (0, 1));
-    assert_eq!((said(&setup, "rm docker:library/app:2").0, count()), (0, 0));
+    assert_eq!((code_and_output(&setup, "rm docker:app:1").0, count()), (0, 1));
+    assert_eq!((code_and_output(&setup, "rm docker:library/app:2").0, count()), (0, 0));
     assert_eq!(setup.node.stats()["cache"]["kept_bytes"], 0);
 }

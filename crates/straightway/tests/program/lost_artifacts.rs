@@ -2,7 +2,7 @@
 use serde_json::json;
 use straightway_cache::{Purge, RawDiskCache};
 
-use crate::artifacts::{json_of, rows, said};
+use crate::artifacts::{code_and_output, json_of, rows};
 use crate::mirrors::Setup;
 use crate::origins::kinds::sha256;
 use crate::origins::publisher::Publisher;
@@ -13,7 +13,7 @@ const LEN: usize = 100_000;
 
 #[track_caller]
 fn done(setup: &Setup, words: &str) -> String {
-    let (code, text) = said(setup, words);
+    let (code, text) = code_and_output(setup, words);
     assert_eq!(code, 0, "{words}: {text}");
     text
 }
@@ -55,7 +55,9 @@ fn missing_kept_files_are_lost_and_their_artifact_stays_listed() {
     );
     for command in ["ls", "stat", "explain"] {
         for name in ["file", "lists@main"] {
-            let text = said(&setup, &format!("{command} huggingface:org/{name}")).1.to_lowercase();
+            let text = code_and_output(&setup, &format!("{command} huggingface:org/{name}"))
+                .1
+                .to_lowercase();
             let misleads = text.contains("evicted") || text.contains("warm");
             assert!(text.contains("lost") && !misleads, "{text}");
         }
@@ -125,7 +127,7 @@ fn an_offline_import_names_what_it_has_evicted_and_warns_without_a_keep() {
         assert!(text.contains("--keep"), "{text}");
         if let Some((_, names)) = text.split_once("has evicted files of ") {
             let name = names.split([',', ';']).next().unwrap();
-            assert_eq!(said(&site, &format!("stat {name}")).0, 1);
+            assert_eq!(code_and_output(&site, &format!("stat {name}")).0, 1);
             assert!(!done(&site, &format!("import {bundle} --keep 1h")).contains("not kept"));
             return;
         }

@@ -2,7 +2,7 @@
 use serde_json::json;
 use straightway_testing::random_bytes;
 
-use crate::artifacts::{json_of, rows, said};
+use crate::artifacts::{code_and_output, json_of, rows};
 use crate::mirrors::Setup;
 use crate::origins::Reply;
 use crate::origins::publisher::Publisher;
@@ -22,7 +22,10 @@ fn prune_shows_its_plan_and_acts_only_when_told_to() {
     let [_, newest] = [1, 2].map(|seed| {
         let changed = random_bytes(seed, 200_000);
         let commit = hub.push_model("org/m", &[("shared", &shared), ("changed", &changed)]);
-        assert_eq!(said(&setup, &format!("warm huggingface:org/m@{commit} --keep forever")).0, 0);
+        assert_eq!(
+            code_and_output(&setup, &format!("warm huggingface:org/m@{commit} --keep forever")).0,
+            0
+        );
         commit
     });
     let listed = || rows(&setup, "huggingface:", "revision complete");
@@ -35,7 +38,7 @@ fn prune_shows_its_plan_and_acts_only_when_told_to() {
         ("prune --yes", "--keep-last"),
         ("prune huggingface:org/m@main --keep-last 0 --yes", "is one version"),
     ] {
-        let (_, text) = said(&setup, words);
+        let (_, text) = code_and_output(&setup, words);
         assert!(text.contains(expected), "{words}: {text}");
     }
     assert_eq!(listed(), before);
@@ -51,16 +54,19 @@ fn a_base_stays_for_as_long_as_an_adapter_names_its_commit() {
     let setup = Setup::start(&hub.routes(), &[]);
     let keep = |name: &str, file: &str, text: &str| {
         let commit = hub.push_model(name, &[(file, text.as_bytes())]);
-        assert_eq!(said(&setup, &format!("warm huggingface:{name}@{commit} --keep forever")).0, 0);
+        assert_eq!(
+            code_and_output(&setup, &format!("warm huggingface:{name}@{commit} --keep forever")).0,
+            0
+        );
         commit
     };
     let [pinned, _] = ["one", "two"].map(|text| keep("org/base", "weights", text));
     let configuration = json!({ "base_model_name_or_path": "org/base", "revision": pinned });
     keep("org/adapter", "adapter_config.json", &configuration.to_string());
-    let (_, text) = said(&setup, "prune huggingface:org/base --unused-for 0s --yes");
+    let (_, text) = code_and_output(&setup, "prune huggingface:org/base --unused-for 0s --yes");
     assert!(text.contains("the base of huggingface:org/adapter@"), "{text}");
     assert_eq!(rows(&setup, "huggingface:org/base", "revision complete"), json!([[pinned, true]]));
-    let (_, text) = said(&setup, "prune --keep-last 0 --yes");
+    let (_, text) = code_and_output(&setup, "prune --keep-last 0 --yes");
     assert!(text.contains("removed 2 versions"), "{text}");
 }
 
@@ -69,8 +75,8 @@ fn rm_takes_the_short_digest_of_an_image() {
     let hub = Publisher::start();
     let (digest, _) = hub.push_image("team/app", "v1", &[b"layer"]);
     let setup = Setup::start(&hub.routes(), &[]);
-    assert_eq!(said(&setup, "warm docker:team/app:v1 --platform linux/amd64").0, 0);
-    let (code, text) = said(&setup, &format!("rm docker:team/app@{}", &digest[7..19]));
+    assert_eq!(code_and_output(&setup, "warm docker:team/app:v1 --platform linux/amd64").0, 0);
+    let (code, text) = code_and_output(&setup, &format!("rm docker:team/app@{}", &digest[7..19]));
     assert_eq!(code, 0, "{text}");
     assert_eq!(rows(&setup, "docker:", "name"), json!([]));
 }

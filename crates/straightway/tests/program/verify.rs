@@ -2,7 +2,7 @@
 use serde_json::{Value, json};
 use straightway_testing::{flip_on_disk, offset_of, random_bytes};
 
-use crate::artifacts::{json_of, said};
+use crate::artifacts::{code_and_output, json_of};
 use crate::mirrors::Setup;
 use crate::origins::Reply;
 use crate::origins::kinds::sha256;
@@ -14,17 +14,17 @@ fn verify_mends_what_the_hub_still_has_and_fails_for_the_rest() {
     let bodies = [1, 2].map(|seed| random_bytes(seed, 300_000));
     let commit = hub.push_model("org/m", &[("one", &bodies[0]), ("two", &bodies[1])]);
     let setup = Setup::start(&hub.routes(), &[]);
-    assert_eq!(said(&setup, "warm huggingface:org/m").0, 0);
+    assert_eq!(code_and_output(&setup, "warm huggingface:org/m").0, 0);
     let stat = || json_of(&setup, &["stat", "huggingface:org/m"])["files"][0].take();
     let digest = format!("sha256:{}", sha256(&bodies[0]));
     assert_eq!(
         (stat()["digest"].take(), stat()["checked_ms"].take()),
         (json!(digest), Value::Null)
     );
-    let (code, text) = said(&setup, "verify huggingface:org/m");
+    let (code, text) = code_and_output(&setup, "verify huggingface:org/m");
     assert!(code == 0 && text.contains("sound, 2 files"), "{text}");
     assert!(stat()["checked_ms"].is_u64());
-    let (_, text) = said(&setup, "stat huggingface:org/m");
+    let (_, text) = code_and_output(&setup, "stat huggingface:org/m");
     assert!(text.contains(&format!("ago  {digest}")), "{text}");
 
     let cache = setup.dir.path().join("cache");
@@ -37,21 +37,21 @@ fn verify_mends_what_the_hub_still_has_and_fails_for_the_rest() {
         hub.origin.decides(&format!("/hub/org/m/resolve/{revision}/two"), |_| Reply::status(503));
     }
     let _writer = flip_on_disk(&cache, offset_of(&cache, &bodies[1][1000..1032]));
-    let (code, text) = said(&setup, "verify huggingface:org/m");
+    let (code, text) = code_and_output(&setup, "verify huggingface:org/m");
     assert!(
         code == 1 && text.contains("two: missing (was damaged)") && text.contains("warm"),
         "{text}"
     );
 
-    assert_eq!(said(&setup, "verify huggingface:org/m").0, 1);
+    assert_eq!(code_and_output(&setup, "verify huggingface:org/m").0, 1);
     assert_eq!(
-        said(&setup, "verify huggingface:").0,
+        code_and_output(&setup, "verify huggingface:").0,
         0,
         "what is stored is sound, and nothing is kept"
     );
     for (words, expected) in
         [("verify", 2), ("verify org/m", 2), ("verify huggingface:org/other", 1)]
     {
-        assert_eq!(said(&setup, words).0, expected, "{words}");
+        assert_eq!(code_and_output(&setup, words).0, expected, "{words}");
     }
 }

@@ -35,7 +35,7 @@ function changed({ name, tags = [], from, keep }) {
 
 // `more_artifacts` is left out, because it also counts the versions of other names.
 function change({ action, artifacts, target, time_ms: time, token, client }) {
-  const named = artifacts.slice(0, MOST_NAMED).flatMap((one, at) => [at ? ", " : "", ...changed(one)]);
+  const named = artifacts.slice(0, MOST_NAMED).flatMap((artifact, at) => [at ? ", " : "", ...changed(artifact)]);
   const more = Math.max(0, artifacts.length - MOST_NAMED);
   const what = named.length ? [...named, more ? ` and ${number(more)} more` : ""] : [shortened(target ?? "")];
   const notes = [date(time), who(token, client)];

@@ -28,39 +28,39 @@ async function load({ name, route }, signal) {
   const withFiles = async (wanted, limit) => (await get("/api/artifacts", { name: wanted, files: true, limit })).artifacts;
   repository ??= withoutVersion((await withFiles(name, 1))[0]?.name ?? name);
   const list = await get("/api/artifacts", { name: repository, limit: MOST_VERSIONS });
-  const versions = list.artifacts.filter((one) => isSameName(withoutVersion(one.name), repository)).sort(byRank);
+  const versions = list.artifacts.filter((artifact) => isSameName(withoutVersion(artifact.name), repository)).sort(byRank);
   const isGeneral = isSameName(name, repository);
   const wanted = isGeneral && versions.length ? { name: nameOf(versions[0]), route: versions[0].route } : { name, route };
-  const alike = (await withFiles(wanted.name, MOST_ALIKE)).filter((one) => !wanted.route || one.route === wanted.route);
-  const one = alike.find((other) => nameOf(other) === wanted.name) ?? alike[0];
+  const alike = (await withFiles(wanted.name, MOST_ALIKE)).filter((artifact) => !wanted.route || artifact.route === wanted.route);
+  const artifact = alike.find((other) => nameOf(other) === wanted.name) ?? alike[0];
   const history = await get("/api/changes", { name: repository, exact: true, limit: MOST_CHANGES }).catch((error) => ({ error }));
   signal.throwIfAborted();
 
   const missing = missingFrom(list);
   const absence = versions.length ? "This version is not stored." : "Nothing of this is stored.";
-  say($("artifact-said"), missing || (one ? "" : absence), missing ? "degraded" : undefined);
-  $("artifact").dataset.shows = one ? "version" : "name";
-  showVersions(versions, one);
+  say($("artifact-said"), missing || (artifact ? "" : absence), missing ? "degraded" : undefined);
+  $("artifact").dataset.shows = artifact ? "version" : "name";
+  showVersions(versions, artifact);
   if (history.error) showHistoryError(sentence(history.error.message));
   else showHistory(history);
-  if (!one) return;
-  update($("artifact-h"), [title(one.name), versionOf(one)]);
-  update($("artifact-actions"), [actions(one)]);
-  update($("artifact-facts"), terms(facts(one)));
-  showFiles(one);
-  showPulls(one, history.shows_clients !== false);
+  if (!artifact) return;
+  update($("artifact-h"), [title(artifact.name), versionOf(artifact)]);
+  update($("artifact-actions"), [actions(artifact)]);
+  update($("artifact-facts"), terms(facts(artifact)));
+  showFiles(artifact);
+  showPulls(artifact, history.shows_clients !== false);
   const { host } = dataUrl(await get("/api/stats", {}));
-  showDetails(one, await get("/api/catalogue/version", { name: nameOf(one), route: one.route, host }));
+  showDetails(artifact, await get("/api/catalogue/version", { name: nameOf(artifact), route: artifact.route, host }));
 }
 
 // Only hubs ignore case.
-const isSameName = (one, other) => one === other || (/^(huggingface|github):/.test(one) && one.toLowerCase() === other.toLowerCase());
+const isSameName = (name, other) => name === other || (/^(huggingface|github):/.test(name) && name.toLowerCase() === other.toLowerCase());
 
 // The default version, the other tags, and then the rest. Commits and digests go by their arrival, all others by their numbers.
-function byRank(one, other) {
+function byRank(artifact, other) {
   const rank = ({ pointers, revision }) => (pointers.includes("main") || pointers.includes("latest") ? 3 : pointers.length ? 2 : Number(Boolean(revision)));
   const label = ({ pointers, revision }) => pointers[0] ?? (revision ?? "").replace(/^(\w+:)?[0-9a-f]{40,}$/, "");
-  return rank(other) - rank(one) || label(other).localeCompare(label(one), "en", { numeric: true }) || (other.arrived_ms ?? 0) - (one.arrived_ms ?? 0);
+  return rank(other) - rank(artifact) || label(other).localeCompare(label(artifact), "en", { numeric: true }) || (other.arrived_ms ?? 0) - (artifact.arrived_ms ?? 0);
 }
 
 function versionOf({ revision, pointers }) {
@@ -71,16 +71,16 @@ function versionOf({ revision, pointers }) {
 function showVersions(versions, chosen) {
   const table = $("artifact-versions");
   const hasRoutes = versions.some(({ route }) => route !== versions[0].route);
-  const isChosen = (one) => Boolean(chosen) && nameOf(one) === nameOf(chosen) && one.route === chosen.route;
-  update(table.tBodies[0], versions.filter((one, at) => at < shownVersions || isChosen(one)).map((one) => {
-    const name = one.revision ? link(versionOf(one), "artifacts", { name: nameOf(one), route: hasRoutes && one.route }) : versionOf(one);
-    name.ariaCurrent = isChosen(one) ? "true" : null;
+  const isChosen = (artifact) => Boolean(chosen) && nameOf(artifact) === nameOf(chosen) && artifact.route === chosen.route;
+  update(table.tBodies[0], versions.filter((artifact, at) => at < shownVersions || isChosen(artifact)).map((artifact) => {
+    const name = artifact.revision ? link(versionOf(artifact), "artifacts", { name: nameOf(artifact), route: hasRoutes && artifact.route }) : versionOf(artifact);
+    name.ariaCurrent = isChosen(artifact) ? "true" : null;
     return row(table, [
-      [name, ...(hasRoutes ? [element("span", "note", ` at ${one.route}`)] : [])],
-      completeness(one),
-      one.kept ? keepOf(one) : "",
-      size(one),
-      one.last_pulled_ms ? ago(one.last_pulled_ms) : "",
+      [name, ...(hasRoutes ? [element("span", "note", ` at ${artifact.route}`)] : [])],
+      completeness(artifact),
+      artifact.kept ? keepOf(artifact) : "",
+      size(artifact),
+      artifact.last_pulled_ms ? ago(artifact.last_pulled_ms) : "",
     ]);
   }));
   $("artifact-versions-card").hidden = !versions.length;
@@ -92,9 +92,9 @@ function showVersions(versions, chosen) {
   };
 }
 
-function showDetails(one, { holds, mirror, card, card_needs_token: needsToken }) {
+function showDetails(artifact, { holds, mirror, card, card_needs_token: needsToken }) {
   showHolds(holds);
-  const command = mirror && pullCommand(one, mirror);
+  const command = mirror && pullCommand(artifact, mirror);
   const login = mirror?.login ? [element("p", "note", "This mirror needs a token:"), ...copyable(mirror.login, "login")] : [];
   const line = command && element("code", "command", ...breakable(command));
   update($("artifact-pull"), command ? [element("div", "copyable", line, button("Copy", "", () => copy(line, command)), ...login)] : []);
@@ -103,9 +103,9 @@ function showDetails(one, { holds, mirror, card, card_needs_token: needsToken })
   update($("artifact-card"), terms(card ? [["Licence", stated(card.license)], ["Task", stated(card.task)], ["Library", card.library]] : [["Licence and task", hidden]]));
 }
 
-function showFiles(one) {
+function showFiles(artifact) {
   // Missing files come first, because a data set may have thousands of others. Files that were left out on purpose come last.
-  const files = one.files.toSorted((file, other) => urgency(other) - urgency(file));
+  const files = artifact.files.toSorted((file, other) => urgency(other) - urgency(file));
   const table = $("artifact-files");
   update(table.tBodies[0], files.slice(0, shownFiles).map((file) => row(table, [
     [link(element("span", "", ...breakable(shortened(file.name))), "explain", { url: file.path }), element("code", "digest", file.digest ?? "")],
@@ -117,44 +117,44 @@ function showFiles(one) {
   $("artifact-more").hidden = files.length <= shownFiles;
   $("artifact-more").onclick = () => {
     shownFiles *= 5;
-    showFiles(one);
+    showFiles(artifact);
   };
 }
 
-function facts(one) {
+function facts(artifact) {
   return [
-    ["Size", `${size(one)} in ${count(one.files.length - (one.omitted_files ?? 0), "file")}`],
-    ["Stored", completeness(one)],
-    ["Eviction", one.kept ? keepOf(one) : "not kept"],
-    ["Missing replicas", one.shortage && (one.shortage.lacks_room ? "the voters have no room for more" : "a voter is away or is still copying")],
-    ["Arrived", one.arrived_ms && date(one.arrived_ms)],
-    ["Platforms", one.platforms.join(", ")],
-    ["Full name", element("code", "whole", one.versioned_name)],
+    ["Size", `${size(artifact)} in ${count(artifact.files.length - (artifact.omitted_files ?? 0), "file")}`],
+    ["Stored", completeness(artifact)],
+    ["Eviction", artifact.kept ? keepOf(artifact) : "not kept"],
+    ["Missing replicas", artifact.shortage && (artifact.shortage.lacks_room ? "the voters have no room for more" : "a voter is away or is still copying")],
+    ["Arrived", artifact.arrived_ms && date(artifact.arrived_ms)],
+    ["Platforms", artifact.platforms.join(", ")],
+    ["Full name", element("code", "whole", artifact.versioned_name)],
   ];
 }
 
 const terms = (pairs) => pairs.filter(([, value]) => value).map(([term, value]) => element("div", "", element("dt", "", term), element("dd", "", value)));
 
-const size = (one) => (one.lost && one.bytes ? `${bytes(one.stored_bytes)} of ${bytes(one.bytes)}` : bytes(one.bytes ?? one.stored_bytes));
+const size = (artifact) => (artifact.lost && artifact.bytes ? `${bytes(artifact.stored_bytes)} of ${bytes(artifact.bytes)}` : bytes(artifact.bytes ?? artifact.stored_bytes));
 
-const isPartlyKept = (one) => one.kept_files > 0 && one.kept_files < one.total_files;
+const isPartlyKept = (artifact) => artifact.kept_files > 0 && artifact.kept_files < artifact.total_files;
 
 // Without its list of files, the size of the whole is unknown.
-function completeness(one) {
-  const { complete, bytes: whole, stored_bytes: stored } = one;
-  if (one.lost) return badge(`${one.lost_files ? count(one.lost_files, "file") : "list"} lost`, "failing");
+function completeness(artifact) {
+  const { complete, bytes: whole, stored_bytes: stored } = artifact;
+  if (artifact.lost) return badge(`${artifact.lost_files ? count(artifact.lost_files, "file") : "list"} lost`, "failing");
   const part = complete ? 100 : whole === null ? null : share(stored, whole);
   const text = complete ? "complete" : part === null || part === 100 ? "incomplete" : percent(part);
-  const omitted = one.omitted_files ? [element("span", "note", ` (${count(one.omitted_files, "file")} left out)`)] : [];
-  return element("span", "filled", toned(complete || isPartlyKept(one) ? "ok" : "degraded", meter(part ?? 0)), text, ...omitted);
+  const omitted = artifact.omitted_files ? [element("span", "note", ` (${count(artifact.omitted_files, "file")} left out)`)] : [];
+  return element("span", "filled", toned(complete || isPartlyKept(artifact) ? "ok" : "degraded", meter(part ?? 0)), text, ...omitted);
 }
 
 const keptFor = ({ kept_until_ms: until }) => (until === null ? "kept forever" : `kept for ${duration(Math.max(0, until - Date.now()))}`);
 
-function keepOf(one) {
-  const part = isPartlyKept(one) ? [element("span", "note", ` ${number(one.kept_files)} of ${count(one.total_files, "file")}`)] : [];
-  const short = one.shortage ? [" ", badge(`${one.shortage.replicas} of ${one.shortage.wanted} replicas`, "degraded")] : [];
-  return element("span", "", badge(keptFor(one), one.lost ? "degraded" : "ok"), ...part, ...short);
+function keepOf(artifact) {
+  const part = isPartlyKept(artifact) ? [element("span", "note", ` ${number(artifact.kept_files)} of ${count(artifact.total_files, "file")}`)] : [];
+  const short = artifact.shortage ? [" ", badge(`${artifact.shortage.replicas} of ${artifact.shortage.wanted} replicas`, "degraded")] : [];
+  return element("span", "", badge(keptFor(artifact), artifact.lost ? "degraded" : "ok"), ...part, ...short);
 }
 
 const urgency = ({ missing }) => ({ lost: 2, not_chosen: -1 })[missing] ?? Number(Boolean(missing));

@@ -26,17 +26,17 @@ function showKinds(kinds, chosen) {
   group.hidden = totals.size === 1;
 }
 
-function cells(one) {
-  const more = one.labels.length ? one.versions - one.labels.length : 0;
-  const labels = one.labels.map((label) => element("code", "tag", shortened(label, "")));
-  const states = [[one.lost, "lost", "failing"], [one.incomplete - one.lost, "incomplete", "degraded"], [one.short_of_replicas, "short of replicas", "degraded"], [one.kept, "kept", "ok"]];
-  const badges = states.filter(([many]) => many > 0).map(([many, text, state]) => badge(one.versions > 1 ? `${number(many)} ${text}` : text, state));
+function cells(summary) {
+  const more = summary.labels.length ? summary.versions - summary.labels.length : 0;
+  const labels = summary.labels.map((label) => element("code", "tag", shortened(label, "")));
+  const states = [[summary.lost, "lost", "failing"], [summary.incomplete - summary.lost, "incomplete", "degraded"], [summary.short_of_replicas, "short of replicas", "degraded"], [summary.kept, "kept", "ok"]];
+  const badges = states.filter(([many]) => many > 0).map(([many, text, state]) => badge(summary.versions > 1 ? `${number(many)} ${text}` : text, state));
   return [
-    link(title(one.name), "artifacts", { name: one.name }),
+    link(title(summary.name), "artifacts", { name: summary.name }),
     element("span", "tags", ...labels, ...(more ? [element("span", "note", `and ${number(more)} more`)] : [])),
     element("span", "tags", ...(badges.length ? badges : [badge("cached")])),
-    bytes(one.stored_bytes),
-    one.last_pulled_ms ? ago(one.last_pulled_ms) : "",
+    bytes(summary.stored_bytes),
+    summary.last_pulled_ms ? ago(summary.last_pulled_ms) : "",
   ];
 }
 
@@ -54,7 +54,7 @@ function show(list, params) {
   $("begin").hidden = !isEmpty;
   $("artifacts-card").hidden = isEmpty;
   showKinds(list.kinds, kind);
-  update($("artifacts").tBodies[0], list.names.map((one) => row($("artifacts"), cells(one))));
+  update($("artifacts").tBodies[0], list.names.map((summary) => row($("artifacts"), cells(summary))));
   showPages(list.total, params);
   say($("artifacts-sum"), list.total ? `${count(list.total, "name")}, ${count(list.versions, "version")}` : "");
   const ofKind = kind && " of this kind";

@@ -3,7 +3,7 @@ export const $ = (id) => document.getElementById(id);
 
 // Control and direction characters could make one URL look like another. Line feeds stay, because settings span lines.
 const CONTROLS = /[\0-\x09\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]/g;
-export const harmless = (text) => text.replace(CONTROLS, (one) => `\\u{${one.charCodeAt(0).toString(16)}}`);
+export const harmless = (text) => text.replace(CONTROLS, (control) => `\\u{${control.charCodeAt(0).toString(16)}}`);
 
 export function element(tag, className = "", ...children) {
   const made = document.createElement(tag);
@@ -84,7 +84,7 @@ export function update(parent, children) {
 // Marks the button with this value as chosen, or else the one with the default. Returns that button.
 export function choose(group, value, byDefault) {
   const buttons = [...group.children];
-  const chosen = buttons.find((one) => one.value === value) ?? buttons.find((one) => one.value === byDefault);
-  for (const one of buttons) one.setAttribute("aria-pressed", one === chosen);
+  const chosen = buttons.find((button) => button.value === value) ?? buttons.find((button) => button.value === byDefault);
+  for (const button of buttons) button.setAttribute("aria-pressed", button === chosen);
   return chosen;
 }

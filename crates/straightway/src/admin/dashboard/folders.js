@@ -57,22 +57,22 @@ export async function loadFolders(prefix, signal) {
   say($("folders-sum"), `${count(usage.objects, "object")}, ${bytes(usage.bytes)}${usage.routes?.some(({ route }) => route) ? ". The slices of a large file count as one." : ""}`);
   say($("folders-said"), missingFrom(usage), "degraded");
   // The list of objects already says all about a few files.
-  const isFlat = usage.rows.length <= FIRST_ROWS && !usage.rest && usage.rows.every((one) => !one.prefix.endsWith("/") && one.objects === 1);
+  const isFlat = usage.rows.length <= FIRST_ROWS && !usage.rest && usage.rows.every((folder) => !folder.prefix.endsWith("/") && folder.objects === 1);
   showRows(prefix, isFlat ? { rows: [] } : usage);
 }
 
 function showRows(prefix, usage, limit = FIRST_ROWS) {
   const table = $("folders");
-  const line = (title, route, one) => row(table, [title, route, number(one.objects), [bytes(one.bytes), meter(share(one.bytes, usage.bytes) ?? 0)]]);
-  const lines = usage.rows.slice(0, limit).map((one) => {
+  const line = (title, route, folder) => row(table, [title, route, number(folder.objects), [bytes(folder.bytes), meter(share(folder.bytes, usage.bytes) ?? 0)]]);
+  const lines = usage.rows.slice(0, limit).map((folder) => {
     // The files of a package share no prefix, so its row has its name.
-    if (one.route && /^\w+:(?!\/\/)/.test(one.prefix)) return line(link(one.prefix, "artifacts", { search: one.prefix }), one.route, one);
+    if (folder.route && /^\w+:(?!\/\/)/.test(folder.prefix)) return line(link(folder.prefix, "artifacts", { search: folder.prefix }), folder.route, folder);
     // At the top, the path at the node tells more than the origin does.
-    const hasPath = !prefix && one.path && !REMARKS[one.kind];
-    const name = setOff(hasPath ? withoutValues(one.path) : below(prefix, one.prefix));
-    const title = one.prefix === prefix || one.kind === "digests" ? name : link(name, "objects", ...placeOf(one.prefix));
-    const remark = REMARKS[one.kind] ?? (hasPath ? `from ${withoutValues(one.prefix)}` : "");
-    return line([title, element("span", "note", remark)], one.route ?? "", one);
+    const hasPath = !prefix && folder.path && !REMARKS[folder.kind];
+    const name = setOff(hasPath ? withoutValues(folder.path) : below(prefix, folder.prefix));
+    const title = folder.prefix === prefix || folder.kind === "digests" ? name : link(name, "objects", ...placeOf(folder.prefix));
+    const remark = REMARKS[folder.kind] ?? (hasPath ? `from ${withoutValues(folder.prefix)}` : "");
+    return line([title, element("span", "note", remark)], folder.route ?? "", folder);
   });
   const more = usage.rows.length - limit;
   if (more <= 0 && usage.rest) lines.push(line("All others", "", usage.rest));

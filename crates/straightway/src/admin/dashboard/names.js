@@ -17,7 +17,7 @@ export function withoutVersion(name) {
 export const isTagged = ({ name, pointers }) => pointers.some((tag) => name.endsWith(`:${tag}`));
 
 // The name that selects this row.
-export const nameOf = (one) => (isTagged(one) ? one.name : one.versioned_name);
+export const nameOf = (artifact) => (isTagged(artifact) ? artifact.name : artifact.versioned_name);
 
 // A name without its version, and with its kind in the background.
 export function title(name) {

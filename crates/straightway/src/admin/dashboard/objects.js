@@ -30,7 +30,7 @@ async function loadPage(prefix, first, signal) {
     if (!signal.aborted) say($("list-said"), sentence(error.message), "failing");
     return;
   }
-  found.sort((one, other) => one.key.localeCompare(other.key, "en", { numeric: true }));
+  found.sort((object, other) => object.key.localeCompare(other.key, "en", { numeric: true }));
   table.tBodies[0].replaceChildren(...found.map((object) => row(table, cells(prefix, object))));
   if (missing) say($("list-said"), missing, "degraded");
   else say($("list-said"), found.length ? "" : whyEmpty(prefix, first, cursor));

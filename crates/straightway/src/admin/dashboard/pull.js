@@ -14,17 +14,17 @@ const shell = (texts, ...values) => values.reduce((line, value, at) => {
 
 const storedFiles = ({ files }) => files.filter(({ missing }) => !missing);
 
-function model({ one, repository, url }) {
+function model({ artifact, repository, url }) {
   const [, type, name = repository] = repository.match(/^(dataset|space)s\/(.+)$/s) ?? [];
   // An offline node lacks the files that were left out, and another one would fetch them.
-  const chosen = one.omitted_files || (one.offline && !one.complete) ? storedFiles(one).map((file) => file.name) : [];
+  const chosen = artifact.omitted_files || (artifact.offline && !artifact.complete) ? storedFiles(artifact).map((file) => file.name) : [];
   const files = chosen.length <= MOST_FILES ? chosen.filter((file) => !file.startsWith("-")) : [];
-  return shell`HF_ENDPOINT=${url} hf download ${name} ${files} ${type ? ["--repo-type", type] : []} --revision ${one.revision}`;
+  return shell`HF_ENDPOINT=${url} hf download ${name} ${files} ${type ? ["--repo-type", type] : []} --revision ${artifact.revision}`;
 }
 
-function image({ one, repository, version, host, isPlain }) {
+function image({ artifact, repository, version, host, isPlain }) {
   const [, owner, name] = repository.match(/^[^/]+\.ollama\.[^/]+\/([^/]+)\/([^/]+)$/) ?? [];
-  if (!name || !isTagged(one)) return shell`docker pull ${`${host}/${repository}${isTagged(one) ? ":" : "@"}${version}`}`;
+  if (!name || !isTagged(artifact)) return shell`docker pull ${`${host}/${repository}${isTagged(artifact) ? ":" : "@"}${version}`}`;
   const folder = owner === "library" ? "_ollama" : `_ollama__${owner}`;
   return shell`ollama pull ${isPlain ? ["--insecure"] : []} ${`${host}/${folder}/${name}:${version}`}`;
 }
@@ -41,9 +41,9 @@ function conda({ repository, version, url }) {
 }
 
 // For the clients that take a mirror only from a file of settings.
-function download({ one, url, path }) {
-  const urls = storedFiles(one).slice(0, MOST_FILES).map((file) => `${url}/${file.path.slice(path.length)}`);
-  if (urls.length === 1) return shell`curl -fgL -o ${storedFiles(one)[0].name.split("/").pop()} ${urls}`;
+function download({ artifact, url, path }) {
+  const urls = storedFiles(artifact).slice(0, MOST_FILES).map((file) => `${url}/${file.path.slice(path.length)}`);
+  if (urls.length === 1) return shell`curl -fgL -o ${storedFiles(artifact)[0].name.split("/").pop()} ${urls}`;
   return urls.length ? shell`curl -fgL --remote-name-all ${urls}` : null;
 }
 
@@ -59,10 +59,10 @@ const COMMANDS = {
 // In fish, a backslash escapes a quote even between quotes.
 const isAmbiguous = (command) => /[\n\\]/.test(command.replaceAll("'\\''", ""));
 
-// `one` has its files. Null: it has no version, or a name that a program or a terminal would misread.
-export function pullCommand(one, { url, path }) {
-  const { kind, repository, version } = partsOf(nameOf(one));
+// `artifact` has its files. Null: it has no version, or a name that a program or a terminal would misread.
+export function pullCommand(artifact, { url, path }) {
+  const { kind, repository, version } = partsOf(nameOf(artifact));
   if (!version || /(^|\/)-/.test(repository)) return null;
-  const command = (COMMANDS[kind] ?? download)({ one, repository, version, url, path, host: url.split("/")[2], isPlain: url.startsWith("http:") });
+  const command = (COMMANDS[kind] ?? download)({ artifact, repository, version, url, path, host: url.split("/")[2], isPlain: url.startsWith("http:") });
   return command && command === harmless(command) && !isAmbiguous(command) ? command : null;
 }

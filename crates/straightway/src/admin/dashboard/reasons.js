@@ -44,7 +44,7 @@ export function showReasons(routes) {
   for (const { reasons } of Object.values(routes)) {
     for (const [reason, times] of Object.entries(reasons)) counts[reason] = (counts[reason] ?? 0) + times;
   }
-  const seen = Object.entries(counts).filter(([, times]) => times > 0).sort(([, one], [, other]) => other - one);
+  const seen = Object.entries(counts).filter(([, times]) => times > 0).sort(([, times], [, other]) => other - times);
   const table = $("reasons");
   update(table.tBodies[0], seen.map(([reason, times]) => {
     const part = share(times, sum(counts));

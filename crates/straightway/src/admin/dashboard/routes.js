@@ -28,7 +28,7 @@ async function measure({ cache, cluster }) {
   return Boolean(usage);
 }
 
-const spaceOf = (name) => (space.routes ?? []).reduce((total, one) => total + (one.route === name ? one.bytes : 0), 0);
+const spaceOf = (name) => (space.routes ?? []).reduce((total, usage) => total + (usage.route === name ? usage.bytes : 0), 0);
 
 let latest = null;
 
@@ -46,10 +46,10 @@ function draw(history, { routes: { by_route: configured, origins } }) {
   const others = Object.keys(history.origins).filter((address) => !routes.some((route) => route.origins.includes(address)));
   if (others.length) routes.push({ origins: others });
   const rank = (route) => [route.origins.some(fails), route.requests ? sum(route.requests) : -1];
-  routes.sort((one, other) => rank(other)[0] - rank(one)[0] || rank(other)[1] - rank(one)[1]);
+  routes.sort((route, other) => rank(other)[0] - rank(route)[0] || rank(other)[1] - rank(route)[1]);
   const table = $("routes");
   const rows = routes.flatMap((route) => {
-    const addresses = [...route.origins].sort((one, other) => fails(other) - fails(one));
+    const addresses = [...route.origins].sort((origin, other) => fails(other) - fails(origin));
     const lines = addresses.map((address) => originCells(address, history.origins[address], fails(address)));
     return (lines.length ? lines : [["", "", "", "", ""]]).map((cells, line) => {
       const made = row(table, [...(line === 0 ? routeCells(route) : ["", "", "", ""]), ...cells]);

@@ -48,67 +48,67 @@ async function warm(names, keep) {
 }
 
 // Clients mostly ask by a branch or a tag, so those are kept beside the version itself.
-const namesOf = (one) => [one.versioned_name, ...(isTagged(one) ? [one.name] : one.pointers.map((pointer) => `${one.name}@${pointer}`))];
+const namesOf = (artifact) => [artifact.versioned_name, ...(isTagged(artifact) ? [artifact.name] : artifact.pointers.map((pointer) => `${artifact.name}@${pointer}`))];
 
 // The buttons for one version.
-export function actions(one) {
+export function actions(artifact) {
   const action = (text, className, run) => {
     const made = button(text, className, async () => {
       try {
-        await run(one);
+        await run(artifact);
       } catch (error) {
         tell(sentence(error.message));
       }
     });
-    made.setAttribute("aria-label", `${text.replace("…", "")} ${nameOf(one)}`);
+    made.setAttribute("aria-label", `${text.replace("…", "")} ${nameOf(artifact)}`);
     return made;
   };
   const removal = action("Remove…", "risky", confirmRemoval);
   // Only layers of the image are stored, and they name no version.
-  if (!one.revision) return element("span", "actions", removal);
-  const warming = one.complete || one.offline ? [] : [action("Warm", "", () => warm([one.versioned_name]))];
-  const keeping = one.kept ? [action("Release…", "", confirmRelease)] : canKeep(one) ? [action("Keep…", "", confirmKeep)] : [];
+  if (!artifact.revision) return element("span", "actions", removal);
+  const warming = artifact.complete || artifact.offline ? [] : [action("Warm", "", () => warm([artifact.versioned_name]))];
+  const keeping = artifact.kept ? [action("Release…", "", confirmRelease)] : canKeep(artifact) ? [action("Keep…", "", confirmKeep)] : [];
   return element("span", "actions", ...warming, ...keeping, removal);
 }
 
 // The job that keeps a version requests all its files, so offline it fails unless they are stored. Even a complete package may lack
 // some, such as the wheels of other platforms.
-const canKeep = (one) => !one.offline || (one.complete && !one.omitted_files && !/^(npm|pypi):/.test(one.name));
+const canKeep = (artifact) => !artifact.offline || (artifact.complete && !artifact.omitted_files && !/^(npm|pypi):/.test(artifact.name));
 
-function confirmKeep(one) {
+function confirmKeep(artifact) {
   const sentences = [
-    one.offline ? "The node does not evict it." : "The node fetches what is missing, and does not evict it.",
-    one.omitted_files && "The files that were left out are fetched too.",
-    one.name.startsWith("pypi:") && "That includes the wheels of this release for all platforms.",
-    one.platforms.length && "Only the node's own platform is kept; the command warm can keep others.",
-    !one.offline && one.pointers.length && "If its branch or tag has moved, the newer version is kept too.",
+    artifact.offline ? "The node does not evict it." : "The node fetches what is missing, and does not evict it.",
+    artifact.omitted_files && "The files that were left out are fetched too.",
+    artifact.name.startsWith("pypi:") && "That includes the wheels of this release for all platforms.",
+    artifact.platforms.length && "Only the node's own platform is kept; the command warm can keep others.",
+    !artifact.offline && artifact.pointers.length && "If its branch or tag has moved, the newer version is kept too.",
   ];
-  confirm("Keep", one, sentences.filter(Boolean).join(" "), () => warm(namesOf(one), $("act-time").value));
+  confirm("Keep", artifact, sentences.filter(Boolean).join(" "), () => warm(namesOf(artifact), $("act-time").value));
 }
 
-function confirmRelease(one) {
-  const risk = one.offline ? " Only an import brings it back then." : "";
-  confirm("Release", one, `It stays in the cache, and may be evicted like everything else.${risk}`, async () => {
-    const { keeps } = await ask(withQuery("/api/keeps", { name: one.versioned_name }), { method: "DELETE" });
+function confirmRelease(artifact) {
+  const risk = artifact.offline ? " Only an import brings it back then." : "";
+  confirm("Release", artifact, `It stays in the cache, and may be evicted like everything else.${risk}`, async () => {
+    const { keeps } = await ask(withQuery("/api/keeps", { name: artifact.versioned_name }), { method: "DELETE" });
     tell(keeps.length ? "Released." : "It has no keep of its own. Its files are kept under another name.");
   });
 }
 
-async function confirmRemoval(one) {
-  const warning = await keptWarning([ask(withQuery("/api/artifacts", { name: nameOf(one), dry_run: true }), { method: "DELETE" })]);
-  confirm("Remove", one, `Files that other versions share stay. ${one.offline ? "Only an import brings the rest back." : "The next pull fetches the rest again."}`, async () => {
-    const answer = await ask(withQuery("/api/artifacts", { name: nameOf(one) }), { method: "DELETE" });
+async function confirmRemoval(artifact) {
+  const warning = await keptWarning([ask(withQuery("/api/artifacts", { name: nameOf(artifact), dry_run: true }), { method: "DELETE" })]);
+  confirm("Remove", artifact, `Files that other versions share stay. ${artifact.offline ? "Only an import brings the rest back." : "The next pull fetches the rest again."}`, async () => {
+    const answer = await ask(withQuery("/api/artifacts", { name: nameOf(artifact) }), { method: "DELETE" });
     tell(missingFrom(answer) || `${count(answer.removed.length, "version")} removed.`);
-    if (here().params.name) go("artifacts", { name: withoutVersion(one.name) }, {}, { replaces: true });
+    if (here().params.name) go("artifacts", { name: withoutVersion(artifact.name) }, {}, { replaces: true });
   }, warning);
 }
 
-function confirm(verb, one, text, run, warning = []) {
+function confirm(verb, artifact, text, run, warning = []) {
   // A slow lookup must not change what an open dialog asks.
   if ($("act").open) return;
   const where = document.body.classList.contains("clustered") ? " in the whole cluster" : "";
-  say($("act-h"), `${verb} ${one.revision ? "this version" : "all versions"}${where}?`);
-  say($("act-name"), nameOf(one));
+  say($("act-h"), `${verb} ${artifact.revision ? "this version" : "all versions"}${where}?`);
+  say($("act-name"), nameOf(artifact));
   say($("act-text"), text);
   $("act-kept").replaceChildren(...warning);
   say($("act-said"), "");

@@ -4,7 +4,7 @@ use std::time::Duration;
 use super::*;
 use crate::config::settings::{HostHeader, Protocol, QueryRule, TokenAccess};
 
-fn said(text: &str) -> Vec<String> {
+fn findings_in(text: &str) -> Vec<String> {
     ConfigFile::from_text(text).findings.iter().map(ToString::to_string).collect()
 }
 
@@ -115,12 +115,15 @@ fn each_fault_is_reported_with_its_position_and_a_correction() {
         ("size = \"1GiB\"", "2:1", "above the first [[route]]"),
         ("colour = 1", "2:1", "known are host, path, origin"),
     ] {
-        let said = said(&format!("[[route]]\n{line}\norigin = \"http://a\"\n"));
-        assert!(said.len() == 1 && said[0].starts_with(&format!("{place}: ")), "{line}: {said:?}");
-        assert!(said[0].contains(words), "{line}: {said:?}");
+        let findings = findings_in(&format!("[[route]]\n{line}\norigin = \"http://a\"\n"));
+        assert!(
+            findings.len() == 1 && findings[0].starts_with(&format!("{place}: ")),
+            "{line}: {findings:?}"
+        );
+        assert!(findings[0].contains(words), "{line}: {findings:?}");
     }
     let messages =
-        said("[[route]]\nnext_origin = [\"403\"]\norigin = [\"http://a\", \"http://b\"]\n");
+        findings_in("[[route]]\nnext_origin = [\"403\"]\norigin = [\"http://a\", \"http://b\"]\n");
     assert!(
         messages.len() == 1 && messages[0].starts_with("2:16: ") && messages[0].contains("5xx"),
         "{messages:?}"
@@ -152,9 +155,12 @@ fn each_fault_is_reported_with_its_position_and_a_correction() {
         ("size =\u{a0}\"1GiB\"", "1:7", "no-break space"),
         ("size = “1GiB”", "1:8", "quotation mark"),
     ] {
-        let said = said(text);
-        assert!(said.len() == 1 && said[0].starts_with(&format!("{place}: ")), "{text}: {said:?}");
-        assert!(said[0].contains(words), "{text}: {said:?}");
+        let findings = findings_in(text);
+        assert!(
+            findings.len() == 1 && findings[0].starts_with(&format!("{place}: ")),
+            "{text}: {findings:?}"
+        );
+        assert!(findings[0].contains(words), "{text}: {findings:?}");
     }
 }
 
@@ -201,13 +207,19 @@ fn a_route_without_an_origin_is_for_own_objects() {
 
 #[test]
 fn routes_that_no_request_reaches_are_reported() {
-    let said = said(
+    let findings = findings_in(
         "origin = 'http://last'\n[[route]]\npath = '/a'\norigin = 'http://a'\n[[route]]\npath = '/a/b'\norigin = 'http://b'\n\
          [[route]]\norigin = 'http://c'\n",
     );
-    assert_eq!(said.len(), 2, "{said:?}");
-    assert!(said[0].starts_with("1:10: warning: ") && said[0].contains("line 8"), "{said:?}");
-    assert!(said[1].starts_with("5:1: warning: ") && said[1].contains("line 2"), "{said:?}");
+    assert_eq!(findings.len(), 2, "{findings:?}");
+    assert!(
+        findings[0].starts_with("1:10: warning: ") && findings[0].contains("line 8"),
+        "{findings:?}"
+    );
+    assert!(
+        findings[1].starts_with("5:1: warning: ") && findings[1].contains("line 2"),
+        "{findings:?}"
+    );
 }
 
 #[test]
@@ -271,17 +283,23 @@ fn tokens_say_what_they_allow_and_where() {
         ("size = 1", "3:1", "setting of the node"),
         ("access = 'read'", "1:1", "warning: this token allows nothing"),
     ] {
-        let said = said(&format!("[[token]]\nfile = '{name}'\n{line}\n"));
-        assert!(said.len() == 1 && said[0].starts_with(&format!("{place}: ")), "{line}: {said:?}");
-        assert!(said[0].contains(words), "{line}: {said:?}");
+        let findings = findings_in(&format!("[[token]]\nfile = '{name}'\n{line}\n"));
+        assert!(
+            findings.len() == 1 && findings[0].starts_with(&format!("{place}: ")),
+            "{line}: {findings:?}"
+        );
+        assert!(findings[0].contains(words), "{line}: {findings:?}");
     }
     for (text, place, words) in [
         ("[[token]]\n", "1:1", "has no file"),
         ("[token]\nfile = 'a'", "1:2", "two brackets"),
         ("[[token]]\nfile = '/no/such/file'", "2:8", "cannot be read"),
     ] {
-        let said = said(text);
-        assert!(said.len() == 1 && said[0].starts_with(&format!("{place}: ")), "{text}: {said:?}");
-        assert!(said[0].contains(words), "{text}: {said:?}");
+        let findings = findings_in(text);
+        assert!(
+            findings.len() == 1 && findings[0].starts_with(&format!("{place}: ")),
+            "{text}: {findings:?}"
+        );
+        assert!(findings[0].contains(words), "{text}: {findings:?}");
     }
 }
