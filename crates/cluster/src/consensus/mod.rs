@@ -246,6 +246,20 @@ impl Core {
         self.offer_snapshots_again();
     }
 
+    /// Returns how many of the next ticks may be counted late, because they cannot start an election or send a message. It is at most the
+    /// interval between the heartbeats that this member gets, so that a pause of the process adds little to the leader's silence.
+    pub(crate) fn deferrable_ticks(&self) -> u32 {
+        let raft = &self.raw.raft;
+        let ticks = if raft.state != StateRole::Follower || raft.leader_id == 0 {
+            0
+        } else if raft.promotable() {
+            HEARTBEAT_TICKS.min(ELECTION_TICKS.saturating_sub(raft.election_elapsed + 1))
+        } else {
+            ELECTION_TICKS
+        };
+        u32::try_from(ticks).unwrap_or(0)
+    }
+
     /// Repeats the snapshot offer to each follower that has been waiting for [`OFFER_TICKS`] ticks. If an offer is lost, raft-rs would
     /// otherwise wait forever.
     fn offer_snapshots_again(&mut self) {

@@ -13,8 +13,10 @@ use straightway_wire::raft::{Lane as JudgedLane, Severity, decode_conf_state};
 mod backlog;
 mod feeding;
 mod reads;
+mod ticks;
 
 use self::backlog::Backlog;
+use self::ticks::TickSchedule;
 use crate::catalogue::{self, Verified};
 use crate::consensus::{Core, NotProposed, Output, ReadToken};
 use crate::error::ClusterError;
@@ -80,6 +82,8 @@ pub(crate) struct DriverState {
     arrived: Option<Verified>,
     persisted: u64,
     applied: u64,
+    /// The value of `applied` when [`Driver::housekeeping`] last published Raft's state.
+    published: u64,
 }
 
 enum Reader {
@@ -103,6 +107,7 @@ impl DriverState {
             arrived: None,
             persisted: 0,
             applied: 0,
+            published: 0,
         }
     }
 }
@@ -110,9 +115,10 @@ impl DriverState {
 impl Driver {
     /// Runs the thread's loop until it is told to stop. Any error is fatal to the node.
     pub(crate) fn run(mut self) -> Result<(), ClusterError> {
-        let mut next_tick = Instant::now() + TICK;
+        let mut ticks = TickSchedule::new(Instant::now());
         loop {
-            let mut wait = next_tick.saturating_duration_since(Instant::now());
+            let wake_up = ticks.defer(self.deferrable_ticks());
+            let mut wait = wake_up.saturating_duration_since(Instant::now());
             if !self.inbox.peers.may_sleep() {
                 wait = Duration::ZERO;
             }
@@ -133,14 +139,7 @@ impl Driver {
                 }
             }
             self.propose(proposals);
-            self.take_arrived()?;
-            let now = Instant::now();
-            if now >= next_tick {
-                self.core.tick();
-                // After a delay, missed ticks are not made up, because that would cause elections.
-                next_tick = (next_tick + TICK).max(now);
-                self.housekeeping()?;
-            }
+            self.advance(&mut ticks, Instant::now())?;
             self.marks();
             self.begin_leases();
             let output = self.core.poll()?;
@@ -353,10 +352,11 @@ impl Driver {
         Ok(())
     }
 
-    /// Runs once per tick: passes on committed entries, publishes Raft's state, prepares a requested snapshot and compacts the log.
+    /// Runs after ticks: passes on committed entries, publishes Raft's state, prepares a requested snapshot and compacts the log.
     fn housekeeping(&mut self) -> Result<(), ClusterError> {
         self.feed_applier();
         self.publish();
+        self.state.published = self.state.applied;
         if self.storage.take_snapshot_request() && !self.tasks.is_full() {
             // The answer comes as an input.
             let _ = self.tasks.try_send(ApplierTask::Mark);

@@ -5,7 +5,7 @@ use raft::prelude::{Entry, HardState};
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::consensus::Committed;
+use crate::consensus::{Committed, ELECTION_TICKS, Role};
 use crate::log::Recovered;
 use crate::node::threads::inbox::{InboxSender, inbox};
 use crate::node::threads::wake::ThreadWaker;
@@ -42,7 +42,11 @@ struct Place {
 
 /// Member 1 of three, with a log that holds the bootstrap and nothing else.
 fn place() -> Place {
-    let conf_state = ConfState { voters: vec![1, 2, 3], ..ConfState::default() };
+    place_among(ConfState { voters: vec![1, 2, 3], ..ConfState::default() })
+}
+
+/// Member 1, with the shortest election timeout.
+fn place_among(conf_state: ConfState) -> Place {
     let mark = LogMark { index: 1, term: 1, conf_state };
     let recovered = Recovered {
         hard_state: HardState { term: 1, commit: 1, ..HardState::default() },
@@ -56,7 +60,7 @@ fn place() -> Place {
     let (task_sender, tasks) = bounded(64);
     let posted = Posted::default();
     let driver = Driver {
-        core: Core::new(1, storage.clone(), 1, None).unwrap(),
+        core: Core::new(1, storage.clone(), 1, Some((ELECTION_TICKS, ELECTION_TICKS + 1))).unwrap(),
         storage,
         inbox,
         wake: woken,
@@ -88,6 +92,19 @@ impl Place {
         self.driver.marks();
         let output = self.driver.core.poll().unwrap();
         self.driver.carry_out(output).unwrap();
+    }
+
+    /// A round at `now`, in which a heartbeat arrives.
+    fn hear_leader(&mut self, ticks: &mut TickSchedule, now: Instant) {
+        self.arrive(MessageType::MsgHeartbeat, Lane::Control, |_| {});
+        self.wake_at(ticks, now);
+    }
+
+    fn wake_at(&mut self, ticks: &mut TickSchedule, now: Instant) {
+        self.driver.marks();
+        self.driver.advance(ticks, now).unwrap();
+        self.turn();
+        self.flush();
     }
 
     /// Does the work of the log's thread.
@@ -166,4 +183,54 @@ fn entries_wait_while_too_much_is_to_be_applied_and_heartbeats_do_not() {
         place.turn();
     }
     assert_eq!((applied, place.driver.core.last_index()), (198, 2));
+}
+
+#[test]
+fn only_heartbeats_wake_an_idle_follower_until_an_entry_arrives() {
+    for (voters, learners, ticks_apart) in [(vec![1, 2, 3], vec![], 2), (vec![2], vec![1], 10)] {
+        let mut place = place_among(ConfState { voters, learners, ..ConfState::default() });
+        let mut now = Instant::now();
+        let mut ticks = TickSchedule::new(now);
+        now += TICK * 3 / 2;
+        for _ in 0..5 {
+            place.hear_leader(&mut ticks, now);
+            now += TICK * ticks_apart;
+            assert!(ticks.defer(place.driver.deferrable_ticks()) > now);
+        }
+        place.arrive(MessageType::MsgAppend, Lane::Append, entry);
+        place.wake_at(&mut ticks, now);
+        assert_eq!(place.driver.deferrable_ticks(), 0);
+    }
+}
+
+#[test]
+fn deferred_ticks_do_not_move_an_election() {
+    let mut place = place();
+    let start = Instant::now();
+    let mut ticks = TickSchedule::new(start);
+    place.hear_leader(&mut ticks, start + TICK);
+    ticks.defer(place.driver.deferrable_ticks());
+    let last_heard = start + TICK * 3;
+    place.hear_leader(&mut ticks, last_heard);
+    for (silence, role) in
+        [(3, Role::Follower), (6, Role::Follower), (9, Role::Follower), (10, Role::Candidate)]
+    {
+        let wake_up = ticks.defer(place.driver.deferrable_ticks());
+        assert_eq!(wake_up, last_heard + TICK * silence);
+        place.wake_at(&mut ticks, wake_up);
+        assert_eq!(place.driver.core.leadership().role, role);
+    }
+}
+
+#[test]
+fn a_pause_of_an_idle_follower_starts_no_election() {
+    let mut place = place();
+    let start = Instant::now();
+    let mut ticks = TickSchedule::new(start);
+    place.hear_leader(&mut ticks, start + TICK);
+    for _ in 0..20 {
+        ticks.defer(place.driver.deferrable_ticks());
+        place.wake_at(&mut ticks, start + TICK * 100);
+    }
+    assert_eq!(place.driver.core.leadership().role, Role::Follower);
 }
