@@ -187,9 +187,9 @@ fn log_to_stderr(json: bool) -> Tracing {
     use tracing_subscriber::Layer;
     use tracing_subscriber::layer::SubscriberExt;
     use tracing_subscriber::util::SubscriberInitExt;
-    // At `info`, this module of iroh formats a span for every packet that a member sends.
+    // At `info`, iroh formats a span for every packet that a member sends, and enters one whenever a connection is polled.
     let filter = EnvFilter::try_from_env("STRAIGHTWAY_LOG")
-        .unwrap_or_else(|_| EnvFilter::new("info,iroh::socket::transports=warn"));
+        .unwrap_or_else(|_| EnvFilter::new("info,iroh=warn"));
     // A line that cannot be written is dropped: the terminal may be closed, and a message about it would end the node.
     let mut lines =
         tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
