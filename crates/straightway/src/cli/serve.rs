@@ -183,13 +183,25 @@ impl Tracing {
     }
 }
 
+/// Limits iroh to warnings if the general level of `filter` is `info` and it does not name iroh. At `info`, iroh formats a span for every
+/// packet that a member sends, and enters one whenever a connection is polled.
+fn with_quiet_iroh(filter: &str) -> String {
+    let is_info = filter.split(',').any(|directive| directive.eq_ignore_ascii_case("info"));
+    if is_info && !filter.contains("iroh") {
+        format!("{filter},iroh=warn")
+    } else {
+        filter.to_owned()
+    }
+}
+
 fn log_to_stderr(json: bool) -> Tracing {
     use tracing_subscriber::Layer;
     use tracing_subscriber::layer::SubscriberExt;
     use tracing_subscriber::util::SubscriberInitExt;
-    // At `info`, iroh formats a span for every packet that a member sends, and enters one whenever a connection is polled.
-    let filter = EnvFilter::try_from_env("STRAIGHTWAY_LOG")
-        .unwrap_or_else(|_| EnvFilter::new("info,iroh=warn"));
+    let filter = std::env::var("STRAIGHTWAY_LOG")
+        .ok()
+        .and_then(|filter| EnvFilter::builder().parse(with_quiet_iroh(&filter)).ok())
+        .unwrap_or_else(|| EnvFilter::new(with_quiet_iroh("info")));
     // A line that cannot be written is dropped: the terminal may be closed, and a message about it would end the node.
     let mut lines =
         tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
@@ -326,6 +338,16 @@ fn memory_line(memory: &MemoryStats) -> String {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn info_includes_iroh_only_by_name() {
+        for filter in ["info", "INFO", "straightway=debug,info"] {
+            assert_eq!(super::with_quiet_iroh(filter), format!("{filter},iroh=warn"));
+        }
+        for filter in ["", "off", "error", "debug", "straightway=info", "info,iroh=info"] {
+            assert_eq!(super::with_quiet_iroh(filter), filter);
+        }
+    }
+
     #[test]
     fn defaults_are_the_published_ones() {
         let defaults = crate::config::settings::NodeSettings::default();
