@@ -82,7 +82,9 @@ struct Waiting {
 pub(crate) struct OutLane {
     pub(crate) lane: Lane,
     waiting: Mutex<Waiting>,
-    /// Signals that the queue is not empty.
+    /// Whether the lane is dialled even if the peer has not dialled its side.
+    required: AtomicBool,
+    /// Signals that the queue is not empty, or that there is a new reason to dial.
     pub(crate) wake: Notify,
     /// Incremented to make the sending task close its connection and reconnect immediately.
     pub(crate) redial: watch::Sender<u64>,
@@ -106,6 +108,7 @@ impl OutLane {
         Self {
             lane,
             waiting: Mutex::new(Waiting { queue: LaneQueue::new(limits), open: true }),
+            required: AtomicBool::new(false),
             wake: Notify::new(),
             redial: watch::Sender::new(0),
             hinted: Notify::new(),
@@ -119,8 +122,22 @@ impl OutLane {
         }
     }
 
+    /// Keeps the lane connected from now on.
+    pub(crate) fn require(&self) {
+        if !self.required.swap(true, Ordering::AcqRel) {
+            self.wake.notify_one();
+        }
+    }
+
+    pub(crate) fn is_required(&self) -> bool {
+        self.required.load(Ordering::Acquire)
+    }
+
     /// Puts a message into the queue. Returns `false` if it was dropped.
     pub(crate) fn put(&self, item: OutgoingMessage) -> bool {
+        if matches!(item, OutgoingMessage::Raft(_)) {
+            self.require();
+        }
         let put = {
             let mut waiting = self.waiting.lock();
             if waiting.open { waiting.queue.put(item) } else { QueueOutcome::Full }

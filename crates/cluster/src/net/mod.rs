@@ -47,6 +47,7 @@ pub use join_service::{JoinAnswer, JoinRefusal, JoinRequest, JoinService, Joiner
 pub use lane::LaneStats;
 pub use limits::NetLimits;
 pub use members::MemberAddress;
+pub(crate) use network::AppendLanes;
 pub use network::{NetStats, Network};
 pub use peer::{PeerStats, TransferSort};
 pub use queue::QueueLimits;

@@ -53,7 +53,16 @@ impl NetStats {
 #[derive(Debug, Clone)]
 pub struct Network {
     shared: Arc<NetworkState>,
+    append_lanes: AppendLanes,
     _open: Arc<Open>,
+}
+
+/// Which append lanes are dialled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AppendLanes {
+    All,
+    /// Those that [`Network::require_append_lanes`] selects, that get a Raft message, or whose peer dials its side.
+    Needed,
 }
 
 /// Ends the tasks when the last handle is dropped.
@@ -81,6 +90,17 @@ impl Network {
         handlers: Handlers,
         members: &[MemberAddress],
     ) -> Result<Self, ClusterError> {
+        Self::start_with(config, inbound, handlers, members, AppendLanes::All).await
+    }
+
+    /// Like [`Self::start`], with a choice of the append lanes to dial.
+    pub(crate) async fn start_with(
+        config: NetConfig,
+        inbound: mpsc::Sender<Inbound>,
+        handlers: Handlers,
+        members: &[MemberAddress],
+        append_lanes: AppendLanes,
+    ) -> Result<Self, ClusterError> {
         let NetConfig { bind, secret, node, limits } = config;
         limits.check()?;
         let known = Arc::new(MemberTable::default());
@@ -92,7 +112,7 @@ impl Network {
         let shared =
             NetworkState::new(node, limits, endpoint, known, refusals, inbound, handlers, ids);
         let shared = Arc::new(shared);
-        let network = Self { _open: Arc::new(Open(Arc::clone(&shared))), shared };
+        let network = Self { _open: Arc::new(Open(Arc::clone(&shared))), shared, append_lanes };
         let shared = &network.shared;
         shared.spawn(Arc::clone(shared).tell_news());
         // Before connections are accepted, so that no early member is refused as a stranger.
@@ -164,9 +184,19 @@ impl Network {
             peer.close(CloseCode::Removed);
         }
         for peer in new {
+            if self.append_lanes == AppendLanes::All {
+                peer.append().require();
+            }
             for lane in [Lane::Control, Lane::Append] {
                 shared.spawn(pump::run(Arc::clone(shared), Arc::clone(&peer), lane));
             }
+        }
+    }
+
+    /// Keeps the append lanes to these members connected from now on.
+    pub(crate) fn require_append_lanes(&self, members: impl Iterator<Item = RaftId>) {
+        for peer in members.filter_map(|id| self.shared.peer(id)) {
+            peer.append().require();
         }
     }
 

@@ -187,6 +187,22 @@ impl Peer {
         &self.control
     }
 
+    pub(crate) fn append(&self) -> &OutLane {
+        &self.append
+    }
+
+    /// Waits for a reason to dial `lane`. Only the append lane needs one: it is required, or the peer has dialled its side and expects
+    /// a hello and echoes.
+    pub(crate) async fn until_needed(&self, lane: Lane) {
+        while lane == Lane::Append && !self.append.is_required() && !self.has_dialled(lane) {
+            self.append.wake.notified().await;
+        }
+    }
+
+    fn has_dialled(&self, lane: Lane) -> bool {
+        self.inbound.lock().connections[lane as usize].is_some()
+    }
+
     /// Negotiates the features and limits for `lane` from this node's `hello` and the peer's. Returns `None` until the peer's hello has
     /// arrived.
     pub(crate) fn agreed(&self, lane: Lane, hello: &Hello) -> Option<Agreed> {
@@ -232,6 +248,9 @@ impl Peer {
             restarted
         };
         *self.exported.lock() = None;
+        if lane == Lane::Append {
+            self.append.wake.notify_one();
+        }
         if restarted {
             // Dial again, because the old process cannot close its connections. They would last until they time out.
             self.redial();
@@ -346,7 +365,25 @@ fn supersede(connection: Option<Connection>) {
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Waker};
+
     use super::*;
+    use crate::net::queue::OutgoingMessage;
+
+    #[test]
+    fn a_raft_message_is_a_reason_to_dial_and_an_echo_is_not() {
+        let member =
+            MemberAddress { id: 2, key: NodeKey([2; 32]), addresses: Vec::new(), storage: None };
+        let peer = Peer::new(&member, &NetLimits::default());
+        let mut context = Context::from_waker(Waker::noop());
+        let mut needed = std::pin::pin!(peer.until_needed(Lane::Append));
+        peer.append.put(OutgoingMessage::Echo(bytes::Bytes::new()));
+        assert!(needed.as_mut().poll(&mut context).is_pending());
+        // Even a message that is dropped counts, because Raft repeats it.
+        peer.append.closed();
+        peer.append.put(OutgoingMessage::Raft(Box::default()));
+        assert!(needed.as_mut().poll(&mut context).is_ready());
+    }
 
     #[test]
     fn hints_add_to_known_addresses_and_their_redials_are_rate_limited() {

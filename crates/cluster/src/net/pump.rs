@@ -58,6 +58,10 @@ pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) 
     let mut stop = peer.stopped();
     let mut unanswered = 0_u32;
     loop {
+        let dial = async {
+            peer.until_needed(lane).await;
+            dial_with_hello(&shared, &peer, lane).await
+        };
         let connected = tokio::select! {
             _ = stop.wait_for(|stop| *stop) => break,
             changed = redial.changed() => {
@@ -68,7 +72,7 @@ pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) 
                 }
                 continue;
             }
-            connected = dial_with_hello(&shared, &peer, lane) => connected.map_err(Lost::NotDialled),
+            connected = dial => connected.map_err(Lost::NotDialled),
         };
         let lost = match connected {
             Ok((connection, stream)) => {

@@ -16,7 +16,7 @@ use crate::ids::{ClusterId, RaftId, StorageId};
 use crate::lease::{LeaseTable, boot_clock};
 use crate::log::{LogOptions, RaftStorage, SegmentLog};
 use crate::mesh::discovery::Beacon;
-use crate::net::{Handlers, Identity, Lane, LocalNode, NetConfig, Network, silence};
+use crate::net::{AppendLanes, Handlers, Identity, Lane, LocalNode, NetConfig, Network, silence};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::agreement::lease_renewal;
 use crate::node::agreement::snapshots::{self, SnapshotFetcher, SnapshotProvider};
@@ -240,7 +240,8 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     net.limits.keep_alive = silence::KEEP_ALIVE;
     net.limits.idle = silence::IDLE;
     drop(reserved);
-    let network = Network::start(net, inbound_sender, handlers, &known).await?;
+    let network =
+        Network::start_with(net, inbound_sender, handlers, &known, AppendLanes::Needed).await?;
     let mesh = MemberMesh::start(mesh, id, identity.key(), &catalogue)?;
     let key = identity.key();
     let peers = Arc::new(Peers {
@@ -252,6 +253,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         expected: Mutex::default(),
         _identity: identity,
     });
+    peers.require_append_lanes();
 
     let conf_state = storage.conf_state();
     let applied = catalogue.applied().index;

@@ -90,7 +90,17 @@ impl Peers {
         if self.catalogue.applied().index >= *expected {
             self.network.set_members(&member_addresses(&self.catalogue));
         }
+        self.require_append_lanes();
         self.mesh.members(&self.catalogue);
+    }
+
+    /// Connects the append lanes that a future leader may need. Between two learners, one would only carry keep-alives.
+    pub(crate) fn require_append_lanes(&self) {
+        let may_lead =
+            self.catalogue.member(self.id).is_some_and(|member| member.role == Role::Voter);
+        let members = self.catalogue.members();
+        let needed = members.iter().filter(|member| may_lead || member.role == Role::Voter);
+        self.network.require_append_lanes(needed.map(|member| member.id));
     }
 }
 

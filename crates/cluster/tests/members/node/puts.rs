@@ -176,5 +176,10 @@ async fn the_put_of_a_learner_is_copied_to_a_voter() {
         put(learner, "key", 1000).await.expect("stored");
         let holders = &entry(learner, "key").await.holders;
         assert!(holders.iter().any(|id| voters.contains(id)), "{holders:?}");
+        until("append lanes to all voters, and never one to a learner", || {
+            let peers = learner.cluster.metrics().peers;
+            peers.iter().all(|peer| (peer.append.connections > 0) == voters.contains(&peer.id))
+        })
+        .await;
     }
 }
