@@ -2,6 +2,7 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use http::header::{IF_MATCH, LINK};
 use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use straightway_mirrors::{Algorithm, Class, Digest, Form, HubRepository, HubRequest};
@@ -145,30 +146,33 @@ impl KeepablePath {
     ///
     /// # Errors
     /// Fails if no member has the response and the origin fails or rejects the request.
-    pub async fn refetch(
+    pub fn refetch<'a>(
         self,
-        proxy: &Proxy,
+        proxy: &'a Proxy,
         part: StoredPart,
-        blob: Option<&str>,
-    ) -> Result<(), RefetchError> {
-        let mut fields = HeaderMap::new();
-        fields.insert(WARMING, HeaderValue::from_static("1"));
-        let digits = blob.and_then(|key| key.rsplit(':').next());
-        let tag = digits.and_then(|digits| format!("\"{digits}\"").try_into().ok());
-        fields.extend(tag.map(|tag| (IF_MATCH, tag)));
-        let method = if part == StoredPart::Name { Method::HEAD } else { Method::GET };
-        let client = ClientInfo::default();
-        let request = ProxyRequest::new(self.route, &self.host, method, self.uri, fields, client);
-        let response = proxy.get(&Arc::new(request), Extensions::new).await?;
-        if response.head.status().as_u16() >= 400 {
-            return Err(RefetchError::Status(response.head.status()));
-        }
-        let Some(mut body) = response.body.into_delivery() else { return Ok(()) };
-        while let Some(bytes) = body.next().await {
-            bytes?;
-            tokio::task::coop::consume_budget().await;
-        }
-        Ok(())
+        blob: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<(), RefetchError>> {
+        Box::pin(async move {
+            let mut fields = HeaderMap::new();
+            fields.insert(WARMING, HeaderValue::from_static("1"));
+            let digits = blob.and_then(|key| key.rsplit(':').next());
+            let tag = digits.and_then(|digits| format!("\"{digits}\"").try_into().ok());
+            fields.extend(tag.map(|tag| (IF_MATCH, tag)));
+            let method = if part == StoredPart::Name { Method::HEAD } else { Method::GET };
+            let client = ClientInfo::default();
+            let request =
+                ProxyRequest::new(self.route, &self.host, method, self.uri, fields, client);
+            let response = proxy.get(&Arc::new(request), Extensions::new).await?;
+            if response.head.status().as_u16() >= 400 {
+                return Err(RefetchError::Status(response.head.status()));
+            }
+            let Some(mut body) = response.body.into_delivery() else { return Ok(()) };
+            while let Some(bytes) = body.next().await {
+                bytes?;
+                tokio::task::coop::consume_budget().await;
+            }
+            Ok(())
+        })
     }
 }
 

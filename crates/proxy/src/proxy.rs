@@ -169,7 +169,7 @@ impl Proxy {
     ) -> Result<ProxyResponse, ProxyError> {
         let answer = match request.preset() {
             Some(preset) => match xet_request(&request.route, &request.method, &request.uri) {
-                Some(asked) => Box::pin(self.xet.answer(request, asked)).await,
+                Some(asked) => self.xet.answer(request, asked).await,
                 None => self.mirrors.get_for_client(request, preset).await,
             },
             None => self.cache.get(request, extensions).await,
@@ -210,55 +210,60 @@ impl Proxy {
 
     /// Answers a `GET` or `HEAD` from the origin, bypassing cached bodies on this node and other members. A mirror may still use cached
     /// metadata.
-    pub async fn pass(
-        &self,
-        request: &Arc<ProxyRequest>,
+    pub fn pass<'a>(
+        &'a self,
+        request: &'a Arc<ProxyRequest>,
         why: Forward,
         extensions: Extensions,
-    ) -> Result<ProxyResponse, ProxyError> {
-        match request.preset() {
-            Some(preset) => self.mirrors.get(request, preset, StepSource::Origin).await,
-            None => self.cache.pass(request, why, extensions).await,
-        }
+    ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
+        Box::pin(async move {
+            match request.preset() {
+                Some(preset) => self.mirrors.get(request, preset, StepSource::Origin).await,
+                None => self.cache.pass(request, why, extensions).await,
+            }
+        })
     }
 
     /// Sends a request to the origin, and removes the stored responses that its response invalidates.
     ///
     /// # Cancel safety
     /// A request that may change something goes on if the future is dropped, because the origin applies the change all the same.
-    pub async fn forward(
-        &self,
-        request: &Arc<ProxyRequest>,
+    pub fn forward<'a>(
+        &'a self,
+        request: &'a Arc<ProxyRequest>,
         mut body: RequestBody,
         extensions: Extensions,
-    ) -> Result<ProxyResponse, ProxyError> {
-        if request.headers.contains_key(BUNDLE_CALL) {
-            return Ok(answer_member(&self.mirrors, request, body).boxed().await);
-        }
-        if let Some(response) = answer_without_origin(request, true) {
-            return Ok(response);
-        }
-        if self.mirrors.is_about_own_model(request).await {
-            let answer =
-                self.mirrors.answer_own_model(request, Some(body), StepSource::Cache).await;
-            return answer.map_err(|error| self.explained(request, error));
-        }
-        let path = request.original.path_and_query.path();
-        if let Some(GitPost::Batch(repository)) = request.route.git_post(&request.method, path) {
-            let may_write = extensions.get::<ReadOnlyClient>().is_none();
-            match lfs::answer_batch(&self.mirrors, request, repository, body, may_write)
-                .boxed()
-                .await
-            {
-                Ok(response) => return Ok(response),
-                Err(upload) => body = upload,
+    ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
+        Box::pin(async move {
+            if request.headers.contains_key(BUNDLE_CALL) {
+                return Ok(answer_member(&self.mirrors, request, body).boxed().await);
             }
-        }
-        if is_query(request) {
-            let answer = self.mirrors.query_or_known(request, body).await;
-            return answer.map_err(|error| self.explained(request, error));
-        }
-        self.cache.forward(self.routes.load_full(), request, body, extensions).await
+            if let Some(response) = answer_without_origin(request, true) {
+                return Ok(response);
+            }
+            if self.mirrors.is_about_own_model(request).await {
+                let answer =
+                    self.mirrors.answer_own_model(request, Some(body), StepSource::Cache).await;
+                return answer.map_err(|error| self.explained(request, error));
+            }
+            let path = request.original.path_and_query.path();
+            if let Some(GitPost::Batch(repository)) = request.route.git_post(&request.method, path)
+            {
+                let may_write = extensions.get::<ReadOnlyClient>().is_none();
+                match lfs::answer_batch(&self.mirrors, request, repository, body, may_write)
+                    .boxed()
+                    .await
+                {
+                    Ok(response) => return Ok(response),
+                    Err(upload) => body = upload,
+                }
+            }
+            if is_query(request) {
+                let answer = self.mirrors.query_or_known(request, body).await;
+                return answer.map_err(|error| self.explained(request, error));
+            }
+            self.cache.forward(self.routes.load_full(), request, body, extensions).await
+        })
     }
 
     /// Sets the source of the artifact records from which mirrors answer. Later calls have no effect.
@@ -283,37 +288,39 @@ impl Proxy {
     }
 
     /// Predicts how this `GET` would be answered now.
-    pub async fn explain(&self, request: &Arc<ProxyRequest>) -> RequestFinding {
-        RequestExplainer::new(&self.mirrors).explain(request).await
+    pub fn explain<'a>(&'a self, request: &'a Arc<ProxyRequest>) -> BoxFuture<'a, RequestFinding> {
+        Box::pin(async move { RequestExplainer::new(&self.mirrors).explain(request).await })
     }
 
     /// Checks whether the whole response to this `GET` is stored durably. Waits for a pending write, but never contacts the origin.
-    pub async fn check(&self, request: &Arc<ProxyRequest>) -> CheckReport {
-        check::check(&self.mirrors, request).await
+    pub fn check<'a>(&'a self, request: &'a Arc<ProxyRequest>) -> BoxFuture<'a, CheckReport> {
+        Box::pin(check::check(&self.mirrors, request))
     }
 
     /// Lists one page of the bucket objects under the request's path, which must end with a slash. `next` is the previous page's
     /// continuation token. The route's origin must be a bucket, and the caller must check the client's list permission.
-    pub async fn list_bucket(
-        &self,
-        request: &ProxyRequest,
-        next: Option<&str>,
-    ) -> Result<BucketPage, ProxyError> {
-        let route = &request.route;
-        let folder = &request.uri;
-        let query = route.folder_query(folder, next);
-        let query = query.map_err(|why| OriginError::Bucket(why.to_string()))?;
-        let client = self.cache.origins.client_for(request);
-        let mut page = client.list_bucket(route, folder, query).await?;
-        let routes = self.routes.load();
-        let (host, _) = request.client_url();
-        // Another route may have other rights. A reload may have replaced this one by its like.
-        let is_own = |other: &Arc<Route>| other.name() == route.name();
-        page.objects.retain(|object| {
-            routes.choose(host, &object.path).is_ok_and(|taker| taker.is_some_and(is_own))
-                && object.path.parse().is_ok_and(|uri| route.bucket_refusal(&uri).is_none())
-        });
-        Ok(page)
+    pub fn list_bucket<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+        next: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<BucketPage, ProxyError>> {
+        Box::pin(async move {
+            let route = &request.route;
+            let folder = &request.uri;
+            let query = route.folder_query(folder, next);
+            let query = query.map_err(|why| OriginError::Bucket(why.to_string()))?;
+            let client = self.cache.origins.client_for(request);
+            let mut page = client.list_bucket(route, folder, query).await?;
+            let routes = self.routes.load();
+            let (host, _) = request.client_url();
+            // Another route may have other rights. A reload may have replaced this one by its like.
+            let is_own = |other: &Arc<Route>| other.name() == route.name();
+            page.objects.retain(|object| {
+                routes.choose(host, &object.path).is_ok_and(|taker| taker.is_some_and(is_own))
+                    && object.path.parse().is_ok_and(|uri| route.bucket_refusal(&uri).is_none())
+            });
+            Ok(page)
+        })
     }
 
     /// Fetches a model hub's document (or `HEAD` response) through the cache, and buffers it for the node's own use. Only a 200 has a body.
@@ -381,23 +388,25 @@ impl Proxy {
     ///
     /// # Cancel safety
     /// Only a revocation awaits anything. Dropping the future leaves the revocation half done.
-    pub async fn answer_member(&self, call: ProxyCall) -> Option<Value> {
-        match call {
-            ProxyCall::Stripes => {
-                let store = &self.cache.store;
-                let room_bytes = store.largest_possible();
-                Some(json!(StripeOffer { slice_len: store.slice_len(), room_bytes }))
+    pub fn answer_member(&self, call: ProxyCall) -> BoxFuture<'_, Option<Value>> {
+        Box::pin(async move {
+            match call {
+                ProxyCall::Stripes => {
+                    let store = &self.cache.store;
+                    let room_bytes = store.largest_possible();
+                    Some(json!(StripeOffer { slice_len: store.slice_len(), room_bytes }))
+                }
+                ProxyCall::Certificate => None,
+                ProxyCall::Revoke(keys) => {
+                    self.cache.revoke_here(&serde_json::from_value(keys).ok()?).await;
+                    Some(Value::Null)
+                }
+                ProxyCall::CommitPin(call) => self.commit_pins.answer_member(call),
+                ProxyCall::RangeSums(sums) => self.cache.merge_range_sums(sums),
+                ProxyCall::Index(note) => self.mirrors.versions.answer_member(note),
+                ProxyCall::XetLedger(page) => self.xet.answer_member(page),
             }
-            ProxyCall::Certificate => None,
-            ProxyCall::Revoke(keys) => {
-                self.cache.revoke_here(&serde_json::from_value(keys).ok()?).await;
-                Some(Value::Null)
-            }
-            ProxyCall::CommitPin(call) => self.commit_pins.answer_member(call),
-            ProxyCall::RangeSums(sums) => self.cache.merge_range_sums(sums),
-            ProxyCall::Index(note) => self.mirrors.versions.answer_member(note),
-            ProxyCall::XetLedger(page) => self.xet.answer_member(page),
-        }
+        })
     }
 
     /// Waits until all fully received responses are stored. The caller must apply a timeout.
@@ -428,22 +437,26 @@ impl Proxy {
 
     /// Prevents in-flight responses that match `what` from being stored. Call it before the purge. Returns whether the purged key has
     /// `Vary` variants.
-    pub async fn before_purge(&self, what: &Purge) -> bool {
-        self.bodies().in_flight.outdate(what);
-        match what {
-            Purge::Key(key) => self.cache.store.before_removal(key).await,
-            _ => false,
-        }
+    pub fn before_purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            self.bodies().in_flight.outdate(what);
+            match what {
+                Purge::Key(key) => self.cache.store.before_removal(key).await,
+                _ => false,
+            }
+        })
     }
 
     /// Prevents matching responses whose fetch began during a purge from being stored. Call it after the purge. `varied` is the result of
     /// [`Self::before_purge`]. If it is true, also removes the key's `Vary` variants. Returns the number of variants removed.
-    pub async fn after_purge(&self, what: &Purge, varied: bool) -> u64 {
-        self.bodies().in_flight.outdate(what);
-        match what {
-            Purge::Key(key) if varied => self.cache.store.remove_variants(key).await,
-            _ => 0,
-        }
+    pub fn after_purge<'a>(&'a self, what: &'a Purge, varied: bool) -> BoxFuture<'a, u64> {
+        Box::pin(async move {
+            self.bodies().in_flight.outdate(what);
+            match what {
+                Purge::Key(key) if varied => self.cache.store.remove_variants(key).await,
+                _ => 0,
+            }
+        })
     }
 
     /// Keeps later requests from joining a fetch that began before a soft purge. Call it after that purge.

@@ -201,8 +201,7 @@ impl OriginFetch {
                 match respond(&self.cache, &self.request, &grant, result).await {
                     Ok(response) => Ok(response),
                     Err(_) => {
-                        Box::pin(self.cache.pass(&self.request, self.why, self.extensions.clone()))
-                            .await
+                        self.cache.pass(&self.request, self.why, self.extensions.clone()).await
                     }
                 }
             }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use http::{Extensions, Method};
 use straightway_caching::{CacheStatus, Forward, Occasion};
 use tokio::time::{Instant, timeout_at};
@@ -59,10 +60,10 @@ impl HttpCache {
         extensions: impl FnOnce() -> Extensions,
     ) -> Answer {
         if !request.route.settings.cache {
-            return Box::pin(self.pass(request, Forward::Bypass, extensions())).await;
+            return self.pass(request, Forward::Bypass, extensions()).await;
         }
         if request.stripe.is_call() {
-            return Ok(Box::pin(self.answer_call(request)).await);
+            return Ok(self.answer_call(request).await);
         }
         let mut found = self.look_up(request, true).await;
 
@@ -73,7 +74,7 @@ impl HttpCache {
             }
             if let Ok(mut response) = respond(self, request, grant, *result).await {
                 if response.head.status().as_u16() >= 400 && self.origins.members.is_some() {
-                    return Box::pin(self.or_from_holders(request, Ok(response))).await;
+                    return self.or_from_holders(request, Ok(response)).await;
                 }
                 if request.is_step()
                     && let Some(source) = FreshSource::of(&found, grant)
@@ -89,18 +90,14 @@ impl HttpCache {
                 if request.needs_verified
                     && !request.stripe.is_slice()
                     && stored.entry().is_some_and(|entry| !entry.is_striped())
-                    && let Some(relayed) = Box::pin(self.relay(
-                        request,
-                        Forward::Partial,
-                        found.purges,
-                        &Extensions::new(),
-                    ))
-                    .await
+                    && let Some(relayed) = self
+                        .relay(request, Forward::Partial, found.purges, &Extensions::new())
+                        .await
                 {
                     return relayed;
                 }
-                let passed = Box::pin(self.pass(request, Forward::Miss, extensions())).await;
-                return Box::pin(self.or_from_holders(request, passed)).await;
+                let passed = self.pass(request, Forward::Miss, extensions()).await;
+                return self.or_from_holders(request, passed).await;
             }
             decision = self.decide(request, &found);
         }
@@ -122,7 +119,7 @@ impl HttpCache {
             is_alone,
             owner: OwnerRole::Supplies,
         };
-        boxed::in_place(|| miss.run(found, decision)).await
+        miss.answer(found, decision).await
     }
 
     fn decide(
@@ -174,6 +171,15 @@ fn is_same_variant(found: &LookupCandidate, flight: &InFlight, request: &ProxyRe
 }
 
 impl Miss {
+    /// Boxes [`Self::run`], so that only this crate compiles the path of a miss.
+    fn answer(
+        self,
+        found: LookupCandidate,
+        decision: LookupDecision,
+    ) -> BoxFuture<'static, Answer> {
+        boxed::in_place(|| self.run(found, decision))
+    }
+
     async fn run(mut self, mut found: LookupCandidate, mut decision: LookupDecision) -> Answer {
         loop {
             let answer = match decision {
@@ -190,7 +196,7 @@ impl Miss {
             };
             if let Some(answer) = answer {
                 if self.cache.origins.members.is_some() {
-                    return Box::pin(self.cache.or_from_holders(&self.request, answer)).await;
+                    return self.cache.or_from_holders(&self.request, answer).await;
                 }
                 return answer;
             }
@@ -201,7 +207,7 @@ impl Miss {
     }
 
     async fn relay(&self, found: &LookupCandidate, why: Forward) -> Option<Answer> {
-        Box::pin(self.cache.relay(&self.request, why, found.purges, &self.extensions)).await
+        self.cache.relay(&self.request, why, found.purges, &self.extensions).await
     }
 
     /// Handles a miss: relays it to the owning member, starts a shared fetch, joins one, or fetches alone. Returns `None` if the caller

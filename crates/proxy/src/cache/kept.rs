@@ -1,6 +1,7 @@
 //! Serves kept (eviction-protected) responses of any age when the origin fails or has removed the content.
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use http::StatusCode;
 use http::header::HeaderMap;
 use straightway_caching::{CacheStatus, Failure, Forward, Stored};
@@ -61,37 +62,40 @@ impl HttpCache {
 
     /// If `answer` shows that the origin failed or removed the content, tries to serve another member's stored copy. Otherwise returns
     /// `answer`.
-    pub(super) async fn or_from_holders(
-        &self,
-        request: &Arc<ProxyRequest>,
+    pub(super) fn or_from_holders<'a>(
+        &'a self,
+        request: &'a Arc<ProxyRequest>,
         answer: Result<ProxyResponse, ProxyError>,
-    ) -> Result<ProxyResponse, ProxyError> {
-        let is_failure = match &answer {
-            Ok(ProxyResponse { head, .. }) => {
-                StatusClass::of(head.status()) == StatusClass::Outage
-                    || is_withdrawal(request, head.status())
-                        && !HubRequest::is_absent(head.status(), head.headers())
+    ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
+        Box::pin(async move {
+            let is_failure = match &answer {
+                Ok(ProxyResponse { head, .. }) => {
+                    StatusClass::of(head.status()) == StatusClass::Outage
+                        || is_withdrawal(request, head.status())
+                            && !HubRequest::is_absent(head.status(), head.headers())
+                }
+                Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
+                    AnswerVerdict::of(request, Err(error)) != AnswerVerdict::Refusal
+                }
+                Err(ProxyError::NotStored | ProxyError::NoMajority) => true,
+            };
+            if !is_failure
+                || request.client.is_member
+                || request.stripe.is_slice()
+                || !self.bodies.may_ask_holders(request)
+            {
+                return answer;
             }
-            Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
-                AnswerVerdict::of(request, Err(error)) != AnswerVerdict::Refusal
-            }
-            Err(ProxyError::NotStored | ProxyError::NoMajority) => true,
-        };
-        if !is_failure
-            || request.client.is_member
-            || request.stripe.is_slice()
-            || !self.bodies.may_ask_holders(request)
-        {
-            return answer;
-        }
-        let asking = self.origins.ask_holders(request, request.method.clone(), request.forwarded());
-        let Some(held) = asking.await else { return answer };
-        let result = CacheResult::new(
-            CacheStatus::forwarded(Forward::UriMiss),
-            Served::Stale,
-            Reason::OriginError,
-        );
-        Ok(ProxyResponse::passed(&self.bodies, request, held, result))
+            let asking =
+                self.origins.ask_holders(request, request.method.clone(), request.forwarded());
+            let Some(held) = asking.await else { return answer };
+            let result = CacheResult::new(
+                CacheStatus::forwarded(Forward::UriMiss),
+                Served::Stale,
+                Reason::OriginError,
+            );
+            Ok(ProxyResponse::passed(&self.bodies, request, held, result))
+        })
     }
 
     /// Warns that the origin has removed kept content. Logs once per model or image, or once per URL for other content.

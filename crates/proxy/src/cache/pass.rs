@@ -1,6 +1,7 @@
 //! Requests that go to the origin as the client sent them, and whose response the cache does not see.
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use http::Extensions;
 use straightway_caching::Forward;
 
@@ -22,20 +23,22 @@ impl HttpCache {
     }
 
     /// Forwards a `GET` or `HEAD` directly to the origin, bypassing the cache and the other cluster members.
-    pub(crate) async fn pass(
-        self: &Arc<Self>,
-        request: &Arc<ProxyRequest>,
+    pub(crate) fn pass<'a>(
+        self: &'a Arc<Self>,
+        request: &'a Arc<ProxyRequest>,
         why: Forward,
         extensions: Extensions,
-    ) -> Result<ProxyResponse, ProxyError> {
-        if request.route.settings.cache && request.directives().only_if_cached {
-            return Err(ProxyError::NotStored);
-        }
-        let mut outgoing =
-            request.to_origin(request.method.clone(), request.forwarded(), no_body());
-        *outgoing.extensions_mut() = extensions;
-        let response = self.origins.send(request, outgoing, FirstHop::Origin).await?;
-        let result = CacheResult::bypass(why, Reason::of_pass(request, why));
-        Ok(ProxyResponse::passed(&self.bodies, request, response, result))
+    ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
+        Box::pin(async move {
+            if request.route.settings.cache && request.directives().only_if_cached {
+                return Err(ProxyError::NotStored);
+            }
+            let mut outgoing =
+                request.to_origin(request.method.clone(), request.forwarded(), no_body());
+            *outgoing.extensions_mut() = extensions;
+            let response = self.origins.send(request, outgoing, FirstHop::Origin).await?;
+            let result = CacheResult::bypass(why, Reason::of_pass(request, why));
+            Ok(ProxyResponse::passed(&self.bodies, request, response, result))
+        })
     }
 }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use http::header::CACHE_CONTROL;
 use http::{Extensions, Method, StatusCode};
 use http_body::Body as _;
@@ -57,49 +58,56 @@ impl HttpCache {
 
     /// Relays the request to the member that owns its key. Returns `None` if no other member owns the key, or the owner fails. `purges` is
     /// the purge count before the lookup.
-    pub(crate) async fn relay(
-        self: &Arc<Self>,
-        request: &Arc<ProxyRequest>,
+    pub(crate) fn relay<'a>(
+        self: &'a Arc<Self>,
+        request: &'a Arc<ProxyRequest>,
         why: Forward,
         purges: u64,
-        extensions: &Extensions,
-    ) -> Option<Result<ProxyResponse, ProxyError>> {
-        self.origins.members_for(request)?;
-        let mut outgoing = request.as_outgoing();
-        *outgoing.extensions_mut() = extensions.clone();
-        let response = self.origins.send_to_owner(request, &outgoing, true).await?;
-        let len = response.body.size_hint().exact();
-        if let Some(len) = len {
-            let range = response.extent().0;
-            self.heat.note_response(request.key(), len, range.map(|range| range.complete_len()));
-        }
-        // The reader of a striped body copies hot slices itself.
-        if request.needs_verified
-            && !request.stripe.is_slice()
-            && response.stripes.is_none()
-            && matches!(response.head.status, StatusCode::OK | StatusCode::PARTIAL_CONTENT)
-            && self.heat.note_request(request.key(), request.range().is_none())
-        {
-            let mut fields = request.headers.clone();
-            fields.remove(CACHE_CONTROL);
-            self.copy_in_background(Arc::new(request.derived(Method::GET, fields)));
-        }
-        let mut fetch = OriginFetch::new(self, request, FetchPlan::AS_SENT, None, why, purges);
-        fetch.extensions = std::mem::take(outgoing.extensions_mut());
-        fetch.owner = OwnerRole::Relays;
-        let is_large = request.range().is_none() && len.is_some_and(|len| self.heat.is_large(len));
-        let relay = is_large.then(|| LargeRelay(self.clone(), request.clone()));
-        Some(fetch.answer_with(response).await.map(|response| match (response.body, relay) {
-            (ProxyBody::Stream(body), Some(relay)) => {
-                let body = body.inspect(move |_| {
-                    let _held = &relay;
-                });
-                ProxyResponse {
-                    body: ProxyBody::Stream(Delivery::of_stream(body, len)),
-                    ..response
-                }
+        extensions: &'a Extensions,
+    ) -> BoxFuture<'a, Option<Result<ProxyResponse, ProxyError>>> {
+        Box::pin(async move {
+            self.origins.members_for(request)?;
+            let mut outgoing = request.as_outgoing();
+            *outgoing.extensions_mut() = extensions.clone();
+            let response = self.origins.send_to_owner(request, &outgoing, true).await?;
+            let len = response.body.size_hint().exact();
+            if let Some(len) = len {
+                let range = response.extent().0;
+                self.heat.note_response(
+                    request.key(),
+                    len,
+                    range.map(|range| range.complete_len()),
+                );
             }
-            (body, _) => ProxyResponse { body, ..response },
-        }))
+            // The reader of a striped body copies hot slices itself.
+            if request.needs_verified
+                && !request.stripe.is_slice()
+                && response.stripes.is_none()
+                && matches!(response.head.status, StatusCode::OK | StatusCode::PARTIAL_CONTENT)
+                && self.heat.note_request(request.key(), request.range().is_none())
+            {
+                let mut fields = request.headers.clone();
+                fields.remove(CACHE_CONTROL);
+                self.copy_in_background(Arc::new(request.derived(Method::GET, fields)));
+            }
+            let mut fetch = OriginFetch::new(self, request, FetchPlan::AS_SENT, None, why, purges);
+            fetch.extensions = std::mem::take(outgoing.extensions_mut());
+            fetch.owner = OwnerRole::Relays;
+            let is_large =
+                request.range().is_none() && len.is_some_and(|len| self.heat.is_large(len));
+            let relay = is_large.then(|| LargeRelay(self.clone(), request.clone()));
+            Some(fetch.answer_with(response).await.map(|response| match (response.body, relay) {
+                (ProxyBody::Stream(body), Some(relay)) => {
+                    let body = body.inspect(move |_| {
+                        let _held = &relay;
+                    });
+                    ProxyResponse {
+                        body: ProxyBody::Stream(Delivery::of_stream(body, len)),
+                        ..response
+                    }
+                }
+                (body, _) => ProxyResponse { body, ..response },
+            }))
+        })
     }
 }

@@ -167,7 +167,7 @@ impl Responder<'_> {
             && let (CachedBody::Stored(entry), Some(end)) = (self.grant.body(), end)
             && let Some(body) = entry.sliced()
             && let store = self.cache.store.uncounted()
-            && let Some(sums) = Box::pin(store.vouch(&body, start..end)).await
+            && let Some(sums) = store.vouch(&body, start..end).await
         {
             self.fields.insert(VERIFIED, sums);
             reader.is_vouched = true;
@@ -257,8 +257,7 @@ impl Responder<'_> {
         }
         let mut reader = self.reader(body, range);
         let has_asked = matches!(self.result.served, Served::Miss | Served::Revalidated);
-        // Boxed: most bodies do not lie in slices.
-        let source = Box::pin(reader.open_first(has_asked)).await.ok_or(UnusableResponse)?;
+        let source = reader.open_first(has_asked).await.ok_or(UnusableResponse)?;
         let status = CacheStatus::forwarded(Forward::Partial).stored();
         let fetched = match source {
             SliceSource::Cache => return Ok(reader),

@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures_util::future::BoxFuture;
 use straightway_cache::{CacheError, Purge, SpareTest};
 use tokio::task::spawn_blocking;
 
@@ -30,24 +31,30 @@ impl ResponseStore {
     ///
     /// # Errors
     /// Fails if the change cannot be written to disk. It still applies until the next restart.
-    pub async fn missed_purges(&self, why: MissedPurges) -> io::Result<()> {
-        if !self.has_keeps() {
-            if self.cache.untimed().stats().objects > 0 {
-                tracing::warn!(
-                    ?why,
-                    "purges may have been missed, so all responses of origins are purged"
-                );
+    pub fn missed_purges(&self, why: MissedPurges) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            if !self.has_keeps() {
+                if self.cache.untimed().stats().objects > 0 {
+                    tracing::warn!(
+                        ?why,
+                        "purges may have been missed, so all responses of origins are purged"
+                    );
+                }
+                return self.purge_all().await.map_err(io::Error::other);
             }
-            return self.purge_all().await.map_err(io::Error::other);
-        }
-        self.doubt.count.fetch_add(1, Ordering::SeqCst);
-        tracing::warn!(?why, "purges may have been missed, so only kept responses will stay");
-        let file = self.doubt.file.lock().await;
-        if let Some(path) = file.clone() {
-            spawn_blocking(move || create_durably(&path)).await??;
-        }
-        // Soft purges and invalidations leave no trace in the keeps.
-        if why == MissedPurges::OtherCache { Ok(()) } else { self.purge_softly(&Purge::All).await }
+            self.doubt.count.fetch_add(1, Ordering::SeqCst);
+            tracing::warn!(?why, "purges may have been missed, so only kept responses will stay");
+            let file = self.doubt.file.lock().await;
+            if let Some(path) = file.clone() {
+                spawn_blocking(move || create_durably(&path)).await??;
+            }
+            // Soft purges and invalidations leave no trace in the keeps.
+            if why == MissedPurges::OtherCache {
+                Ok(())
+            } else {
+                self.purge_softly(&Purge::All).await
+            }
+        })
     }
 
     /// Returns how many times purges may have been missed, to pass to [`Self::end_doubt`]. `None` if stored responses are safe to serve.

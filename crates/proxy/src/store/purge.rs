@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use straightway_cache::{CacheError, Purge};
 use tokio::time::timeout;
 
@@ -86,30 +86,32 @@ impl ResponseStore {
 
     /// Applies a cluster-wide purge to the cached responses. Once this returns, they are no longer served. The purge survives a restart,
     /// unless neither the cache nor the marker file for failed purges can be written.
-    pub async fn purge(&self, what: &Purge) {
-        let varied = match what {
-            Purge::Key(key) if self.before_removal(key).await => Some(key),
-            _ => None,
-        };
-        // With too many rules, the cache would keep the cluster waiting although its disk answers.
-        let purged = timeout(DISK_TIMEOUT, self.start_purges(of_responses(what))).await;
-        if let Err(error) = purged.unwrap_or(Err(CacheError::Stalled)) {
-            tracing::warn!(what = ?shown(what), %error, "responses of origins cannot be purged now; they are hidden until they can");
-            let Some(marker) = &self.marker else { return };
-            marker.note_failure(&self.cache);
-            if !matches!(what, Purge::Key(_)) && marker.count_scope() > MAX_FAILURES {
-                drop(timeout(DISK_TIMEOUT, self.missed_purges(MissedPurges::Overdue)).await);
+    pub fn purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let varied = match what {
+                Purge::Key(key) if self.before_removal(key).await => Some(key),
+                _ => None,
+            };
+            // With too many rules, the cache would keep the cluster waiting although its disk answers.
+            let purged = timeout(DISK_TIMEOUT, self.start_purges(of_responses(what))).await;
+            if let Err(error) = purged.unwrap_or(Err(CacheError::Stalled)) {
+                tracing::warn!(what = ?shown(what), %error, "responses of origins cannot be purged now; they are hidden until they can");
+                let Some(marker) = &self.marker else { return };
                 marker.note_failure(&self.cache);
+                if !matches!(what, Purge::Key(_)) && marker.count_scope() > MAX_FAILURES {
+                    drop(timeout(DISK_TIMEOUT, self.missed_purges(MissedPurges::Overdue)).await);
+                    marker.note_failure(&self.cache);
+                }
+                if timeout(MARKER_TIMEOUT, marker.secured()).await.is_err() {
+                    tracing::error!(
+                        what = ?shown(what),
+                        "a restart would undo a purge; repeat it once the disk works"
+                    );
+                }
+            } else if let Some(key) = varied {
+                self.remove_variants(key).await;
             }
-            if timeout(MARKER_TIMEOUT, marker.secured()).await.is_err() {
-                tracing::error!(
-                    what = ?shown(what),
-                    "a restart would undo a purge; repeat it once the disk works"
-                );
-            }
-        } else if let Some(key) = varied {
-            self.remove_variants(key).await;
-        }
+        })
     }
 
     /// Purges all responses, because this member has skipped purges, for example by installing a snapshot. If any content is kept

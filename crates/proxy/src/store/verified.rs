@@ -6,6 +6,7 @@
 //! another member's verified checksum is marked as verified there, and needs no timestamp.
 use std::ops::Range;
 
+use futures_util::future::BoxFuture;
 use http::{HeaderName, HeaderValue};
 use straightway_cache::{CacheError, Object};
 use straightway_caching::{Policy, Stored};
@@ -94,16 +95,22 @@ impl ResponseStore {
 
     /// Returns the [`RightSums`] header that tells another member the checksums of `range`. `None` unless the range consists of whole,
     /// verified slices.
-    pub(crate) async fn vouch(&self, body: &SlicedBody, range: Range<u64>) -> Option<HeaderValue> {
-        let indices = body.indices(&range);
-        let mut sums = Vec::new();
-        if range != (body.bytes(indices.start).start..body.bytes(indices.end).start) {
-            return None;
-        }
-        for index in indices {
-            sums.push(self.right_sum(body, index).await?);
-        }
-        RightSums::format(&range, body.slices.len, &sums)
+    pub(crate) fn vouch<'a>(
+        &'a self,
+        body: &'a SlicedBody,
+        range: Range<u64>,
+    ) -> BoxFuture<'a, Option<HeaderValue>> {
+        Box::pin(async move {
+            let indices = body.indices(&range);
+            let mut sums = Vec::new();
+            if range != (body.bytes(indices.start).start..body.bytes(indices.end).start) {
+                return None;
+            }
+            for index in indices {
+                sums.push(self.right_sum(body, index).await?);
+            }
+            RightSums::format(&range, body.slices.len, &sums)
+        })
     }
 
     /// Returns `(time stored in Unix milliseconds, index)` for each stored slice that is not verified yet, oldest first.

@@ -1,6 +1,8 @@
 //! Store support for `warm`: checks that a body is complete, delays its eviction and flushes it to disk.
 use std::time::Instant;
 
+use futures_util::future::BoxFuture;
+
 use super::held::HeldSlices;
 use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
@@ -42,17 +44,19 @@ impl ResponseStore {
     }
 
     /// Flushes the stored responses to the disk. Returns `false` if that fails.
-    pub async fn flush(&self) -> bool {
-        let asked = Instant::now();
-        let mut last = self.last_flush.lock().await;
-        if last.is_none_or(|began| began <= asked) {
-            let began = Instant::now();
-            if let Err(error) = self.cache.flush().await {
-                tracing::warn!(%error, "warmed files may not survive a power failure; check the disk");
-                return false;
+    pub fn flush(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let asked = Instant::now();
+            let mut last = self.last_flush.lock().await;
+            if last.is_none_or(|began| began <= asked) {
+                let began = Instant::now();
+                if let Err(error) = self.cache.flush().await {
+                    tracing::warn!(%error, "warmed files may not survive a power failure; check the disk");
+                    return false;
+                }
+                *last = Some(began);
             }
-            *last = Some(began);
-        }
-        true
+            true
+        })
     }
 }

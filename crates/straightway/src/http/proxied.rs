@@ -189,8 +189,7 @@ async fn get(
         }
     }
     let response =
-        Box::pin(origins.pass(request, Forward::Miss, extensions(exchange, request, version)))
-            .await;
+        origins.pass(request, Forward::Miss, extensions(exchange, request, version)).await;
     Box::pin(respond(exchange, request, response)).await?.ok_or_else(unreadable)
 }
 

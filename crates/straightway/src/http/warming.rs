@@ -66,7 +66,7 @@ pub(super) async fn answer(
 
 /// Checks whether the response to `request` is cached, and returns the [`CheckReport`](straightway_proxy::explain::CheckReport) as JSON.
 pub(crate) async fn check(node: &NodeState, proxy: &Proxy, request: &Arc<ProxyRequest>) -> Bytes {
-    let mut report = Box::pin(proxy.check(request)).await;
+    let mut report = proxy.check(request).await;
     report.members = node.cluster().map_or(0, |cluster| cluster.catalogue().members().len() as u64);
     serde_json::to_vec(&report).unwrap_or_default().into()
 }
@@ -77,8 +77,7 @@ pub(crate) async fn list(
     request: &ProxyRequest,
     next: &str,
 ) -> Result<Bytes, Problem> {
-    let page =
-        Box::pin(proxy.list_bucket(request, Some(next).filter(|next| !next.is_empty()))).await;
+    let page = proxy.list_bucket(request, Some(next).filter(|next| !next.is_empty())).await;
     let page = page.map_err(|error| proxied::problem(&error))?;
     Ok(serde_json::to_vec(&page).unwrap_or_default().into())
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crc_fast::Digest;
+use futures_util::future::BoxFuture;
 use straightway_arrival::{Next, Reader as SharedReader};
 use straightway_cache::{CacheError, Object};
 use straightway_caching::Stored;
@@ -161,15 +162,17 @@ impl DeliveryReader {
 
     /// Opens the first slice of a sliced body. Returns the source of the range, or `None` if the range is unavailable. Pass `has_asked` if
     /// the origin has already confirmed this version during the current request.
-    pub(crate) async fn open_first(&mut self, has_asked: bool) -> Option<SliceSource> {
-        let Some(slices) = &mut self.slices else { return Some(SliceSource::Cache) };
-        let source = slices.prepare(&self.progress.rest, has_asked).await?;
-        if source == SliceSource::Passed {
-            self.resume(OnOutage::GiveUp).await.ok()?;
-        } else {
-            self.open().await?;
-        }
-        Some(source)
+    pub(crate) fn open_first(&mut self, has_asked: bool) -> BoxFuture<'_, Option<SliceSource>> {
+        Box::pin(async move {
+            let Some(slices) = &mut self.slices else { return Some(SliceSource::Cache) };
+            let source = slices.prepare(&self.progress.rest, has_asked).await?;
+            if source == SliceSource::Passed {
+                self.resume(OnOutage::GiveUp).await.ok()?;
+            } else {
+                self.open().await?;
+            }
+            Some(source)
+        })
     }
 
     /// The next bytes, or `None` at the end.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use http::header::{CACHE_CONTROL, RANGE};
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
@@ -143,18 +143,23 @@ impl HttpCache {
     }
 
     /// Handles another member's control request about a striped body, such as listing or removing the local slices.
-    pub(in crate::cache) async fn answer_call(&self, request: &ProxyRequest) -> ProxyResponse {
-        let held = self.carry_out(request).await;
-        let mut response = ProxyResponse::without_content(request);
-        if let Some(text) = held.and_then(|held| serde_json::to_vec(&held).ok()) {
-            *response.head.status_mut() = StatusCode::OK;
+    pub(in crate::cache) fn answer_call<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+    ) -> BoxFuture<'a, ProxyResponse> {
+        Box::pin(async move {
+            let held = self.carry_out(request).await;
+            let mut response = ProxyResponse::without_content(request);
+            if let Some(text) = held.and_then(|held| serde_json::to_vec(&held).ok()) {
+                *response.head.status_mut() = StatusCode::OK;
+                response
+                    .head
+                    .headers_mut()
+                    .extend(request.stripe.to_value().map(|role| (STRIPE, role)));
+                response.body = ProxyBody::Stream(Delivery::of(Bytes::from(text)));
+            }
             response
-                .head
-                .headers_mut()
-                .extend(request.stripe.to_value().map(|role| (STRIPE, role)));
-            response.body = ProxyBody::Stream(Delivery::of(Bytes::from(text)));
-        }
-        response
+        })
     }
 
     async fn carry_out(&self, call: &ProxyRequest) -> Option<CallAnswer> {

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
@@ -150,37 +151,41 @@ impl ResponseHolders {
     }
 
     /// Marks the mutable responses (such as branches and tags) and 404s under the key prefix `root` as stale on all members.
-    pub async fn outdate_pointers(&self, root: &str) {
-        self.mirrors.cache.outdate_pointers(root).await;
+    pub fn outdate_pointers<'a>(&'a self, root: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(self.mirrors.cache.outdate_pointers(root))
     }
 
     /// Runs `call` on the member that owns the request's cache key. A read may also try other members. For a read or check, returns `None`
     /// if the response is not stored.
-    pub async fn ask(
-        &self,
-        request: &ProxyRequest,
+    pub fn ask<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
         call: HolderCall,
-    ) -> Result<Option<FoundBody>, TransferError> {
-        // This member may have owned it when it was fetched.
-        if matches!(call, HolderCall::ReadAny { file: Some(_), .. })
-            && let Some(found) = run(&self.mirrors, request, &call, stream::empty().boxed()).await?
-        {
-            return Ok(Some(found));
-        }
-        let found = self.send(self.owner_of(request), request, &call, None).await;
-        let members = self.mirrors.origins.members.as_ref();
-        // A new owner may not have its replica yet.
-        if let Some(members) = members
-            && matches!(call, HolderCall::Read | HolderCall::ReadAny { skip: 0, .. })
-            && !matches!(found, Ok(Some(_)))
-        {
-            for (holder, _) in members.holders(request.placement(), &request.route.settings) {
-                if let Ok(Some(held)) = self.ask_member(holder, request, &call, no_body()).await {
-                    return Ok(Some(held));
+    ) -> BoxFuture<'a, Result<Option<FoundBody>, TransferError>> {
+        Box::pin(async move {
+            // This member may have owned it when it was fetched.
+            if matches!(call, HolderCall::ReadAny { file: Some(_), .. })
+                && let Some(found) =
+                    run(&self.mirrors, request, &call, stream::empty().boxed()).await?
+            {
+                return Ok(Some(found));
+            }
+            let found = self.send(self.owner_of(request), request, &call, None).await;
+            let members = self.mirrors.origins.members.as_ref();
+            // A new owner may not have its replica yet.
+            if let Some(members) = members
+                && matches!(call, HolderCall::Read | HolderCall::ReadAny { skip: 0, .. })
+                && !matches!(found, Ok(Some(_)))
+            {
+                for (holder, _) in members.holders(request.placement(), &request.route.settings) {
+                    if let Ok(Some(held)) = self.ask_member(holder, request, &call, no_body()).await
+                    {
+                        return Ok(Some(held));
+                    }
                 }
             }
-        }
-        found
+            found
+        })
     }
 
     /// Returns this node and all other reachable members.
@@ -190,56 +195,60 @@ impl ResponseHolders {
     }
 
     /// Stores a response. When this returns, it survives a crash of the process.
-    pub async fn store(
-        &self,
-        request: &ProxyRequest,
-        (fields, digests): (&HeaderMap, &[Digest]),
-        (len, body): (u64, TransferStream<'_>),
-    ) -> Result<(), TransferError> {
-        let text = |(name, value): (&HeaderName, &HeaderValue)| {
-            Some((name.to_string(), value.to_str().ok()?.to_owned()))
-        };
-        let fields = fields.iter().filter_map(text).collect();
-        if self.is_striped(request, len) {
-            return self.store_striped(request, (fields, digests), (len, body)).await;
-        }
-        let digests = digests.iter().map(ToString::to_string).collect();
-        let call = HolderCall::Store { fields, len, digests };
-        self.send(self.holder_of(request, 0..len), request, &call, Some(body)).await.map(drop)
+    pub fn store<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+        (fields, digests): (&'a HeaderMap, &'a [Digest]),
+        (len, body): (u64, TransferStream<'a>),
+    ) -> BoxFuture<'a, Result<(), TransferError>> {
+        Box::pin(async move {
+            let text = |(name, value): (&HeaderName, &HeaderValue)| {
+                Some((name.to_string(), value.to_str().ok()?.to_owned()))
+            };
+            let fields = fields.iter().filter_map(text).collect();
+            if self.is_striped(request, len) {
+                return self.store_striped(request, (fields, digests), (len, body)).await;
+            }
+            let digests = digests.iter().map(ToString::to_string).collect();
+            let call = HolderCall::Store { fields, len, digests };
+            self.send(self.holder_of(request, 0..len), request, &call, Some(body)).await.map(drop)
+        })
     }
 
     /// Runs `call` on the node `holder`. For a read or check, returns `None` if the response is not stored there. Calls that store data or
     /// check for room always return `None` on success.
-    pub async fn send(
-        &self,
+    pub fn send<'a>(
+        &'a self,
         holder: Holder,
-        request: &ProxyRequest,
-        call: &HolderCall,
-        body: Option<TransferStream<'_>>,
-    ) -> Result<Option<FoundBody>, TransferError> {
-        let Holder::Member(member) = holder else {
-            return run(
-                &self.mirrors,
-                request,
-                call,
-                body.unwrap_or_else(|| stream::empty().boxed()),
-            )
-            .await;
-        };
-        let Some(mut body) = body else {
-            return self.ask_member(member, request, call, no_body()).await;
-        };
-        let (sender, mut receiver) = mpsc::channel(4);
-        let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx));
-        let upload = StreamBody::new(frames.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync();
-        let feeding = async move {
-            // If the member takes no more, its answer says why.
-            while let Some(bytes) = body.try_next().await?
-                && sender.send(bytes).await.is_ok()
-            {}
-            Ok(())
-        };
-        Ok(future::try_join(feeding, self.ask_member(member, request, call, upload)).await?.1)
+        request: &'a ProxyRequest,
+        call: &'a HolderCall,
+        body: Option<TransferStream<'a>>,
+    ) -> BoxFuture<'a, Result<Option<FoundBody>, TransferError>> {
+        Box::pin(async move {
+            let Holder::Member(member) = holder else {
+                return run(
+                    &self.mirrors,
+                    request,
+                    call,
+                    body.unwrap_or_else(|| stream::empty().boxed()),
+                )
+                .await;
+            };
+            let Some(mut body) = body else {
+                return self.ask_member(member, request, call, no_body()).await;
+            };
+            let (sender, mut receiver) = mpsc::channel(4);
+            let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx));
+            let upload = StreamBody::new(frames.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync();
+            let feeding = async move {
+                // If the member takes no more, its answer says why.
+                while let Some(bytes) = body.try_next().await?
+                    && sender.send(bytes).await.is_ok()
+                {}
+                Ok(())
+            };
+            Ok(future::try_join(feeding, self.ask_member(member, request, call, upload)).await?.1)
+        })
     }
 
     async fn ask_member(

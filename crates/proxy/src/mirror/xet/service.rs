@@ -2,6 +2,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::stream;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::request::Parts;
@@ -102,32 +103,40 @@ impl XetService {
         serde_json::to_value(self.check(name, TermLayout::of(len)?).answer(&page)).ok()
     }
 
-    pub(crate) async fn answer(
-        &self,
-        request: &Arc<ProxyRequest>,
-        asked: XetRequest<'_>,
-    ) -> Result<ProxyResponse, ProxyError> {
-        let ticket = self.ticket(&request.route, &asked, &request.headers);
-        let answer = match asked {
-            XetRequest::FileToken(target) => self.file_token(request, &target).await,
-            XetRequest::RevisionToken(revision) => self.revision_token(request, &revision).await,
-            XetRequest::Reconstruction(None) => {
-                Err(XetRefusal::Own(StatusCode::NOT_FOUND, "the node speaks only /v1/"))
-            }
-            XetRequest::Reconstruction(Some(hash)) => self.list_terms(request, ticket, hash).await,
-            XetRequest::Term(term, _) => self.send_term(request, ticket, term).await,
-        };
-        let (status, fields, why) = match answer {
-            Ok(response) => return Ok(response),
-            Err(XetRefusal::Failed(error)) => return Err(error),
-            Err(XetRefusal::Own(status, why)) => (status, HeaderMap::new(), why),
-            Err(XetRefusal::OfHub(status, fields)) => (status, fields, "the hub refuses the file"),
-        };
-        let body = Delivery::of(json!({ "error": why }).to_string().into());
-        let mut response = document(request, body);
-        *response.head.status_mut() = status;
-        response.head.headers_mut().extend(fields);
-        Ok(response)
+    pub(crate) fn answer<'a>(
+        &'a self,
+        request: &'a Arc<ProxyRequest>,
+        asked: XetRequest<'a>,
+    ) -> BoxFuture<'a, Result<ProxyResponse, ProxyError>> {
+        Box::pin(async move {
+            let ticket = self.ticket(&request.route, &asked, &request.headers);
+            let answer = match asked {
+                XetRequest::FileToken(target) => self.file_token(request, &target).await,
+                XetRequest::RevisionToken(revision) => {
+                    self.revision_token(request, &revision).await
+                }
+                XetRequest::Reconstruction(None) => {
+                    Err(XetRefusal::Own(StatusCode::NOT_FOUND, "the node speaks only /v1/"))
+                }
+                XetRequest::Reconstruction(Some(hash)) => {
+                    self.list_terms(request, ticket, hash).await
+                }
+                XetRequest::Term(term, _) => self.send_term(request, ticket, term).await,
+            };
+            let (status, fields, why) = match answer {
+                Ok(response) => return Ok(response),
+                Err(XetRefusal::Failed(error)) => return Err(error),
+                Err(XetRefusal::Own(status, why)) => (status, HeaderMap::new(), why),
+                Err(XetRefusal::OfHub(status, fields)) => {
+                    (status, fields, "the hub refuses the file")
+                }
+            };
+            let body = Delivery::of(json!({ "error": why }).to_string().into());
+            let mut response = document(request, body);
+            *response.head.status_mut() = status;
+            response.head.headers_mut().extend(fields);
+            Ok(response)
+        })
     }
 
     async fn file_token(&self, request: &ProxyRequest, target: &str) -> Answer {

@@ -93,7 +93,7 @@ async fn of_route(
     let token = node.tokens.are_shown(&fields).then(|| fields.remove(AUTHORIZATION)).flatten();
     let client = ClientInfo { is_https, token, ..ClientInfo::default() };
     let request = ProxyRequest::new(route.clone(), &host, Method::GET, uri.clone(), fields, client);
-    let finding = Box::pin(proxy.explain(&Arc::new(request))).await;
+    let finding = proxy.explain(&Arc::new(request)).await;
     let scheme = if is_https { "https" } else { "http" };
     Ok(Explanation {
         url: redacted(&format!("{scheme}://{host}{target}")).into_owned(),
