@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use sha2::{Digest as _, Sha256};
 use straightway_artifacts::KeepStorage;
 use straightway_buffer::PoolStats;
@@ -207,17 +208,19 @@ impl Storage {
     }
 
     /// Writes a last checkpoint and stops the background threads.
-    pub(crate) async fn close(&self) -> Result<(), CacheError> {
-        let is_settled =
-            self.watch.limit(STALL_TIMEOUT, || self.disks.settle_purges()).await.is_ok();
-        if let Err(error) = self.watch.limit(STALL_TIMEOUT, || self.leave_soft_purges()).await {
-            tracing::warn!(%error, "the cache file lacks the soft purges; back up their file in --data-dir too");
-        }
-        self.disks.close().await?;
-        if is_settled {
-            self.responses.remove_marker().await;
-        }
-        Ok(())
+    pub(crate) fn close(&self) -> BoxFuture<'_, Result<(), CacheError>> {
+        Box::pin(async move {
+            let is_settled =
+                self.watch.limit(STALL_TIMEOUT, || self.disks.settle_purges()).await.is_ok();
+            if let Err(error) = self.watch.limit(STALL_TIMEOUT, || self.leave_soft_purges()).await {
+                tracing::warn!(%error, "the cache file lacks the soft purges; back up their file in --data-dir too");
+            }
+            self.disks.close().await?;
+            if is_settled {
+                self.responses.remove_marker().await;
+            }
+            Ok(())
+        })
     }
 
     /// Sets the size of the in-memory cache for large bodies, which all disks share. `None` selects the default.
@@ -323,8 +326,11 @@ impl Storage {
 /// Operations on many keys.
 impl Storage {
     /// Removes the obsolete objects under `keys`. The removal is not durable, so the objects may reappear after a crash.
-    pub(crate) async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disks.discard(keys)).await
+    pub(crate) fn discard<'a>(
+        &'a self,
+        keys: &'a [String],
+    ) -> BoxFuture<'a, Result<(), CacheError>> {
+        Box::pin(self.watch.limit(STALL_TIMEOUT, || self.disks.discard(keys)))
     }
 
     /// Waits until all changes that the disks have accepted so far are visible to readers.
@@ -361,13 +367,13 @@ impl Storage {
 
     /// Returns up to `at_most` sorted keys that start with `prefix` and come after `after`. Returns `None` while the key index is being
     /// rebuilt after a crash.
-    pub(crate) async fn sorted_keys(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
+    pub(crate) fn sorted_keys<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&'a str>,
         at_most: usize,
-    ) -> Option<Vec<String>> {
-        self.disks.sorted_keys(prefix, after, at_most).await
+    ) -> BoxFuture<'a, Option<Vec<String>>> {
+        Box::pin(self.disks.sorted_keys(prefix, after, at_most))
     }
 }
 

@@ -3,6 +3,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
@@ -26,10 +27,11 @@ impl BackgroundTasks {
         if let (Ok(permit), Ok(runtime)) =
             (self.0.clone().try_acquire_owned(), Handle::try_current())
         {
-            runtime.spawn(Box::pin(async move {
+            let task: BoxFuture<'static, ()> = Box::pin(async move {
                 work.await;
                 drop(permit);
-            }));
+            });
+            runtime.spawn(task);
         }
     }
 

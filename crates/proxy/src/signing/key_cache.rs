@@ -8,6 +8,8 @@ use reqsign_core::time::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use crate::boxed;
+
 /// Timeout for loading an S3 access key.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum delay between two attempts to load the access key.
@@ -58,7 +60,7 @@ impl KeyCache {
             // In a task, because the request that began it may be dropped while others wait.
             let state = self.0.clone();
             let loading = timeout(LOAD_TIMEOUT, load());
-            tokio::spawn(async move {
+            boxed::spawn(async move {
                 let late = |_| format!("no key has come within {} s", LOAD_TIMEOUT.as_secs());
                 let loaded = loading.await.map_err(late).flatten();
                 state.send_modify(|state| state.finish(loaded));

@@ -13,6 +13,7 @@ use straightway_cache::CacheError;
 use tokio::sync::{Mutex, watch};
 
 use super::timed::TimedCache;
+use crate::boxed;
 
 /// Pause between two attempts to make the purges durable.
 const RETRY: Duration = Duration::from_secs(1);
@@ -68,7 +69,7 @@ impl PurgeMarker {
             failures = state.failures;
         });
         if failures == 1 {
-            tokio::spawn(self.clone().keep(cache.clone()));
+            boxed::spawn(self.clone().keep(cache.clone()));
         }
     }
 

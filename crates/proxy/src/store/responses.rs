@@ -15,6 +15,7 @@ use straightway_caching::{Stored, Timestamp};
 use tokio::sync::Mutex;
 
 use crate::bounded_table::BoundedTable;
+use crate::boxed;
 use crate::key::ResponseKey;
 use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, DecodedAttributes, SliceLayout, describe};
@@ -314,7 +315,7 @@ impl ResponseStore {
         if is_spare || self.cache.untimed().lacks_spare(&meta.key) {
             let store = self.clone();
             let object = entry.object.clone();
-            tokio::spawn(async move {
+            boxed::spawn(async move {
                 // Read again, because the head of `entry` may have been widened for its request.
                 match StoredResponse::of(object) {
                     Some(entry) if is_spare => store.renew(&entry, &entry.head).await,
@@ -513,7 +514,7 @@ impl ResponseStore {
     /// their slices.
     pub(super) fn discard_in_background(&self, body: SlicedBody) {
         let store = self.clone();
-        tokio::spawn(async move { store.discard_slices(&body, 0..body.count()).await });
+        boxed::spawn(async move { store.discard_slices(&body, 0..body.count()).await });
     }
 
     /// Removes the slices at `indices`, at most [`MAX_DISCARDED`]. Any others stay until they are evicted.

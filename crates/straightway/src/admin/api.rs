@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http::header::{ACCEPT, HeaderMap};
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -85,7 +86,7 @@ pub(super) async fn answer(
     peer: Option<IpAddr>,
 ) -> Response<AnswerBody> {
     let answer = if scope == ListenerScope::Admin || MONITORED.contains(&request.uri().path()) {
-        route(node, history, request, peer).await
+        route(node, history, request, peer).boxed().await
     } else {
         Err(Problem::new(
             StatusCode::NOT_FOUND,
@@ -120,11 +121,11 @@ async fn route(
         }
         "/api/changes" if reads => {
             let query = request.uri().query().unwrap_or_default();
-            json(&Box::pin(super::changes::answer(node, request.headers(), query)).await?)
+            json(&super::changes::answer(node, request.headers(), query).boxed().await?)
         }
         "/api/du" | "/api/mirrors" | "/api/changes" => Err(Problem::method("GET, HEAD")),
         "/api/catalogue" | "/api/catalogue/version" => {
-            Box::pin(super::catalogue::answer(node, request)).await
+            super::catalogue::answer(node, request).boxed().await
         }
         "/api/choices" if request.method() == Method::POST => {
             super::keeps::choose(node, request, &requester).await
@@ -135,16 +136,16 @@ async fn route(
             purge::answer(node, request, requester).await
         }
         "/api/import" if request.method() == Method::POST => {
-            Box::pin(bundles::import(node, request, &requester)).await
+            bundles::import(node, request, &requester).boxed().await
         }
         "/api/export" if request.method() == Method::POST => {
-            Box::pin(bundles::export(node, request)).await
+            bundles::export(node, request).boxed().await
         }
         "/api/prune" if request.method() == Method::POST => {
-            Box::pin(prune::answer(node, request, &requester)).await
+            prune::answer(node, request, &requester).boxed().await
         }
         "/api/verify" if request.method() == Method::POST => {
-            Box::pin(verify::answer(node, request)).await
+            verify::answer(node, request).boxed().await
         }
         "/api/purge" | "/api/prune" | "/api/import" | "/api/verify" | "/api/export"
         | "/api/choices" => Err(Problem::method("POST")),

@@ -33,6 +33,7 @@ use crate::artifacts::export_fields::{
 };
 use crate::artifacts::stock::OfflineStock;
 use crate::auth::GuardedAction;
+use crate::boxed;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -83,7 +84,7 @@ pub(super) async fn export(
     let artifacts = bundle.artifacts();
     let bytes = bundle.archive_len();
     let (sender, mut receiver) = mpsc::channel(4);
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         let _permit = permit;
         match bundle.write(sender).await {
             Ok(()) => tracing::info!(artifacts, bytes, "export"),

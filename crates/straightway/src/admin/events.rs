@@ -32,6 +32,7 @@ use super::messages::{AnswerBody, full};
 use super::origin;
 use super::pulse::Pulse;
 use crate::auth::GuardedAction;
+use crate::boxed;
 use crate::feed::{
     Feed, FeedPermit, Filter, RequestFilter, RequestWatcher, StreamSeat, Subscriber, from_query,
 };
@@ -220,7 +221,7 @@ fn upgrade(
         answer.insert(LAST_EVENT_ID, place);
     }
     let deflate = deflate.is_some();
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         match take_over(upgrading).await {
             Ok((stream, unread)) => {
                 let subscriber = Subscriber { stream, unread, agreed, deflate, wanted };

@@ -54,6 +54,7 @@ use self::history::StatsHistory;
 use self::limits::{BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS, PAUSE};
 use self::pulse::{Pulse, outlived};
 pub(crate) use self::starting::StartupAdmin;
+use crate::boxed;
 use crate::deliveries::set_reset_on_close;
 use crate::state::NodeState;
 
@@ -78,13 +79,13 @@ impl AdminServer {
         monitor: Option<TcpListener>,
     ) -> Self {
         let (stop, stopped) = watch::channel(false);
-        tokio::spawn(ticker::run(node.clone(), stopped.clone()));
-        tokio::spawn(cache_watch::watch(node.clone(), stopped.clone()));
-        tokio::spawn(cache_watch::watch_disk(node.clone(), stopped.clone()));
+        boxed::spawn(ticker::run(node.clone(), stopped.clone()));
+        boxed::spawn(cache_watch::watch(node.clone(), stopped.clone()));
+        boxed::spawn(cache_watch::watch_disk(node.clone(), stopped.clone()));
         let history = Arc::new(StatsHistory::default());
-        tokio::spawn(history::run(node.clone(), history.clone(), stopped.clone()));
+        boxed::spawn(history::run(node.clone(), history.clone(), stopped.clone()));
         let spawn = |listener, scope| {
-            tokio::spawn(accept(node.clone(), history.clone(), listener, scope, stopped.clone()))
+            boxed::spawn(accept(node.clone(), history.clone(), listener, scope, stopped.clone()))
         };
         let mut tasks = vec![spawn(admin, ListenerScope::Admin)];
         tasks.extend(monitor.map(|listener| spawn(listener, ListenerScope::Monitor)));
@@ -119,7 +120,7 @@ async fn accept(
         match accepted {
             Ok((stream, permit)) => {
                 let serving = serve(node.clone(), history.clone(), stream, scope, stop.clone());
-                tokio::spawn(async move {
+                boxed::spawn(async move {
                     serving.await;
                     drop(permit);
                 });

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 
 use super::limits::{BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS, PAUSE};
 use super::messages::{self, AnswerBody};
+use crate::boxed;
 use crate::http::problem::Problem;
 
 /// The admin server of a node that is still starting. It answers until it is dropped or [`Self::end`] is called.
@@ -52,7 +53,7 @@ async fn accept(listener: TcpListener, mut stop: watch::Receiver<bool>) -> TcpLi
             _ = stop.changed() => return listener,
         };
         match accepted {
-            Ok((stream, permit)) => drop(tokio::spawn(async move {
+            Ok((stream, permit)) => drop(boxed::spawn(async move {
                 // One answer for each connection, because the next request may reach the started node.
                 if timeout(HEADER_TIMEOUT, serve(stream)).await.is_err() {
                     tracing::debug!(

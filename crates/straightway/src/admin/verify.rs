@@ -16,6 +16,7 @@ use super::messages::{AnswerBody, read_json, text};
 use super::pulse::{Pulse, with_pulse};
 use crate::artifacts::verify_messages::{VerifyLine, VerifyRequest};
 use crate::auth::GuardedAction;
+use crate::boxed;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -36,7 +37,7 @@ pub(super) async fn answer(
     let permit = RUNS.try_acquire().map_err(busy)?;
     let verification = with_pulse(&extensions, node.artifacts.verification(names)).await?;
     let (sender, mut receiver) = mpsc::channel(1);
-    tokio::spawn(async move {
+    boxed::spawn(async move {
         run(verification, &sender).await;
         drop(permit);
     });

@@ -2,6 +2,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use http::header::HOST;
 use http::uri::Authority;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
@@ -82,7 +83,7 @@ async fn start(
     let job = job.ok_or_else(|| Problem::busy("too many jobs are running; wait until one ends"))?;
     let mut response = json(&*job.lock())?;
     *response.status_mut() = StatusCode::ACCEPTED;
-    thread.spawn(run(transport, targets, keep, job));
+    thread.spawn(run(transport, targets, keep, job).boxed());
     Ok(response)
 }
 

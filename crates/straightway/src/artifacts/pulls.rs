@@ -9,6 +9,8 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::boxed;
+
 const FILE_NAME: &str = "pulls";
 const PERIOD: Duration = Duration::from_mins(1);
 /// The delay after appending new pull counts to the file, which limits the write rate.
@@ -40,7 +42,7 @@ impl SavedTables {
         let reader = proxy.clone();
         let folder = data_dir.to_owned();
         drop(spawn_blocking(move || reader.open_journals(&folder)).await);
-        Self { stop, task: tokio::spawn(write(proxy, path, stopped)) }
+        Self { stop, task: boxed::spawn(write(proxy, path, stopped)) }
     }
 
     /// Saves the pull counts one last time, at shutdown.

@@ -56,6 +56,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use futures_util::future::LocalBoxFuture;
 
 use self::failure::Failure;
 use self::global::GlobalOptions;
@@ -244,6 +245,8 @@ fn command() -> clap::Command {
 fn talk(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    // Without the box, `block_on` would compile each command three times.
+    let command: LocalBoxFuture<'_, _> = Box::pin(command);
     let outcome = runtime.block_on(command);
     runtime.shutdown_background();
     outcome

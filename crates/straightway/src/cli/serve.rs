@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use futures_util::FutureExt as _;
 use straightway_cache::MemoryStats;
 use tracing_subscriber::EnvFilter;
 
@@ -104,13 +105,14 @@ impl ServeArgs {
         let cache_file = loaded.settings.storage.path.clone();
         let size_before = file_len(&cache_file);
         let has_max_object = loaded.settings.storage.max_object.is_some();
-        let ended = runtime.block_on(node::run_from(loaded, sources, inherited, |ready| {
+        let running = node::run_from(loaded, sources, inherited, |ready| {
             let size = (size_before, file_len(&cache_file));
             let limit =
                 if has_max_object { ready.cache.max_object } else { ready.cache.capacity / 8 * 7 };
             mirrors::warn_of_small_cache(&routes, limit, has_max_object);
             announced = announce(ready, size, limit, &routes, &tokens);
-        }));
+        });
+        let ended = runtime.block_on(running.boxed_local());
         tracing.end();
         // The node has ended. A thread that still waits for a file of the settings must not keep the process alive.
         runtime.shutdown_timeout(Duration::from_secs(1));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::{Frame, Incoming};
@@ -18,6 +19,7 @@ use tokio::net::TcpStream;
 use super::pinned::pinned;
 use super::trust::trust;
 use super::url::{port_of, with_scheme};
+use crate::boxed;
 use crate::config::settings::Secret;
 use crate::http::command::{AT_HOST, AT_TARGET, COMMAND, NAME, OWN};
 
@@ -353,30 +355,33 @@ impl Client {
         let target = reply.header(AT_TARGET).map(str::to_owned);
         let Some((host, target)) = host.zip(target) else { return Ok(reply) };
         headers.insert(header::HOST, host);
-        Box::pin(self.send_with_token(method, &target, headers, None)).await
+        self.send_with_token(method, &target, headers, None).await
     }
 
-    async fn send_with_token(
-        &self,
+    fn send_with_token<'a>(
+        &'a self,
         method: Method,
-        path: &str,
+        path: &'a str,
         headers: HeaderMap,
         body: Option<Body>,
-    ) -> Result<Reply, ClientError> {
-        if self.is_token_kept_back && self.token.is_some() && body.is_none() {
-            let reply = self.send_once(method.clone(), path, headers.clone(), None, false).await?;
-            // After an origin's 401, a token that the node does not know would be passed on to that origin.
-            let mut challenges = reply.headers.get_all(http::header::WWW_AUTHENTICATE).iter();
-            let is_of_node = challenges
-                .any(|challenge| challenge.as_bytes().ends_with(b" realm=\"straightway\""));
-            if reply.status != StatusCode::UNAUTHORIZED
-                || !is_of_node
-                || reply.headers.contains_key("cache-status")
-            {
-                return Ok(reply);
+    ) -> BoxFuture<'a, Result<Reply, ClientError>> {
+        Box::pin(async move {
+            if self.is_token_kept_back && self.token.is_some() && body.is_none() {
+                let reply =
+                    self.send_once(method.clone(), path, headers.clone(), None, false).await?;
+                // After an origin's 401, a token that the node does not know would be passed on to that origin.
+                let mut challenges = reply.headers.get_all(http::header::WWW_AUTHENTICATE).iter();
+                let is_of_node = challenges
+                    .any(|challenge| challenge.as_bytes().ends_with(b" realm=\"straightway\""));
+                if reply.status != StatusCode::UNAUTHORIZED
+                    || !is_of_node
+                    || reply.headers.contains_key("cache-status")
+                {
+                    return Ok(reply);
+                }
             }
-        }
-        self.send_once(method, path, headers, body, self.token.is_some()).await
+            self.send_once(method, path, headers, body, self.token.is_some()).await
+        })
     }
 
     async fn send_once(
@@ -394,7 +399,7 @@ impl Client {
             .handshake(TokioIo::new(io))
             .await
             .map_err(broken)?;
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             // An error of the connection also ends the response body, which reports it.
             drop(connection.await);
         });

@@ -6,6 +6,7 @@ use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 
 use super::connection::{Client, ClientError, SILENCE, detail_of, heard};
+use crate::boxed;
 
 /// Maximum number of bytes retained from the body of an error response.
 const WORDS: usize = 4096;
@@ -39,7 +40,7 @@ impl Client {
         let broken = |source| ClientError::Broken { authority: authority.clone(), source };
         let made = Builder::new().writev(true).handshake(TokioIo::new(io)).await;
         let (sender, connection) = made.map_err(broken)?;
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             // An error of the connection also fails the current request, which reports it.
             drop(connection.await);
         });

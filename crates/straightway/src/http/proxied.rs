@@ -6,6 +6,7 @@ mod upload;
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use http::header::{CACHE_CONTROL, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{Extensions, HeaderValue, Method, Response, StatusCode, Version};
@@ -43,7 +44,7 @@ pub(super) async fn answer(
     if parts.method.as_str() == "PURGE" {
         authorize_purge(exchange.node(), &parts.headers, &route, &parts.uri)?;
         let key = route.spelled_key(host_of(&parts.uri, &parts.headers), &parts.uri);
-        return Box::pin(purge::answer_key(exchange, &parts.headers, key)).await;
+        return purge::answer_key(exchange, &parts.headers, key).boxed().await;
     }
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
     let is_websocket = tunnel::is_asked_for(&parts);

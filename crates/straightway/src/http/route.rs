@@ -5,6 +5,7 @@ use std::mem::{replace, take};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
@@ -100,7 +101,7 @@ async fn respond(
                 if !body.is_end_stream() {
                     exchange.linger();
                 }
-                if let Some(response) = Box::pin(command::answer(exchange, origins, parts)).await? {
+                if let Some(response) = command::answer(exchange, origins, parts).boxed().await? {
                     return Ok(response);
                 }
             }

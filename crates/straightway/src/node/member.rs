@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use straightway_cluster::node::{PeerDiscovery, PeerList};
 use straightway_cluster::{Cluster, ClusterConfig, ClusterError, JoinRole, Start};
 use straightway_proxy::MissedPurges;
@@ -13,6 +14,7 @@ use tokio::runtime::Runtime;
 
 use super::error::NodeError;
 use super::names::{host_name, url};
+use crate::boxed;
 use crate::config::groups::Settings;
 use crate::config::settings::ClusterSettings;
 use crate::objects::cluster::{
@@ -161,7 +163,7 @@ pub(super) async fn join(
     let marker = config.data_dir.join(ROUTES_MARKER);
     follow_purges(&marker, has_routes, storage, observer).await.map_err(data_folder)?;
     let starting = member(config, peers, storage.clone(), observer.clone());
-    let started = runtime.handle().spawn(starting).await;
+    let started = runtime.handle().spawn(starting.boxed()).await;
     let member = started.map_err(|_| NodeError::Expelled {
         reason: "could not start its part of the cluster".to_owned(),
     })??;
@@ -199,8 +201,8 @@ async fn member(
         reason = cluster.failed() => return Err(NodeError::Expelled { reason }),
     }
     observer.is_new.store(false, Ordering::Release);
-    tokio::spawn(report_lost_disks(cluster.clone(), held.clone()));
-    tokio::spawn(sweep(cluster.clone(), held, observer));
+    boxed::spawn(report_lost_disks(cluster.clone(), held.clone()));
+    boxed::spawn(sweep(cluster.clone(), held, observer));
     // Only now, because a founder imports its objects only while it is alone.
     if let Some(discovery) = discovery {
         discovery.admit_peers().await;

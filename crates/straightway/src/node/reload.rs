@@ -6,6 +6,7 @@ use std::error::Error;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
@@ -162,7 +163,7 @@ impl Reloader {
         let tokens = TokenChange::between(&self.tokens, &checked.live.access.tokens)
             .map_err(|why| ReloadError::Refused(why.into()))?;
         if self.only_adds_disks(&node, &checked.files) {
-            let added = node.storage.add_disks(&checked.files).await;
+            let added = node.storage.add_disks(&checked.files).boxed().await;
             added.map_err(|error| ReloadError::Refused(error.into()))?;
             self.disks.clone_from(&checked.files.disks);
         }

@@ -25,6 +25,7 @@ use super::sockets::{EarlyListeners, ListeningSockets, local};
 use crate::access_log::AccessLogger;
 use crate::admin::AdminServer;
 use crate::artifacts::pulls::SavedTables;
+use crate::boxed;
 use crate::config::groups::{ListenerSettings, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::ConfigSources;
@@ -203,9 +204,9 @@ impl Node {
             .map_err(|source| NodeError::System { what: "a network thread", source })?;
         let share = OptionFuture::from(share.map(|share| share.copy(state.clone())));
         let admin = AdminServer::start(&state, admin_listener, monitor);
-        tokio::spawn(reloader.run(Arc::downgrade(&state), requests));
+        boxed::spawn(reloader.run(Arc::downgrade(&state), requests));
         let keeping =
-            tokio::spawn(future::join(state.artifacts.clone().maintain(), share).map(drop));
+            boxed::spawn(future::join(state.artifacts.clone().maintain(), share).map(drop));
         state.artifacts.keeps.first_survey().await;
         Ok(Self { state, ready, data, admin, keeping, pulls, runtime })
     }
@@ -259,7 +260,7 @@ async fn open_storage(
     settings: &Settings,
     observer: Arc<dyn Observer>,
 ) -> Result<Storage, NodeError> {
-    let opened = Storage::open_files(settings, observer, spared_on_disk).await;
+    let opened = Storage::open_files(settings, observer, spared_on_disk).boxed().await;
     opened.map_err(|source| NodeError::Cache { act: "opened", source })
 }
 

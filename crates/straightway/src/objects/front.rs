@@ -1,6 +1,7 @@
 //! [`Objects`]: the operations on objects, wherever they are kept.
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use http::HeaderMap;
 use straightway_cache::{CacheError, ObjectMeta, Purge};
 use straightway_cluster::Cluster;
@@ -59,7 +60,7 @@ impl Objects {
     pub(crate) async fn stat(&self, key: &str) -> Result<Option<ObjectMeta>, ObjectError> {
         match self {
             Self::Local(local) => local.stat(key).await,
-            Self::Cluster(member) => Box::pin(member.stat(key)).await,
+            Self::Cluster(member) => member.stat(key).boxed().await,
         }
     }
 
@@ -67,7 +68,7 @@ impl Objects {
     pub(crate) async fn touch(&self, key: &str) -> Result<bool, ObjectError> {
         match self {
             Self::Local(local) => local.touch(key).await,
-            Self::Cluster(member) => Box::pin(member.touch(key)).await,
+            Self::Cluster(member) => member.touch(key).boxed().await,
         }
     }
 

@@ -25,6 +25,7 @@ use super::tokens::TokenId;
 use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
 use crate::body::service::BodyService;
+use crate::boxed;
 use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::mirror::keys::hash;
@@ -307,7 +308,7 @@ impl FileCheck {
         });
         let Some(content) = content else { return };
         let check = self.clone();
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let bytes = serde_json::to_vec(&content).unwrap_or_default();
             let name = saved_name(&check.name, check.layout);
             let mut writing = pin!(files.write(&name, bytes));

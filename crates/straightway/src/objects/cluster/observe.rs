@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use straightway_artifacts::LocalMember;
 use straightway_cache::{ObjectMeta, Observer as CacheObserver, Purge, Removal};
 use straightway_cluster::catalogue::{Entry, Event, Scope as Purged};
@@ -18,6 +19,7 @@ use tokio::task::JoinSet;
 use super::answers::answer;
 use super::link::CallServer;
 use super::store::{CacheStore, meta_of};
+use crate::boxed;
 use crate::certificate::ServedCertificate;
 use crate::feed::FeedObserver;
 use crate::objects::CacheEvents;
@@ -74,7 +76,7 @@ impl ClusterObserver {
         let (sender, mut objects) = mpsc::channel(FORGET_QUEUE);
         let store = CacheStore::new(storage.clone());
         if self.forget.set(sender).is_ok() {
-            tokio::spawn(async move {
+            boxed::spawn(async move {
                 let mut some = Vec::new();
                 while objects.recv_many(&mut some, 64).await > 0 {
                     store.forget(some.drain(..).flatten().collect()).await;
@@ -86,7 +88,7 @@ impl ClusterObserver {
     /// Runs `change`, such as a purge, to completion. Blocks the calling thread, which applies the Raft log.
     fn apply(&self, change: impl Future<Output = ()>) {
         if let Some((_, runtime)) = self.answering.get() {
-            runtime.block_on(change);
+            runtime.block_on(change.boxed_local());
         }
     }
 
@@ -182,7 +184,7 @@ impl Observer for ClusterObserver {
             let (storage, runtime) = self.answering.get().ok_or("it is starting")?;
             // Dropping the set ends the work.
             let mut task = JoinSet::new();
-            task.spawn_on(answer(question, storage.clone(), self.member.proxy()), runtime);
+            task.spawn_on(answer(question, storage.clone(), self.member.proxy()).boxed(), runtime);
             task.join_next().await.and_then(Result::ok).ok_or("it is being stopped")?
         })
     }

@@ -12,6 +12,8 @@ use straightway_artifacts::cluster::CallError;
 use straightway_cluster::net::MAX_CALL_BYTES;
 use tokio::time::Instant;
 
+use crate::boxed;
+
 const PART_BYTES: usize = MAX_CALL_BYTES - 16;
 /// Maximum total size of a multi-part response.
 const MAX_ANSWER_BYTES: u64 = 1 << 30;
@@ -56,7 +58,7 @@ impl HeldAnswers {
             held.pop_front();
         }
         let answers = self.0.clone();
-        tokio::spawn(async move {
+        boxed::spawn(async move {
             let expiry =
                 || Some(answers.lock().iter().find(|answer| answer.number == number)?.expires);
             while let Some(expires) = expiry() {
