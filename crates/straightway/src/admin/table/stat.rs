@@ -26,7 +26,12 @@ pub struct Stat<S: 'static> {
 }
 
 pub(super) fn group<S>(table: &[Stat<S>], stats: &S) -> Map<String, Value> {
-    table.iter().map(|stat| (stat.name.to_owned(), Value::from((stat.read)(stats)))).collect()
+    // `collect` would compile a sort for each type of statistics.
+    let mut values = Map::new();
+    for stat in table {
+        values.insert(stat.name.to_owned(), Value::from((stat.read)(stats)));
+    }
+    values
 }
 
 /// Converts `(reason, count)` pairs to a JSON object.
