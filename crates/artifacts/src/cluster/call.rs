@@ -85,6 +85,13 @@ pub enum MemberCall {
     Proxy(ProxyCall),
 }
 
+impl MemberCall {
+    /// Parses a call. This is not generic, so the large parser is compiled only in this crate.
+    pub fn from_json(json: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(json)
+    }
+}
+
 /// The answer to the [`MemberCall`] of the same name.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -139,6 +146,13 @@ pub enum MemberAnswer {
     LedgerCopy(Box<LedgerTransfer>),
     /// The answer of the member's proxy.
     Proxy(Value),
+}
+
+impl MemberAnswer {
+    /// Parses an answer. This is not generic, so it shares the parsers of the ledger's types with the rest of this crate.
+    pub fn from_json(json: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(json)
+    }
 }
 
 /// The synchronization state of a member's ledger copy, relative to the cluster's ledger.

@@ -60,7 +60,10 @@ where
     F: Future<Output = Result<Bytes, CallError>>,
 {
     match send([CALL_PREFIX, &encode(call)?].concat().into()).await {
-        Ok(first) => decode(&parts::collect(first, send).await?),
+        Ok(first) => {
+            let json = parts::collect(first, send).await?;
+            MemberAnswer::from_json(&json).map_err(|error| unreadable(&error))
+        }
         Err(CallError(reason)) if reason.contains(previous::UNKNOWN_QUESTION) => {
             previous::exchange(call, send).await
         }
@@ -130,7 +133,7 @@ impl CallServer {
         &self,
         message: &[u8],
     ) -> Result<Box<dyn ChunkSource>, CallError> {
-        let call = serde_json::from_slice(message)
+        let call = MemberCall::from_json(message)
             .map_err(|error| CallError(format!("it cannot read the call: {error}")))?;
         let (line, bytes) = match self.member.answer(call).await? {
             MemberAnswer::Holdings(holdings) => {
@@ -161,7 +164,7 @@ where
     F: Future<Output = Result<MemberAnswer, CallError>>,
 {
     if let Some(call) = message.strip_prefix(CALL_PREFIX) {
-        let Ok(call) = serde_json::from_slice(call) else {
+        let Ok(call) = MemberCall::from_json(call) else {
             return Some(Err("it does not know the call; upgrade it".into()));
         };
         let json = match answer(call).await {
@@ -208,8 +211,11 @@ fn encode(value: &impl Serialize) -> Result<Vec<u8>, CallError> {
 }
 
 fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, CallError> {
-    serde_json::from_slice(json)
-        .map_err(|error| CallError(format!("its answer cannot be read: {error}")))
+    serde_json::from_slice(json).map_err(|error| unreadable(&error))
+}
+
+fn unreadable(error: &serde_json::Error) -> CallError {
+    CallError(format!("its answer cannot be read: {error}"))
 }
 
 /// Converts a cluster error into a short message about the called member, such as "it cannot be reached".

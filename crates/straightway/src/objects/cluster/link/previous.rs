@@ -114,9 +114,9 @@ fn encode_call(call: &MemberCall) -> Vec<u8> {
 /// Decodes a call in the previous release's encoding. Returns `None` if `message` is not such a call.
 pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError>> {
     if let Some(call) = message.strip_prefix(KEEP) {
-        return Some(serde_json::from_slice(call).map_err(|_| TOO_OLD.into()));
+        return Some(MemberCall::from_json(call).map_err(|_| TOO_OLD.into()));
     }
-    if let Ok(call @ MemberCall::Inventory(_)) = serde_json::from_slice(message) {
+    if let Ok(call @ MemberCall::Inventory(_)) = MemberCall::from_json(message) {
         return Some(Ok(call));
     }
     let argument = |word| serde_json::from_slice(message.strip_prefix(word)?).ok();
