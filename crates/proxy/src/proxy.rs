@@ -26,6 +26,7 @@ use crate::cache::response::{CacheResult, ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{CheckReport, RequestExplainer, RequestFinding, check};
+use crate::logged::LoggedResult as _;
 use crate::mirror::commit_pins::CommitPins;
 use crate::mirror::document_reader::DocumentError;
 use crate::mirror::hot::MirrorHit;
@@ -398,7 +399,9 @@ impl Proxy {
                 }
                 ProxyCall::Certificate => None,
                 ProxyCall::Revoke(keys) => {
-                    self.cache.revoke_here(&serde_json::from_value(keys).ok()?).await;
+                    let keys =
+                        serde_json::from_value(keys).ok_or_log("a revocation is malformed")?;
+                    self.cache.revoke_here(&keys).await;
                     Some(Value::Null)
                 }
                 ProxyCall::CommitPin(call) => self.commit_pins.answer_member(call),

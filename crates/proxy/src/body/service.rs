@@ -10,6 +10,7 @@ use straightway_mirrors::Hasher;
 use tokio::time::timeout;
 
 use crate::bounded_table::BoundedTable;
+use crate::logged::LoggedResult as _;
 use crate::origin::service::OriginService;
 use crate::reason::refusals::RefusalTable;
 use crate::reason::too_large::TooLarge;
@@ -195,8 +196,16 @@ impl BodyService {
         request: &ProxyRequest,
         seen: Option<Timestamp>,
     ) -> Option<KeyTurn> {
-        let turn = timeout(DISK_TIMEOUT, self.store.turn_at(request.key())).await.ok()?;
-        let found = self.store.uncounted().find(request).await.ok()?.entry;
+        let turn = timeout(DISK_TIMEOUT, self.store.turn_at(request.key()))
+            .await
+            .ok_or_log("an earlier write of the same key does not end")?;
+        let found = self
+            .store
+            .uncounted()
+            .find(request)
+            .await
+            .ok_or_log("the response to be replaced cannot be read")?
+            .entry;
         let is_overtaken = found.is_some_and(|entry| {
             entry.has_overtaken(seen)
                 && request.standing_of(&entry.head) != Some(IndexStanding::Replaced)

@@ -6,6 +6,7 @@ use http_body_util::{BodyExt as _, Limited};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
+use crate::logged::LoggedResult as _;
 use crate::origin::peers::Peers;
 use crate::origin::service::OriginService;
 use crate::request::ProxyRequest;
@@ -36,13 +37,17 @@ pub(super) async fn ask<T: DeserializeOwned>(
     let client = origins.client_for(request).another();
     let client = members.mark(&client, owner, question.headers_mut());
     let answer = async {
-        let response = client.send(&way, question).await.ok()?;
+        let response = client.send(&way, question).await.ok_or_log("the owner cannot be asked")?;
         if response.status() == StatusCode::NO_CONTENT {
             return serde_json::from_str("null").ok();
         }
         let body = (response.status() == StatusCode::OK).then(|| response.into_body())?;
-        let bytes = Limited::new(body, MAX_ANSWER_BYTES).collect().await.ok()?.to_bytes();
-        serde_json::from_slice(&bytes).ok()
+        let bytes = Limited::new(body, MAX_ANSWER_BYTES)
+            .collect()
+            .await
+            .ok_or_log("the owner's answer cannot be read")?
+            .to_bytes();
+        serde_json::from_slice(&bytes).ok_or_log("the owner's answer is malformed")
     };
-    timeout(limit, answer).await.ok()?
+    timeout(limit, answer).await.ok_or_log("the owner does not answer")?
 }

@@ -12,6 +12,7 @@ use straightway_caching::CACHE_STATUS;
 use super::fields::is_outage;
 use super::service::MirrorService;
 use crate::cache::response::CACHE_NAME;
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::route::{CENTRE_PROBE, Centre, MIRROR_URL, Route};
 use crate::upstream::{
@@ -131,8 +132,10 @@ async fn ask(
     *request.uri_mut() = target.path_and_query.into();
     request.headers_mut().extend([(HOST, target.host), (USER_AGENT, OWN_AGENT)]);
     request.headers_mut().extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
-    let answer = tokio::time::timeout(PROBE_TIMEOUT, client.send(route, request)).await.ok()?;
-    Some(answer.ok()?.map(drop))
+    let answer = tokio::time::timeout(PROBE_TIMEOUT, client.send(route, request))
+        .await
+        .ok_or_log("the origin does not say whether it is a mirror")?;
+    Some(answer.ok_or_log("the origin cannot be asked whether it is a mirror")?.map(drop))
 }
 
 fn centre_in(head: &Response<()>) -> Option<Centre> {

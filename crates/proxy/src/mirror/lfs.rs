@@ -22,6 +22,7 @@ use super::keys::only;
 use super::lfs_links::LinkScope;
 use super::service::MirrorService;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::logged::LoggedResult as _;
 use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::set;
@@ -117,7 +118,10 @@ async fn ask_and_note(
     fields.extend(scope.credentials().map(|value| (AUTHORIZATION, value.clone())));
     let client = mirrors.origins.client_for(request);
     let asking = Box::pin(ask(mirrors, client, scope.route, scope.repository, batch, fields));
-    let answer = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, asking).await.ok()?.ok();
+    let answer = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, asking)
+        .await
+        .ok_or_log("the origin does not answer an LFS batch")?
+        .ok_or_log("an LFS batch has failed at the origin");
     let answer = answer.filter(|answer| !is_outage(answer.status()))?;
     mirrors.lfs_links.note(scope, batch, answer.body().as_ref());
     Some(answer)

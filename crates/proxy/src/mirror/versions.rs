@@ -26,6 +26,7 @@ use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::reason::served::Served;
 use crate::request::mirrored::{MirrorRequest, MirrorStep};
 use crate::request::{ClientInfo, ProxyRequest, looks_signed};
@@ -135,7 +136,7 @@ impl MirrorService {
                 self.read(request, credentials, page, LifetimeRule::Since(began_ms + 1)).await;
             if let Some((index, search)) = confirmed.zip(search()) {
                 let is_new = index.result.served == Served::Miss;
-                let entry = find(index, search).await.ok()?;
+                let entry = find(index, search).await.ok_or_log("an index cannot be read")?;
                 if !is_new {
                     return entry;
                 }
@@ -146,7 +147,7 @@ impl MirrorService {
         let search = search()?;
         let index = self.read(request, credentials, page, rule).await;
         match index {
-            Some(index) => find(index, search).await.ok()?,
+            Some(index) => find(index, search).await.ok_or_log("an index cannot be read")?,
             // The client's credentials do not go to the host of a file, so the index may be closed to this request.
             None => Some(listed),
         }
@@ -197,7 +198,7 @@ impl MirrorService {
             match source.get(self.cache.clone(), visit.request(MirrorStep::Whole, None)).await {
                 Ok(answer) if answer.head.status() == StatusCode::OK => {
                     let search = preset.search_in(&page.path, &located.place.path, wanted)?;
-                    Some(find(answer, search).await.ok()?.is_some())
+                    Some(find(answer, search).await.ok_or_log("an index cannot be read")?.is_some())
                 }
                 Ok(answer) => Some(is_outage(answer.head.status())),
                 Err(ProxyError::Origin(error)) => {
@@ -314,9 +315,12 @@ impl MirrorService {
                     .await
                     .filter(|confirmed| confirmed.result.served != Served::Stale)?;
             }
-            find(stored, search).await.ok()
+            find(stored, search).await.ok_or_log("a stored index cannot be read")
         };
-        let finding = match timeout(INDEX_TIMEOUT, searching).await.ok()?? {
+        let finding = match timeout(INDEX_TIMEOUT, searching)
+            .await
+            .ok_or_log("the search of an index takes too long")??
+        {
             Some(Entry { link, digest, .. }) => IndexFinding::Listed {
                 digest: digest.map(|digest| digest.to_string()),
                 query: link.and_then(|link| {

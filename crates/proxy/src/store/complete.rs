@@ -15,6 +15,7 @@ use super::timed::TimedWriter;
 use super::verified::{SummedObject, with};
 use crate::checksums::SliceSum;
 use crate::clock::now_ms;
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::VERIFIED;
 
@@ -239,6 +240,10 @@ impl BodyReader {
         self.ahead = object.read_ahead(&(self.at..object.len()), self.ahead, true);
         self.at = range.end;
         let read = || object.read(range, Reason::SmallRead);
-        self.store.disk_watch().limit(SLOW_DISK_TIMEOUT, read).await.ok()
+        self.store
+            .disk_watch()
+            .limit(SLOW_DISK_TIMEOUT, read)
+            .await
+            .ok_or_log("a stored body cannot be read")
     }
 }

@@ -11,6 +11,7 @@ use super::error::StoreError;
 use super::responses::{ResponseStore, hidden};
 use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
+use crate::logged::LoggedResult as _;
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 
 /// Marks a key prefix that only other members protect from eviction. This character is prepended to the prefix in the local list of
@@ -165,7 +166,11 @@ impl ResponseStore {
     /// prefix, so thousands of calls are cheap.
     pub async fn purge_stem(&self, stem: &str) {
         let prefix = format!("{stem}#");
-        let forms = self.cache.try_sorted_keys(&prefix, MAX_PURGED_FORMS).await.ok();
+        let forms = self
+            .cache
+            .try_sorted_keys(&prefix, MAX_PURGED_FORMS)
+            .await
+            .ok_or_log("keys cannot be listed, so their prefix is purged");
         let keys = match forms.filter(|forms| forms.len() < MAX_PURGED_FORMS) {
             Some(forms) => forms.into_iter().map(Purge::Key).collect(),
             None => vec![Purge::Prefix(prefix)],

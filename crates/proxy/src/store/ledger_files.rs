@@ -17,6 +17,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::replace::replace_file;
+use crate::logged::LoggedResult as _;
 
 /// Maximum number of download state files. When it is reached, the older half is deleted.
 const MAX_FILES: usize = 2048;
@@ -53,7 +54,9 @@ impl LedgerFiles {
             if age(&entry) > MAX_AGE {
                 drop(fs::remove_file(entry.path()));
             } else {
-                found.extend(entry.file_name().into_string().ok().zip(read(&entry.path())));
+                let content =
+                    read(&entry.path()).ok_or_log("a saved download by Xet cannot be read");
+                found.extend(entry.file_name().into_string().ok().zip(content));
             }
         }
         Self { folder, found: Mutex::new(found), writers: Arc::new(Semaphore::new(MAX_WRITERS)) }
@@ -81,10 +84,12 @@ impl LedgerFiles {
     }
 }
 
-fn read(path: &Path) -> Option<Vec<u8>> {
-    let bytes = fs::read(path).ok()?;
-    let (sum, content) = bytes.split_first_chunk::<8>()?;
-    (*sum == checksum(content)).then(|| content.to_vec())
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let bytes = fs::read(path)?;
+    match bytes.split_first_chunk::<8>() {
+        Some((sum, content)) if *sum == checksum(content) => Ok(content.to_vec()),
+        _ => Err(io::Error::new(ErrorKind::InvalidData, "the file does not match its checksum")),
+    }
 }
 
 fn write_or_remove(folder: &Path, path: &Path, content: &[u8]) -> WriteOutcome {

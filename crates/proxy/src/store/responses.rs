@@ -17,6 +17,7 @@ use tokio::sync::Mutex;
 use crate::bounded_table::BoundedTable;
 use crate::boxed;
 use crate::key::ResponseKey;
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, DecodedAttributes, SliceLayout, describe};
 use crate::store::centre_file::CentreFile;
@@ -349,7 +350,7 @@ impl ResponseStore {
 
     /// Opens a slice. `None` if it is missing or the cache fails.
     pub(crate) async fn open_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
-        self.try_open_slice(body, index).await.inspect_err(Self::note_unreadable).ok()?
+        self.try_open_slice(body, index).await.ok_or_log("a slice cannot be read")?
     }
 
     /// Opens slice `index` of `body`. Returns `Ok(None)` if the slice is missing or has the wrong length.
@@ -368,18 +369,9 @@ impl ResponseStore {
     pub(crate) async fn pin_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
         let key = body.key(index);
         let bytes = body.bytes(index);
-        let object = self
-            .cache
-            .open_slice(&key, body.len)
-            .await
-            .inspect_err(Self::note_unreadable)
-            .ok()??;
+        let object =
+            self.cache.open_slice(&key, body.len).await.ok_or_log("a slice cannot be read")??;
         (object.len() == bytes.end - bytes.start).then_some(object)
-    }
-
-    fn note_unreadable(error: &CacheError) {
-        let error = error as &dyn std::error::Error;
-        tracing::debug!(error, "a slice cannot be read, and counts as missing");
     }
 
     /// Checks a pinned slice for corruption just before it is read. Slices of short bodies were already checked when they were pinned.

@@ -9,6 +9,7 @@ use tokio::sync::Mutex;
 use super::follow::{FollowedResponse, RedirectRights, RedirectTarget, drain};
 use super::lifetime::RedirectChain;
 use super::{OriginBody, OriginClient, OriginError, RequestBody, SignedIn, fields};
+use crate::logged::LoggedResult as _;
 use crate::route::{FieldChanges, Route};
 
 /// Remembers where a request's redirects ended, for later range requests. The URL may be signed, so it is held only in memory.
@@ -126,8 +127,10 @@ async fn ask_target(
         sent.remove(&name);
         sent.extend(fields.get(&name).cloned().map(|value| (name, value)));
     }
-    let response =
-        client.send_to(route, &target.url, Method::GET, sent, !target.has_left).await.ok()?;
+    let response = client
+        .send_to(route, &target.url, Method::GET, sent, !target.has_left)
+        .await
+        .ok_or_log("the target of the last redirect has failed")?;
     // A new URL would not be throttled less, but may name a server that is well. A 200 may be a login page.
     if !matches!(response.status(), StatusCode::PARTIAL_CONTENT | StatusCode::TOO_MANY_REQUESTS) {
         drain(response.into_body()).await;

@@ -19,6 +19,7 @@ use crate::body::fill::reader::{OpenSlice, SliceReader, SliceSource};
 use crate::body::origin_stream::OriginStream;
 use crate::body::progress::{BodyProgress, new_checksum, new_damage_checksum};
 use crate::body::service::BodyService;
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::shared::sharing::CachedBody;
 use crate::shared::transfer::fill_table::DigestCheck;
@@ -167,7 +168,9 @@ impl DeliveryReader {
             let Some(slices) = &mut self.slices else { return Some(SliceSource::Cache) };
             let source = slices.prepare(&self.progress.rest, has_asked).await?;
             if source == SliceSource::Passed {
-                self.resume(OnOutage::GiveUp).await.ok()?;
+                self.resume(OnOutage::GiveUp)
+                    .await
+                    .ok_or_log("the origin does not send a range")?;
             } else {
                 self.open().await?;
             }
@@ -246,8 +249,14 @@ impl DeliveryReader {
         let mut at = self.progress.start;
         while at < self.progress.rest.start {
             let read = || BodyWay::Copied.read(object, at..self.progress.rest.start);
-            let bytes =
-                self.fallback.bodies.store.disk_watch().limit(DISK_TIMEOUT, read).await.ok()?;
+            let bytes = self
+                .fallback
+                .bodies
+                .store
+                .disk_watch()
+                .limit(DISK_TIMEOUT, read)
+                .await
+                .ok_or_log("the bytes already sent cannot be read again")?;
             checksum.update(&bytes);
             at += bytes.len() as u64;
         }

@@ -2,6 +2,7 @@
 //!
 //! A copy of verified slices of other members is not hashed.
 use std::future::poll_fn;
+use std::io;
 use std::sync::Arc;
 
 use crc_fast::Digest;
@@ -12,6 +13,7 @@ use straightway_mirrors::Hasher;
 
 use crate::body::progress::new_damage_checksum;
 use crate::body::service::BodyService;
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::SliceState;
@@ -96,15 +98,16 @@ async fn hash(
         } else {
             newest_ms =
                 newest_ms.zip(object.as_ref()).map(|(ms, slice)| ms.max(slice.meta().stored_ms));
-            match kept {
-                Some(kept) => add_arrived(&mut sums, &kept).await?,
-                None => add_stored(bodies, &mut sums, &object?).await?,
-            }
+            let added = match kept {
+                Some(kept) => add_arrived(&mut sums, &kept).await,
+                None => add_stored(bodies, &mut sums, &object?).await,
+            };
+            added.ok_or_log("a slice cannot be hashed, so its body stays unverified")?;
             index += 1;
         }
         fill.change(|state| state.check = DigestCheck::At(index));
     }
-    Some((sums.finish().await.ok()?, newest_ms))
+    Some((sums.finish().await.ok_or_log("a sliced body cannot be hashed")?, newest_ms))
 }
 
 fn hashing(hasher: Option<Box<Hasher>>) -> BackgroundHasher<Sums> {
@@ -165,17 +168,18 @@ fn arrived(
     }
 }
 
-/// Adds a downloaded slice to `sums`, reading it from memory or from its uncommitted bytes on disk. Returns `None` on failure.
-async fn add_arrived(sums: &mut BackgroundHasher<Sums>, slice: &SharedBody) -> Option<()> {
+/// Adds a downloaded slice to `sums`, reading it from memory or from its uncommitted bytes on disk.
+async fn add_arrived(sums: &mut BackgroundHasher<Sums>, slice: &SharedBody) -> io::Result<()> {
     let mut reader = slice.reader(0, slice.len);
     let mut stays = false;
     loop {
         match poll_fn(|cx| reader.poll_next(cx)).await {
             Next::Bytes(bytes) => sums.push(bytes),
             // Only now, because a slice that is not stored may not stay readable.
-            Next::End => return sums.make_room().await.ok(),
+            Next::End => return sums.make_room().await,
             Next::Elsewhere if !stays && reader.stay() => stays = true,
-            Next::Elsewhere | Next::Broken => return None,
+            Next::Elsewhere => return Err(io::Error::other("the slice is no longer readable")),
+            Next::Broken => return Err(io::Error::other("the download of the slice broke off")),
         }
     }
 }
@@ -184,18 +188,23 @@ async fn add_stored(
     bodies: &BodyService,
     sums: &mut BackgroundHasher<Sums>,
     slice: &Object,
-) -> Option<()> {
+) -> io::Result<()> {
     let mut at = 0;
     let mut ahead = 0;
     while at < slice.len() {
         let read = || slice.read(at..slice.len().min(at + STEP_BYTES), Reason::SmallRead);
         let bytes = match slice.peek_bytes(&(at..slice.len())) {
             Some(bytes) => bytes,
-            None => bodies.store.disk_watch().limit(DISK_TIMEOUT, read).await.ok()?,
+            None => bodies
+                .store
+                .disk_watch()
+                .limit(DISK_TIMEOUT, read)
+                .await
+                .map_err(io::Error::other)?,
         };
         at += bytes.len() as u64;
         ahead = slice.read_ahead(&(at..slice.len()), ahead, true);
-        sums.update(bytes).await.ok()?;
+        sums.update(bytes).await?;
     }
-    Some(())
+    Ok(())
 }

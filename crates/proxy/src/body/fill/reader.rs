@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::digest;
 use super::interest::FillEnrolment;
 use crate::body::service::BodyService;
+use crate::logged::LoggedResult as _;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
@@ -266,7 +267,7 @@ impl SliceReader {
             };
             timeout(self.request.route.settings.response_timeout, fill.until(is_near))
                 .await
-                .ok()?;
+                .ok_or_log("the digest check does not keep up with a reader")?;
         }
         let slice = if let Some(object) = stored {
             OpenSlice::Stored(object)
@@ -275,7 +276,9 @@ impl SliceReader {
             let settings = &self.request.route.settings;
             let limit =
                 settings.connect_timeout + settings.response_timeout + settings.stall_timeout;
-            timeout(limit, self.fetch(&fill, index)).await.ok()??
+            timeout(limit, self.fetch(&fill, index))
+                .await
+                .ok_or_log("a slice does not arrive")??
         };
         self.rest.start = index + 1;
         if !self.pinned.is_empty() {

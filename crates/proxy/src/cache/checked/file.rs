@@ -16,6 +16,7 @@ use super::blocks::BlockReader;
 use crate::cache::response::ProxyResponse;
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
 use crate::ranges::range_field;
@@ -53,7 +54,7 @@ impl HttpCache {
     /// malformed.
     pub(crate) fn merge_range_sums(&self, sent: Value) -> Option<Value> {
         let (name, news, sums): (LedgerName, LedgerNews, BlockSums) =
-            serde_json::from_value(sent).ok()?;
+            serde_json::from_value(sent).ok_or_log("a member's block checksums are malformed")?;
         let now = Instant::now();
         let ledger = self.range_ledgers.of(name, now);
         ledger.send_modify(|ledger| {
@@ -314,7 +315,8 @@ impl CheckedFile {
     fn ask(self, id: u64, call: ProxyCall) -> LedgerCall {
         Box::pin(async move {
             let answer = self.members()?.ask(id, call).await?;
-            let news: LedgerNews = serde_json::from_value(answer).ok()?;
+            let news: LedgerNews = serde_json::from_value(answer)
+                .ok_or_log("a member's answer to block checksums is malformed")?;
             self.ledger.send_modify(|ledger| ledger.merge(&news, Instant::now()));
             Some((id, news))
         })

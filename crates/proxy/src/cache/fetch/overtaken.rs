@@ -7,6 +7,7 @@ use straightway_caching::Stored;
 use super::OriginFetch;
 use super::step::ObtainedResponse;
 use crate::cache::decision::LookupDecision;
+use crate::logged::LoggedResult as _;
 use crate::origin::verdict::AnswerVerdict;
 use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
 use crate::shared::sharing::CachedResponse;
@@ -63,7 +64,7 @@ impl OriginFetch {
         let stored =
             bodies.store.store_head(&self.request, head, slices, || mark.is_purged()).await;
         drop(turn);
-        let entry = stored.ok()??;
+        let entry = stored.ok_or_log("the head of a sliced body cannot be stored")??;
         self.replace_stale(&entry.object.meta().key).await;
         Some(entry)
     }

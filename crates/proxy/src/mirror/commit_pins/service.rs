@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::commit::Commit;
 use super::table::{LIFETIME_MS, PinName, PinTable, RENEWAL_MS};
 use crate::clock;
+use crate::logged::LoggedResult as _;
 use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::Peers;
 use crate::store::journal_file::JournalFile;
@@ -156,7 +157,8 @@ impl CommitPins {
 
     /// Handles another member's [`ProxyCall::CommitPin`] and returns the locally pinned commit. Returns `None` if `call` is malformed.
     pub(crate) fn answer_member(&self, call: Value) -> Option<Value> {
-        let (name, offered): (PinName, Option<Commit>) = serde_json::from_value(call).ok()?;
+        let (name, offered): (PinName, Option<Commit>) = serde_json::from_value(call)
+            .ok_or_log("a member's call for a pinned commit is malformed")?;
         serde_json::to_value(self.answer(&name, offered.as_ref())).ok()
     }
 
@@ -189,7 +191,9 @@ impl CommitPins {
     async fn ask(&self, member: u64, name: &PinName, offered: Option<&Commit>) -> Option<Holding> {
         let call = ProxyCall::CommitPin(json!([name, offered]));
         let answer = self.members.as_ref()?.ask(member, call).await?;
-        Some(Holding { member: Some(member), ..serde_json::from_value(answer).ok()? })
+        let holding: Holding =
+            serde_json::from_value(answer).ok_or_log("a member's pinned commit is malformed")?;
+        Some(Holding { member: Some(member), ..holding })
     }
 
     /// Asks every member, including this one, which commit it has pinned for `name`. A member without a pin stores `offered`. Returns the

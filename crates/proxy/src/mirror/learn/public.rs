@@ -12,6 +12,7 @@ use straightway_mirrors::{Class, Form, HubRequest};
 
 use super::{Lesson, MAX_OWN_BODY_BYTES, path_of};
 use crate::cache::response::ProxyResponse;
+use crate::logged::LoggedResult as _;
 use crate::mirror::reader::NodePath;
 use crate::reason::served::Served;
 use crate::request::mirrored::{MirrorStep, parsed};
@@ -114,10 +115,10 @@ async fn digest_of(response: ProxyResponse) -> Option<[u8; 32]> {
         return None;
     }
     while let Some(body) = &mut body
-        && let Some(bytes) = body.next().await.transpose().ok()?
+        && let Some(bytes) = body.next().await.transpose().ok_or_log("a body cannot be read")?
     {
         left = left.checked_sub(bytes.len())?;
-        hasher.update(bytes).await.ok()?;
+        hasher.update(bytes).await.ok_or_log("a body cannot be hashed")?;
     }
-    Some(hasher.finish().await.ok()?.finalize().into())
+    Some(hasher.finish().await.ok_or_log("a body cannot be hashed")?.finalize().into())
 }

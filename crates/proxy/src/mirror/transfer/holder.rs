@@ -25,6 +25,7 @@ use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::key::{KeyForm, ResponseKey};
+use crate::logged::LoggedResult as _;
 use crate::mirror::service::MirrorService;
 use crate::mirror::{fields, keys};
 use crate::origin::peers::Peers;
@@ -399,14 +400,16 @@ async fn run(
         }
         HolderCall::Check { file, is_use } => {
             let store = if *is_use { counted } else { &store };
-            let entry = store.reopen(request.key()).await.ok().flatten();
+            let entry =
+                store.reopen(request.key()).await.ok_or_log("a file cannot be opened").flatten();
             let Some(entry) = entry.filter(|entry| is_like(entry, file.as_ref())) else {
                 return Ok(None);
             };
             return Ok(is_complete(mirrors, request, &entry).await.then(done));
         }
         HolderCall::Read => {
-            store.reopen(request.key()).await.ok().flatten().filter(|entry| is_like(entry, None))
+            let entry = store.reopen(request.key()).await.ok_or_log("a file cannot be opened");
+            entry.flatten().filter(|entry| is_like(entry, None))
         }
         HolderCall::ReadAny { file, skip } => {
             any_form(mirrors, request, file.as_ref(), *skip).await
@@ -471,7 +474,7 @@ async fn any_form(
     let store = mirrors.store.uncounted();
     let url = &request.mirrored.as_ref()?.located.target.key;
     let whole_response = async |key: &str| {
-        let entry = store.reopen(key).await.ok()??;
+        let entry = store.reopen(key).await.ok_or_log("a file cannot be opened")??;
         (is_like(&entry, file) && is_complete(mirrors, request, &entry).await).then_some(entry)
     };
     let seen_at = file.and_then(|file| file.seen_at.as_ref()).filter(|_| skip == 0);
@@ -589,7 +592,7 @@ fn check_room(
 pub async fn collect(found: Option<FoundBody>, limit: u64) -> Option<Vec<u8>> {
     let (len, mut body) = found.filter(|(len, _)| *len <= limit)?;
     let mut all = Vec::new();
-    while let Some(bytes) = body.try_next().await.ok()? {
+    while let Some(bytes) = body.try_next().await.ok_or_log("a file cannot be read")? {
         all.extend_from_slice(&bytes);
     }
     (all.len() as u64 == len).then_some(all)

@@ -28,6 +28,7 @@ use crate::body::service::BodyService;
 use crate::boxed;
 use crate::clock::now_ms;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::mirror::keys::hash;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
@@ -250,7 +251,8 @@ impl FileCheck {
             let sent = self.state.borrow().ledger.page(last.as_ref());
             let page = serde_json::to_value((&self.name, self.layout.file_bytes(), &sent)).ok()?;
             let answer = members.ask(member, ProxyCall::XetLedger(page)).await?;
-            let answer: LedgerPage = serde_json::from_value(answer).ok()?;
+            let answer: LedgerPage = serde_json::from_value(answer)
+                .ok_or_log("a member's Xet checksums are malformed")?;
             self.state.send_modify(|state| state.ledger.merge(&answer));
             if self.state.borrow().ledger.is_settled(&sent, &answer) {
                 return Some(answer);

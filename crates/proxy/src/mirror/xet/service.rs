@@ -23,6 +23,7 @@ use crate::bounded_table::BoundedTable;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::clock::now_ms;
 use crate::error::ProxyError;
+use crate::logged::LoggedResult as _;
 use crate::mirror::keys::hash;
 use crate::mirror::service::MirrorService;
 use crate::ranges::content_range;
@@ -99,7 +100,8 @@ impl XetService {
     /// Merges the Xet checksums that another member sent in a [`ProxyCall::XetLedger`](crate::ProxyCall::XetLedger), and returns this
     /// member's reply. Returns `None` if `sent` is malformed.
     pub(crate) fn answer_member(&self, sent: serde_json::Value) -> Option<serde_json::Value> {
-        let (name, len, page) = serde_json::from_value(sent).ok()?;
+        let (name, len, page) =
+            serde_json::from_value(sent).ok_or_log("a member's Xet checksums are malformed")?;
         serde_json::to_value(self.check(name, TermLayout::of(len)?).answer(&page)).ok()
     }
 

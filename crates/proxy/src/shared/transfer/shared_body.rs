@@ -9,6 +9,7 @@ use straightway_cache::Object;
 use straightway_caching::Stored;
 
 use super::purge_mark::PurgeMark;
+use crate::logged::LoggedResult as _;
 use crate::store::responses::ResponseStore;
 
 /// The distance in bytes beyond which a new request is faster than waiting for an arriving body.
@@ -112,7 +113,12 @@ impl SharedBody {
         }
         // Another response may have taken the place of this one since, or a 304 may have given it a newer head.
         // The readers of a transfer are no hit, however far they fall behind.
-        let entry = self.store.uncounted().reopen(&self.own_key).await.ok()??;
+        let entry = self
+            .store
+            .uncounted()
+            .reopen(&self.own_key)
+            .await
+            .ok_or_log("a body that was just stored cannot be opened")??;
         let is_this = entry.head.times().received == self.head.times().received
             && entry.head.headers().get(ETAG) == self.head.headers().get(ETAG)
             && entry.object.len() == self.arrived();
