@@ -265,13 +265,17 @@ impl RecordSource for Artifacts {
             Ok(tags)
         };
         Box::pin(async move {
-            Some(
-                timeout(CLIENT_TIMEOUT, self.run(&self.client_runs, false, work))
-                    .await
-                    .ok()?
-                    .ok()?
-                    .0,
-            )
+            match timeout(CLIENT_TIMEOUT, self.run(&self.client_runs, false, work)).await {
+                Ok(Ok((tags, _))) => Some(tags),
+                Ok(Err(error)) => {
+                    tracing::debug!(%error, "the stored tags of an image cannot be listed");
+                    None
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "listing the stored tags of an image takes too long");
+                    None
+                }
+            }
         })
     }
 

@@ -60,7 +60,7 @@ impl RawDiskCache {
         let mut objects = 0;
         let mut bytes = 0;
         let mut committed = Ok(());
-        let is_whole = walk(&engine.reads, |header| {
+        let walked = walk(&engine.reads, |header| {
             if !is_spared(header.key, &header.tags) {
                 hashes.push(header.hash);
                 objects += 1;
@@ -72,9 +72,7 @@ impl RawDiskCache {
             committed.is_ok()
         });
         committed?;
-        if !is_whole {
-            return Err(io::Error::other("the headers of some objects cannot be read"));
-        }
+        walked.map_err(io::Error::other)?;
         commit(&mut hashes)?;
         Ok((objects, bytes))
     }

@@ -5,7 +5,7 @@ use crate::format::location::{ExtentRole, Location};
 use crate::format::units::UNIT_BYTES;
 use crate::list::ListContext;
 use crate::list::names::KeyIndexBackend;
-use crate::list::walk::{VisitedHeader, walk, walk_over};
+use crate::list::walk::{VisitedHeader, WalkError, walk, walk_over};
 
 /// Maximum number of headers read in one pass over the file. The index entries for one pass take 8 MiB.
 const READ_TOGETHER: usize = 512 * 1024;
@@ -53,7 +53,9 @@ fn scan(
                         visit(header.key, bytes(header), header.attributes);
                     }
                     true
-                });
+                })
+                .inspect_err(WalkError::log)
+                .is_ok();
         };
         for key in keys {
             let Ok(key) = key else { return false };
@@ -83,7 +85,9 @@ fn read(
         || walk_over(&listing.reads, entries, &mut |header| {
             visit(header.key, bytes(header), header.attributes);
             true
-        });
+        })
+        .inspect_err(WalkError::log)
+        .is_ok();
     entries.clear();
     is_whole
 }

@@ -8,7 +8,7 @@ use crate::format::rule::RuleScope;
 
 use crate::keys::{BlobStore, ObjectLookup};
 use crate::list::ListContext;
-use crate::list::walk::{VisitedHeader, walk};
+use crate::list::walk::{VisitedHeader, WalkError, walk};
 
 /// Gives the key index its blob storage and its lookups of objects.
 pub(crate) struct KeyIndexBackend<'a>(pub(crate) &'a Arc<ListContext>);
@@ -57,7 +57,7 @@ pub(crate) fn collect(listing: &Arc<ListContext>) {
         let add = |header: &VisitedHeader<'_>| {
             collection.add(header.key, header.tags.iter().copied(), header.hash)
         };
-        if walk(&listing.reads, add) {
+        if walk(&listing.reads, add).inspect_err(WalkError::log).is_ok() {
             collection.finish();
         }
     }

@@ -1,10 +1,13 @@
 //! Scans the headers of all objects. Uses only the hash index, so it also works while the sorted key index is incomplete.
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use straightway_buffer::PooledBuffer;
+use thiserror::Error;
 
+use crate::error::CacheError;
 use crate::format::extent::ExtentHeader;
 use crate::format::location::Location;
 use crate::format::part::DividedBody;
@@ -26,6 +29,30 @@ const MAX_LOST: u32 = 8;
 /// Delay after a failed header scan, so that a retry does not immediately fail again or drop more objects.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
+/// Why a scan of the headers ended early.
+#[derive(Debug, Error)]
+pub(crate) enum WalkError {
+    /// The visitor returned `false`.
+    #[error("the scan of the headers was stopped")]
+    Stopped,
+    #[error("there is no memory to read the headers of objects")]
+    NoBuffer(#[source] io::Error),
+    #[error("the headers of some objects cannot be read")]
+    Read(#[source] CacheError),
+    #[error("the headers of some objects cannot be read: several in a row are lost")]
+    Lost,
+    #[error("the headers of some objects cannot be read: an object in the index does not open")]
+    Unopened,
+}
+
+impl WalkError {
+    /// Logs the error with its causes, for callers that only repeat the scan or report it as incomplete.
+    pub(crate) fn log(&self) {
+        let error = self as &dyn std::error::Error;
+        tracing::debug!(error, "a scan of the cache is incomplete");
+    }
+}
+
 /// The fields of an object's header that a walk passes to its visitor.
 pub(crate) struct VisitedHeader<'a> {
     pub(crate) hash: u64,
@@ -38,12 +65,12 @@ pub(crate) struct VisitedHeader<'a> {
     pub(crate) divided: Option<DividedBody>,
 }
 
-/// Calls `visit` with the header of every object that exists throughout the scan, even if the object moves on disk. Returns `false` if the
-/// scan stopped early, because `visit` returned `false` or reads failed. Blocks.
+/// Calls `visit` with the header of every object that exists throughout the scan, even if the object moves on disk. Fails if `visit`
+/// returns `false` or reads fail. Blocks.
 pub(crate) fn walk(
     reads: &Arc<ReadSide>,
     mut visit: impl FnMut(&VisitedHeader<'_>) -> bool,
-) -> bool {
+) -> Result<(), WalkError> {
     let index = &reads.catalog.index;
     let mut entries = Vec::new();
     let mut shard_entries = Vec::new();
@@ -53,41 +80,40 @@ pub(crate) fn walk(
         if entries.len() < SORTED_TOGETHER && shard + 1 < index.shards() {
             continue;
         }
-        if !walk_over(reads, &mut entries, &mut visit) {
-            return false;
-        }
+        walk_over(reads, &mut entries, &mut visit)?;
         entries.clear();
     }
-    true
+    Ok(())
 }
 
-/// Sorts `entries` by file offset, and calls `visit` with each object's header. Returns `false` if the scan stopped early, because `visit`
-/// returned `false` or reads failed. Blocks.
+/// Sorts `entries` by file offset, and calls `visit` with each object's header. Fails if `visit` returns `false` or reads
+/// fail. Blocks.
 pub(crate) fn walk_over(
     reads: &Arc<ReadSide>,
     entries: &mut [(u64, Location)],
     visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
-) -> bool {
-    let Ok(buffer) = reads.disk.aligned(DENSE_READ_BYTES) else { return false };
+) -> Result<(), WalkError> {
+    let buffer = reads.disk.aligned(DENSE_READ_BYTES).map_err(WalkError::NoBuffer)?;
     let mut window = Window { disk: &reads.disk, buffer, held: 0..0, has_failed: false };
     let mut lost = 0;
     entries.sort_unstable_by_key(|(_, location)| location.unit());
     for some in entries.chunks(AHEAD) {
         let is_dense = window.look_ahead(some);
         for (hash, location) in some {
-            let goes_on = window.visit(*hash, *location, is_dense, visit);
-            if !goes_on.unwrap_or_else(|| visit_pinned(reads, *hash, *location, visit)) {
-                return false;
+            match window.visit(*hash, *location, is_dense, visit) {
+                Some(true) => {}
+                Some(false) => return Err(WalkError::Stopped),
+                None => visit_pinned(reads, *hash, *location, visit)?,
             }
             let is_lost = window.has_failed && reads.catalog.is_gone(*hash, *location);
             lost = if is_lost { lost + 1 } else { 0 };
             if lost == MAX_LOST {
                 std::thread::sleep(FAILURE_PAUSE);
-                return false;
+                return Err(WalkError::Lost);
             }
         }
     }
-    true
+    Ok(())
 }
 
 /// Pins an object and passes its header to `visit`. This is the slow path, for objects that have moved or whose header exceeds one block.
@@ -96,18 +122,19 @@ fn visit_pinned(
     hash: u64,
     location: Location,
     visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
-) -> bool {
-    let Ok(object) = Object::try_pin_latest(reads, hash, location) else {
+) -> Result<(), WalkError> {
+    let object = Object::try_pin_latest(reads, hash, location).map_err(|error| {
         std::thread::sleep(FAILURE_PAUSE);
-        return false;
-    };
+        WalkError::Read(error)
+    })?;
     let Some(object) = object else {
-        return reads.catalog.is_gone(hash, location);
+        let is_gone = reads.catalog.is_gone(hash, location);
+        return if is_gone { Ok(()) } else { Err(WalkError::Unopened) };
     };
     let meta = object.meta();
     let generation = object.description().generation;
     let tags = meta.tags.iter().map(String::as_str).collect();
-    visit(&VisitedHeader {
+    let goes_on = visit(&VisitedHeader {
         hash,
         location: object.location(),
         generation,
@@ -116,7 +143,8 @@ fn visit_pinned(
         attributes: object.attributes(),
         body_len: meta.len,
         divided: object.divided(),
-    })
+    });
+    if goes_on { Ok(()) } else { Err(WalkError::Stopped) }
 }
 
 /// A read buffer for scanning object headers. Holds the most recently read range of the cache file.

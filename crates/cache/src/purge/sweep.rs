@@ -9,7 +9,7 @@ use std::time::Instant;
 use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::format::location::Location;
 use crate::list::names;
-use crate::list::walk::walk;
+use crate::list::walk::{WalkError, walk};
 use crate::purge::PurgeContext;
 use crate::purge::scopes::ScopeIndex;
 use crate::read::Object;
@@ -74,7 +74,7 @@ fn remove_by_walk(purging: &Arc<PurgeContext>) {
     let present = rules.unswept();
     let scopes = ScopeIndex::of(present.iter().map(|live| &live.rule));
     let mut removal = RemovalBatch::new(purging);
-    let is_whole = walk(&purging.reads, |header| {
+    let walked = walk(&purging.reads, |header| {
         // A purge that arrives during a long walk waits for its count.
         if generation != rules.generation() {
             generation = rules.generation();
@@ -86,6 +86,7 @@ fn remove_by_walk(purging: &Arc<PurgeContext>) {
             !rules.is_stopped()
         }
     });
+    let is_whole = walked.inspect_err(WalkError::log).is_ok();
     if removal.finish() && is_whole {
         PurgeRules::proved(&provable);
         for live in &present {

@@ -169,7 +169,7 @@ async fn a_kept_object_that_cannot_be_read_can_be_replaced() {
 async fn a_walk_on_a_failing_disk_is_incomplete_and_drops_nothing() {
     let fixture = Fixture::new(LENGTHS[0]).await;
     fixture.fail(WHOLE_DISK, ALWAYS);
-    assert!(!crate::list::walk::walk(&fixture.cache.engine().reads, |_| true));
+    assert!(crate::list::walk::walk(&fixture.cache.engine().reads, |_| true).is_err());
     fixture.assert_served_after_recovery().await;
 }
 

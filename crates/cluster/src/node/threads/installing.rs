@@ -47,8 +47,18 @@ pub(crate) fn finish(
     }
 }
 
+/// The index in the marker file. A file that cannot be read is logged, and counts as absent.
 fn noted(data_dir: &Path) -> Option<u64> {
-    fs::read_to_string(data_dir.join(NOTE)).ok()?.parse().ok()
+    let path = data_dir.join(NOTE);
+    match fs::read_to_string(&path) {
+        Ok(text) => text.parse().ok(),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Err(error) => {
+            let path = path.display();
+            tracing::warn!(%error, %path, "the marker of a snapshot cannot be read; check --data-dir");
+            None
+        }
+    }
 }
 
 #[cfg(test)]
