@@ -143,7 +143,7 @@ impl<'a> OpenBundle<'a> {
         let skipped = if reused.is_empty() || mode == ImportMode::Blobs {
             BTreeSet::new()
         } else {
-            let ledger = keeps.ledger.copy.read();
+            let ledger = keeps.ledger.read();
             skip_removed(&ledger, &digest, &mut artifacts, &reused, &sources, skips_missing)
         };
         let reused = needed_sources(&artifacts, reused, sources)?;
@@ -233,7 +233,7 @@ impl Import {
             artifacts.iter().flat_map(|record| body_destinations(record, mode))
         {
             if let Ok(request) = self.request(&destination)
-                && self.keeps.ledger.copy.read().uses(request.key())
+                && self.keeps.ledger.read().uses(request.key())
             {
                 self.known_keys.insert(request.key().to_owned());
             }

@@ -55,7 +55,7 @@ impl Artifacts {
         let mut watch = ExpiryWatch::default();
         let started = Instant::now();
         loop {
-            while !ledger.copy.read().has_deadlines() {
+            while !ledger.read().has_deadlines() {
                 drop(changed.changed().await);
             }
             sleep_until(next_check(EXPIRY_TICK)).await;
@@ -66,14 +66,14 @@ impl Artifacts {
                 watch = ExpiryWatch::default();
                 continue;
             }
-            if watch.due(&ledger.copy.read(), now_ms(), started.elapsed()).is_empty() {
+            if watch.due(&ledger.read(), now_ms(), started.elapsed()).is_empty() {
                 continue;
             }
             // This member's clock may be the only one that is ahead.
             let clocks = ledger.clocks().await;
             let time_ms =
                 clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or_default();
-            let due = watch.due(&ledger.copy.read(), time_ms, started.elapsed());
+            let due = watch.due(&ledger.read(), time_ms, started.elapsed());
             if let Err(error) = self.end_due(due, time_ms).await {
                 tracing::debug!(%error, "holds and leases that are over have not ended yet");
                 sleep(CHORE_TICK).await;
@@ -138,7 +138,7 @@ impl Artifacts {
     async fn note_addresses(&self) {
         let ledger = &self.keeps.ledger;
         loop {
-            let changes = address_changes(&ledger.copy.read(), &self.keeps.routes());
+            let changes = address_changes(&ledger.read(), &self.keeps.routes());
             if !changes.is_empty() && self.keeps.has_chore(CHORE) && ledger.is_handed_out().await {
                 for command in changes {
                     if let Err(error) = ledger
@@ -175,7 +175,7 @@ impl Artifacts {
         let has_records = |name: &ArtifactName| {
             RecordKind::of(name.kind.about().name).is_some() && name.version.is_some()
         };
-        let unrecorded: Vec<(ItemId, ArtifactName)> = (ledger.copy.read().items())
+        let unrecorded: Vec<(ItemId, ArtifactName)> = (ledger.read().items())
             .filter(|(_, item)| !item.is_recorded())
             .filter_map(|(id, item)| {
                 Some((id.clone(), item.holds().next()?.name.parse().ok().filter(has_records)?))
@@ -200,9 +200,8 @@ impl Artifacts {
             let takes_over = same_version
                 .find(|(_, name)| name.selects(&record.repository))
                 .map(|(id, _)| (*id).clone());
-            additions
-                .add_record(&ledger.copy.read(), &route, record, RecordReason::Kept)
-                .takes_over = takes_over;
+            additions.add_record(&ledger.read(), &route, record, RecordReason::Kept).takes_over =
+                takes_over;
         }
         self.commit_additions(additions, &Requester::default()).await
     }
@@ -212,9 +211,8 @@ impl Artifacts {
     pub(super) async fn forget_evicted_versions(&self) -> Result<(), KeepError> {
         let ledger = &self.keeps.ledger;
         for kind in self.keeps.routes().kinds() {
-            let as_of = ledger.copy.read().position().clone();
-            if versions_of(&ledger.copy.read(), &ArtifactName::all(kind))
-                .all(|(_, item)| item.is_held())
+            let as_of = ledger.read().position().clone();
+            if versions_of(&ledger.read(), &ArtifactName::all(kind)).all(|(_, item)| item.is_held())
             {
                 continue;
             }

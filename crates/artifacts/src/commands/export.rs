@@ -98,7 +98,7 @@ impl Artifacts {
             let reader = ArtifactReader::new(proxy, operator);
             let needs = Box::pin(needed::follow(self, &reader, &request, &mut choice)).await?;
             let ExportChoice { mut sources, left_out, missing_members, warnings } = choice;
-            kept::add_locks(&self.keeps.ledger.copy.read(), &mut sources);
+            kept::add_locks(&self.keeps.ledger.read(), &mut sources);
             // An import skips the old commits of a branch anyway, and needs the other models that were named.
             let names_bundles =
                 request.kept || sources.iter().any(|artifact| !artifact.name.kind.is_hub());
@@ -147,7 +147,7 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
         names.push((typed.clone(), artifacts.required_name(typed, true)?));
     }
     if is_for_all {
-        let ledger = artifacts.keeps.ledger.copy.read();
+        let ledger = artifacts.keeps.ledger.read();
         choice.warnings.extend(kept::unexportable_warning(&ledger));
         // Also the kinds without a route, whose keeps must not be left out silently.
         let kinds =
@@ -260,7 +260,7 @@ async fn choose_locked(
             let all = artifacts.required_name(&format!("{kind}:"), true)?;
             let (mut found, missing) = artifacts.find(&all).await?;
             if request.kept {
-                found = kept::among(&artifacts.keeps.ledger.copy.read(), &all, &found).found;
+                found = kept::among(&artifacts.keeps.ledger.read(), &all, &found).found;
             }
             missing_members.extend(missing);
             stored.extend(found);

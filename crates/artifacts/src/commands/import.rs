@@ -147,15 +147,15 @@ impl Artifacts {
             let locks = std::mem::take(&mut record.locks);
             let hold = keep.map(|time| hold_of(&record, owner.clone(), time));
             let addition = additions.add_record(
-                &self.keeps.ledger.copy.read(),
+                &self.keeps.ledger.read(),
                 site.route(),
                 record,
                 RecordReason::Imported,
             );
             addition.files = paths.files.into_values().collect();
-            let of_locks = hold.as_ref().map(|hold| {
-                lock_holds(&self.keeps.ledger.copy.read(), &addition.item, hold, locks)
-            });
+            let of_locks = hold
+                .as_ref()
+                .map(|hold| lock_holds(&self.keeps.ledger.read(), &addition.item, hold, locks));
             addition.hold = hold;
             additions.all.extend(of_locks.into_iter().flatten());
             with_bodies.extend(paths.with_bodies);
@@ -167,7 +167,7 @@ impl Artifacts {
     /// Adds the branch `main` to each new model from a local folder whose bundle names no branch. Clients could not load the model
     /// otherwise.
     fn give_main_to_new_models(&self, bundle: &mut OpenBundle<'_>) {
-        let ledger = self.keeps.ledger.copy.read();
+        let ledger = self.keeps.ledger.read();
         let tagged =
             bundle.artifacts.iter().filter(|(_, model)| model.is_own && !model.tags.is_empty());
         let mut named: HashSet<_> =

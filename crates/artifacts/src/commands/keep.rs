@@ -71,7 +71,7 @@ impl Artifacts {
         let mut resolved = resolve(Some(&self.keeps), &self.keeps.routes(), &wanted).await;
         for (hold, paths) in holds.iter().zip(&mut resolved) {
             // Its record leads from a branch to the commit, so nothing need be stored under the branch's paths.
-            if lease.is_some() && is_imported_model(&self.keeps.ledger.copy.read(), &hold.name) {
+            if lease.is_some() && is_imported_model(&self.keeps.ledger.read(), &hold.name) {
                 paths.files.retain(|_, file| file.role != FileRole::Shared || file.stored.name);
             }
         }
@@ -98,8 +98,7 @@ impl Artifacts {
             }
             let (additions, with_bodies) =
                 lease.during(Box::pin(self.additions_for(&operator, holds, resolved))).await;
-            if let Some(version) =
-                removed_version(&self.keeps.ledger.copy.read(), lease.id, &additions)
+            if let Some(version) = removed_version(&self.keeps.ledger.read(), lease.id, &additions)
             {
                 return Err(KeepError::Conflict(format!(
                     "nothing new is kept, because {version} was removed meanwhile; import or warm it again"
@@ -133,7 +132,7 @@ impl Artifacts {
             let (item, takes_over) = match version_of(&mut additions, &hold.name, &paths) {
                 Some(version) => (
                     version,
-                    Some(as_paths).filter(|id| self.keeps.ledger.copy.read().item(id).is_some()),
+                    Some(as_paths).filter(|id| self.keeps.ledger.read().item(id).is_some()),
                 ),
                 None => (as_paths, None),
             };
@@ -149,12 +148,7 @@ impl Artifacts {
             });
         }
         for (route, record) in records {
-            additions.add_record(
-                &self.keeps.ledger.copy.read(),
-                &route,
-                record,
-                RecordReason::Kept,
-            );
+            additions.add_record(&self.keeps.ledger.read(), &route, record, RecordReason::Kept);
         }
         (additions, with_bodies)
     }

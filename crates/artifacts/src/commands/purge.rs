@@ -50,16 +50,14 @@ impl Artifacts {
             self.keeps.ledger.has_switched().await?;
             let tagged_keys = self.tagged_keys(&what).await;
             let forms = self.forms_of(what);
-            Ok(KeptNames::of_purge(&self.keeps.ledger.copy.read(), &forms, &tagged_keys))
+            Ok(KeptNames::of_purge(&self.keeps.ledger.read(), &forms, &tagged_keys))
         })
     }
 
     /// Returns the keys of the kept responses that a tag purge matches. Empty for other kinds of purge.
     async fn tagged_keys(&self, what: &Purge) -> Vec<String> {
         match what {
-            Purge::Tag(tag) if self.keeps.ledger.copy.protects_any() => {
-                self.keeps.tagged(tag).await
-            }
+            Purge::Tag(tag) if self.keeps.ledger.protects_any() => self.keeps.tagged(tag).await,
             _ => Vec::new(),
         }
     }
@@ -71,7 +69,7 @@ impl Artifacts {
         requester: &Requester,
     ) -> Result<(Purged, KeptNames), KeepError> {
         let tagged_keys = self.tagged_keys(what).await;
-        let kept = KeptNames::of_purge(&self.keeps.ledger.copy.read(), &forms, &tagged_keys);
+        let kept = KeptNames::of_purge(&self.keeps.ledger.read(), &forms, &tagged_keys);
         Ok((self.purge_forms(what, forms, tagged_keys, requester).await?, kept))
     }
 
@@ -100,8 +98,8 @@ impl Artifacts {
         }
         // With the ledger, a member whose cache is restored notices the purges that it has missed. A plain proxy does without that cost.
         let is_unused = || {
-            ledger.copy.read().number() == 0
-                && !ledger.copy.protects_any()
+            ledger.read().number() == 0
+                && !ledger.protects_any()
                 && !self.keeps.routes().has_mirror()
         };
         let has_switched = ledger.has_switched().await;
@@ -129,7 +127,7 @@ impl Artifacts {
     }
 
     fn touches_ledger(&self, purges: &[ledger::Purge], tagged_keys: &[String]) -> bool {
-        let ledger = self.keeps.ledger.copy.read();
+        let ledger = self.keeps.ledger.read();
         !tagged_keys.is_empty() || purges.iter().any(|purge| ledger.is_touched_by(purge))
     }
 

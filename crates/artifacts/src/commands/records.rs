@@ -61,12 +61,7 @@ impl Artifacts {
             let mut additions = LedgerAdditions::default();
             for ((route, record), paths) in records.into_iter().zip(resolved) {
                 additions
-                    .add_record(
-                        &self.keeps.ledger.copy.read(),
-                        &route,
-                        record,
-                        RecordReason::Chosen,
-                    )
+                    .add_record(&self.keeps.ledger.read(), &route, record, RecordReason::Chosen)
                     .files = paths.files.into_values().collect();
             }
             self.commit_additions(additions, requester).await

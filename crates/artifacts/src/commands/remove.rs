@@ -66,7 +66,7 @@ impl Artifacts {
         Box::pin(async move {
             let ledger = &self.keeps.ledger;
             let has_ledger = is_soft || ledger.has_switched().await?;
-            let as_of = ledger.copy.read().position().clone();
+            let as_of = ledger.read().position().clone();
             let name = &self.with_whole_revision(name).await?;
             let selected = name.clone();
             let (mut plan, mut missing_members) = self
@@ -90,15 +90,12 @@ impl Artifacts {
             let mut removal = if is_soft {
                 Removal::default()
             } else {
-                Removal { as_of, ..removal_of(&ledger.copy.read(), name, &plan) }
+                Removal { as_of, ..removal_of(&ledger.read(), name, &plan) }
             };
-            let kept = KeptNames::of_removal(&ledger.copy.read(), &removal);
+            let kept = KeptNames::of_removal(&ledger.read(), &removal);
             // A keep whose files have never arrived still claims their space.
-            let removed = if has_found {
-                removed_names(&plan)
-            } else {
-                item_names(&ledger.copy.read(), &removal)
-            };
+            let removed =
+                if has_found { removed_names(&plan) } else { item_names(&ledger.read(), &removal) };
             let has_items =
                 !removal.items.is_empty() || !removal.holds.is_empty() || !removal.tags.is_empty();
             let mut may_leave_parts = false;
@@ -157,7 +154,7 @@ impl Artifacts {
             let (plan, _) = self
                 .with_inventory(move |inventory| inventory.plan_removal(&selected, false))
                 .await?;
-            let ledger = self.keeps.ledger.copy.read();
+            let ledger = self.keeps.ledger.read();
             Ok(KeptNames::of_removal(&ledger, &removal_of(&ledger, name, &plan)))
         })
     }
@@ -205,8 +202,7 @@ impl Artifacts {
     /// shared ledger yet.
     async fn purge_unused(&self, discards: &[Discard]) -> Result<(), KeepError> {
         let is_used = |what: &Purge| {
-            ledger_purge(what)
-                .is_some_and(|purge| self.keeps.ledger.copy.read().is_touched_by(&purge))
+            ledger_purge(what).is_some_and(|purge| self.keeps.ledger.read().is_touched_by(&purge))
         };
         let purges: Vec<_> =
             discards.iter().flat_map(cache_purges).filter(|what| !is_used(what)).collect();

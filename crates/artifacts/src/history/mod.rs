@@ -80,8 +80,8 @@ impl Artifacts {
             let is_current = ledger.require_current().await.is_ok();
             let routes = self.keeps.routes();
             let listing = self.keeps.ledger.runtime.spawn_blocking(move || {
-                let entries = ledger.copy.read().history().entries();
-                let dropped_until_ms = ledger.copy.read().history().dropped_until_ms();
+                let entries = ledger.read().history().entries();
+                let dropped_until_ms = ledger.read().history().dropped_until_ms();
                 select(entries, &request, &routes).map(|(changes, wider_purge)| ChangeList {
                     total: changes.len(),
                     changes: changes.into_iter().rev().take(request.limit).collect(),

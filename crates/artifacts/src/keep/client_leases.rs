@@ -25,7 +25,7 @@ impl Keeps {
             self.ledger.require_current().await?;
             let LeaseRequest { host, lease, files } = request;
             let running =
-                lease.map(LeaseId).filter(|id| self.ledger.copy.read().leases().contains_key(id));
+                lease.map(LeaseId).filter(|id| self.ledger.read().leases().contains_key(id));
             if running.is_none() && lease.is_some() && files.is_empty() {
                 return Err(LedgerError::LeaseEnded.into());
             }
@@ -58,7 +58,7 @@ impl Keeps {
     #[inline(never)]
     pub fn end_lease<'a>(&'a self, lease: u64, requester: &'a Requester) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if self.ledger.copy.read().leases().contains_key(&LeaseId(lease)) {
+            if self.ledger.read().leases().contains_key(&LeaseId(lease)) {
                 self.resume_lease(requester, LeaseId(lease)).end().await;
             }
         })

@@ -67,7 +67,7 @@ impl LocalLeases {
     /// Returns this node's leases that no running command holds, because the command was cancelled or killed, or the release did not reach
     /// the Raft log. The caller must prevent new leases from starting during the call.
     pub(super) fn abandoned(&self) -> Vec<Expiry> {
-        let ledger = self.ledger.copy.read();
+        let ledger = self.ledger.read();
         let mut running = self.running.lock();
         running.retain(|id| ledger.leases().contains_key(id));
         let of_node =
@@ -87,20 +87,12 @@ impl CommandLease {
     }
 
     pub(super) fn phase(&self) -> Result<LeasePhase, KeepError> {
-        Ok(self
-            .leases
-            .ledger
-            .copy
-            .read()
-            .leases()
-            .get(&self.id)
-            .ok_or(LedgerError::LeaseEnded)?
-            .phase())
+        Ok(self.leases.ledger.read().leases().get(&self.id).ok_or(LedgerError::LeaseEnded)?.phase())
     }
 
     /// Returns the `files` that the lease does not cover yet.
     pub(super) fn lacking<'a>(&self, files: impl Iterator<Item = &'a File>) -> Vec<File> {
-        let ledger = self.leases.ledger.copy.read();
+        let ledger = self.leases.ledger.read();
         let lease = ledger.leases().get(&self.id);
         files.filter(|file| !lease.is_some_and(|lease| lease.has(file))).cloned().collect()
     }

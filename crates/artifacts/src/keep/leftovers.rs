@@ -64,14 +64,14 @@ impl Keeps {
     /// Returns the sequence number of the last ledger change, or `None` unless exactly one lease (the caller's) exists. Two equal numbers
     /// show that no other command ran in between.
     fn change_with_one_lease(&self) -> Option<u64> {
-        let ledger = self.ledger.copy.read();
+        let ledger = self.ledger.read();
         (ledger.leases().len() == 1).then(|| ledger.number())
     }
 
     /// Returns the key prefixes of the files in `lease` that may have to move to their assigned members. Excludes files that background
     /// replication already handles, and files that `placement` does not consider worth moving.
     fn newly_placed(&self, lease: &CommandLease, placement: &Placement) -> Vec<String> {
-        let ledger = self.ledger.copy.read();
+        let ledger = self.ledger.read();
         let Some(lease) = ledger.leases().get(&lease.id) else { return Vec::new() };
         let bodies = lease.files().flat_map(File::keys).filter(|(stem, _)| {
             placement.is_worth_moving(stem)

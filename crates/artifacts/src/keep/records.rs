@@ -72,7 +72,7 @@ impl RecentRecords {
     }
 
     fn items(&self, name: &ArtifactName) -> Option<Vec<RepositoryItems>> {
-        Some(RepositoryItems::all(&self.ledger.copy.read(), name)).filter(|items| !items.is_empty())
+        Some(RepositoryItems::all(&self.ledger.read(), name)).filter(|items| !items.is_empty())
     }
 }
 

@@ -94,7 +94,7 @@ impl Keeps {
 
     /// Returns the longest time that any kept object on this node has gone without being verified on disk.
     pub fn oldest_check(&self) -> Duration {
-        if self.ledger.copy.protects_any() { self.scrubber.oldest_age() } else { Duration::ZERO }
+        if self.ledger.protects_any() { self.scrubber.oldest_age() } else { Duration::ZERO }
     }
 
     /// Whether this member has missed changes to the cluster's ledger and must catch up.
@@ -128,7 +128,7 @@ impl Keeps {
 
     /// Waits briefly for the first scan for lost files, so that a starting node does not report a wrong health status.
     pub async fn first_survey(&self) {
-        if self.ledger.copy.protects_any() && self.ledger.copy.read().size() <= MAX_AWAITED_SIZE {
+        if self.ledger.protects_any() && self.ledger.read().size() <= MAX_AWAITED_SIZE {
             let mut losses = self.members.losses.local.subscribe();
             drop(timeout(SURVEY_TIMEOUT, losses.wait_for(Option::is_some)).await);
         }
@@ -141,7 +141,7 @@ impl Keeps {
 
     /// Lists all keeps (named sets of files protected from eviction), sorted by name.
     pub fn list(&self) -> KeepList {
-        let mut keeps = summaries(self.ledger.copy.read().items().map(|(_, item)| item));
+        let mut keeps = summaries(self.ledger.read().items().map(|(_, item)| item));
         let shortages = self.all_shortages();
         for keep in &mut keeps {
             keep.shortage = shortages.get(&keep.name).copied();
@@ -151,7 +151,7 @@ impl Keeps {
 
     /// Returns a summary of the keep with exactly this name. The `shortage` field is not filled in.
     pub(crate) fn find(&self, name: &str) -> Option<KeepSummary> {
-        let ledger = self.ledger.copy.read();
+        let ledger = self.ledger.read();
         Some(held_named(&ledger, name))
             .filter(|items| !items.is_empty())
             .map(|items| summary(name, &items))
@@ -172,7 +172,7 @@ impl Keeps {
         Box::pin(async move {
             self.ledger.require_current().await?;
             let (selectors, keeps) = {
-                let ledger = self.ledger.copy.read();
+                let ledger = self.ledger.read();
                 let selectors = released_by(&ledger, &redacted(name), lock);
                 let ids: BTreeSet<_> = selectors
                     .iter()
@@ -343,7 +343,7 @@ impl Keeps {
         }
         let region_size = self.storage().disks.region_size();
         let claim_of = |bytes: u64| Disks::claim_of(region_size, bytes.min(u64::MAX / 2));
-        let ledger = self.ledger.copy.read();
+        let ledger = self.ledger.read();
         let further = stems.into_iter().map(|(stem, bytes)| {
             claim_of(bytes).saturating_sub(ledger.claim(stem).map_or(0, claim_of))
         });
@@ -433,7 +433,7 @@ impl Keeps {
         items: &ItemSelection,
         earlier: Option<&ItemId>,
     ) -> Option<HeldItem> {
-        HeldItem::after(&self.ledger.copy.read(), items, earlier)
+        HeldItem::after(&self.ledger.read(), items, earlier)
     }
 
     /// Iterates over the stems (key prefixes) of all kept files, locking the ledger for one item at a time. May yield duplicates.
@@ -445,7 +445,7 @@ impl Keeps {
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
-        !held_named(&self.ledger.copy.read(), name).is_empty()
+        !held_named(&self.ledger.read(), name).is_empty()
     }
 
     fn all_shortages(&self) -> Arc<BTreeMap<String, ReplicaShortage>> {

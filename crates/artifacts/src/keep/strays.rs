@@ -31,7 +31,7 @@ impl Keeps {
     pub(super) async fn drop_leased_strays(&self, lease: &CommandLease) {
         let slice_len = self.storage().responses.slice_len();
         let stems: Vec<_> = {
-            let ledger = self.ledger.copy.read();
+            let ledger = self.ledger.read();
             let Some(lease) = ledger.leases().get(&lease.id) else { return };
             let sliced = lease.files().flat_map(File::keys).filter(|(_, bytes)| *bytes > slice_len);
             sliced.map(|(stem, _)| stem.to_string()).collect()
@@ -69,7 +69,7 @@ impl Keeps {
         let members =
             self.cluster().map_or_else(|| vec![self.local_id()], |cluster| cluster.members());
         for slices in &strays {
-            let is_held = self.ledger.copy.read().is_held(&stem.into());
+            let is_held = self.ledger.read().is_held(&stem.into());
             if !is_held && !self.ledger.is_behind() && !may_get_head(slices, &census, &members) {
                 responses.drop_stray_slices(slices).await;
             }

@@ -28,7 +28,7 @@ impl KeptVersions {
         shortages: Arc<BTreeMap<String, ReplicaShortage>>,
     ) -> Self {
         let mut named_paths = HashMap::<_, Vec<_>>::new();
-        for (id, item) in ledger.copy.read().paths() {
+        for (id, item) in ledger.read().paths() {
             if let Some(name) = artifact_name(item) {
                 named_paths
                     .entry(name.repository.to_ascii_lowercase())
@@ -41,13 +41,13 @@ impl KeptVersions {
 
     /// Returns the sequence number of the ledger's latest change.
     pub fn last_change(&self) -> u64 {
-        self.ledger.copy.read().number()
+        self.ledger.read().number()
     }
 
     /// Returns the time until which `artifact` is kept, in milliseconds since the Unix epoch. `u64::MAX` means forever, and `None` means
     /// that the artifact is not kept.
     pub fn until_ms(&self, artifact: &Artifact) -> Option<u64> {
-        self.of(&self.ledger.copy.read(), artifact)
+        self.of(&self.ledger.read(), artifact)
             .into_iter()
             .filter_map(Item::held_until)
             .max()
@@ -57,7 +57,7 @@ impl KeptVersions {
     /// Returns when `artifact` was first kept or imported, in milliseconds since the Unix epoch. Falls back to the time at which it was
     /// cached.
     pub fn arrived_ms(&self, artifact: &Artifact) -> Option<u64> {
-        let ledger = self.ledger.copy.read();
+        let ledger = self.ledger.read();
         let arrival = artifact.item_id().and_then(|id| ledger.item(&id)?.arrival());
         arrival.map(|moment| moment.time_ms).or(artifact.stored_ms)
     }
@@ -65,7 +65,7 @@ impl KeptVersions {
     /// The worst shortage of replicas among an artifact's kept files, if there is one.
     pub fn shortage(&self, artifact: &Artifact) -> Option<ReplicaShortage> {
         self.shortages.first_key_value()?;
-        let ledger = self.ledger.copy.read();
+        let ledger = self.ledger.read();
         self.of(&ledger, artifact)
             .into_iter()
             .filter_map(|item| self.shortages.get(&**keep_name(item)?))
@@ -75,7 +75,7 @@ impl KeptVersions {
 
     /// Lists for which owners (such as tags or lock files) `artifact` is kept, and until when. Sorted by owner.
     pub fn hold_summaries(&self, artifact: &Artifact) -> Vec<HoldSummary> {
-        let ledger = self.ledger.copy.read();
+        let ledger = self.ledger.read();
         let items = self.of(&ledger, artifact);
         let mut holds: Vec<_> = items.into_iter().flat_map(Item::holds).map(hold_summary).collect();
         holds.sort_unstable();
@@ -85,7 +85,7 @@ impl KeptVersions {
 
     /// Returns `(keep name, files)` for each ledger item that keeps `artifact`.
     pub(crate) fn files(&self, artifact: &Artifact) -> Vec<(String, Vec<File>)> {
-        let ledger = self.ledger.copy.read();
+        let ledger = self.ledger.read();
         let keep =
             |item: &Item| Some((keep_name(item)?.to_string(), item.files().cloned().collect()));
         self.of(&ledger, artifact).into_iter().filter_map(keep).collect()
@@ -93,7 +93,7 @@ impl KeptVersions {
 
     /// Returns the kept versions that may match `name`. The result can include non-matching versions, which the inventory filters out.
     pub(crate) fn near(&self, name: &ArtifactName) -> Vec<KeptVersion> {
-        let ledger = self.ledger.copy.read();
+        let ledger = self.ledger.read();
         let response = |file: &File| KeptResponse {
             stem: file.key.to_string(),
             path: file.host_and_path().1.to_owned(),

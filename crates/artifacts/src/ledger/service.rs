@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::RwLockReadGuard;
 use straightway_cache::{CacheError, Purge};
 use straightway_cluster::timer::next_check;
 use straightway_ledger::{
@@ -240,6 +241,19 @@ impl SiteLedger {
                 "this member cannot get the cluster's ledger, and goes on trying"
             );
         }
+    }
+}
+
+/// Queries of this member's copy.
+impl SiteLedger {
+    /// Locks this member's copy of the ledger for reading. The guard must not be held across an `await`.
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, Ledger> {
+        self.copy.read()
+    }
+
+    /// Whether this member's copy of the ledger protects any file from eviction.
+    pub(crate) fn protects_any(&self) -> bool {
+        self.copy.protects_any()
     }
 }
 

@@ -177,7 +177,7 @@ impl Holdings for NodeHoldings {
     }
 
     fn recorded(&self, name: &ArtifactName) -> Vec<String> {
-        let ledger = self.keeps.ledger.copy.read();
+        let ledger = self.keeps.ledger.read();
         let recorded = versions_of(&ledger, name)
             .take_while(|_| self.kept.is_some())
             .filter(|(_, item)| item.is_recorded());
@@ -193,7 +193,7 @@ impl Holdings for NodeHoldings {
 
 impl RecordSource for Artifacts {
     fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>> {
-        mirror_keys(&self.keeps.ledger.copy.read(), routes)
+        mirror_keys(&self.keeps.ledger.read(), routes)
     }
 
     fn watch_changes(&self) -> Option<ChangeWatch> {
@@ -226,7 +226,7 @@ impl RecordSource for Artifacts {
     fn versions_with_alias(&self, alias: &ArtifactName, root: &str) -> Vec<(String, String)> {
         let alias =
             RepositoryId::new(MirrorId::new(alias.kind.about().name, root), &alias.repository);
-        let ledger = self.keeps.ledger.copy.read();
+        let ledger = self.keeps.ledger.read();
         let named = |id: &ItemId| {
             let ItemId::Version(repository, version) = id else { return None };
             Some((repository.name.to_string(), version.to_string()))

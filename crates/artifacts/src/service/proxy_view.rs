@@ -95,7 +95,7 @@ impl Membership for ProxyView {
     }
 
     fn is_in_ledger(&self, key: &str) -> bool {
-        self.ledger.copy.read().uses(key)
+        self.ledger.read().uses(key)
     }
 
     fn voter_sets(&self) -> [Vec<Option<u64>>; 2] {

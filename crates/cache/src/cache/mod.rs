@@ -445,7 +445,7 @@ impl RawDiskCache {
     /// Returns the zero-copy statistics. This is the synchronous form of [`Self::zero_copy_stats`].
     pub fn zero_copy_stats_now(&self) -> ZeroCopyStats {
         ZeroCopyStats {
-            pins_held: self.0.engine.catalog.segments.pins.pins_held(),
+            pins_held: self.0.engine.catalog.pins().pins_held(),
             ..self.zero_copy().stats()
         }
     }

@@ -78,7 +78,7 @@ impl<'a> KeptSegments<'a> {
     /// Called when a writer is waiting and no space can be freed. Does nothing unless kept objects nearly fill the file.
     pub(super) fn shed_excess(&mut self) {
         // Readers that pin all other segments are no reason to give up an object.
-        if self.excess > self.catalog.keeps.limits.bytes / 16 && self.fill_file() {
+        if self.excess > self.catalog.max_kept_bytes() / 16 && self.fill_file() {
             self.used_margins = self.sum_of_margins();
             self.forget_doubtful(&HashSet::new());
         }
@@ -250,7 +250,7 @@ impl<'a> KeptSegments<'a> {
 
     fn tolerated_excess(&self) -> u64 {
         let claimed = self.table.as_ref().map_or(0, |table| self.weight(table.claimed()));
-        let limit = self.catalog.keeps.limits.bytes;
+        let limit = self.catalog.max_kept_bytes();
         // The margins leave a sixteenth, as claims up to the limit do.
         let margins = self.used_margins.min(limit.saturating_sub(claimed));
         (limit / 16 * 17).saturating_sub(claimed + margins)

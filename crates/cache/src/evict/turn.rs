@@ -240,7 +240,7 @@ impl<'a> SegmentTurn<'a> {
     }
 
     fn bytes(&self) -> u64 {
-        u64::from(self.segment.regions) * self.eviction.disk.layout.region_size
+        u64::from(self.segment.regions) * self.eviction.disk.region_size()
     }
 
     /// Maximum number of bytes worth copying in order to free this segment.

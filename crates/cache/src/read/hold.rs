@@ -21,7 +21,7 @@ pub(crate) struct PartPins {
 impl Drop for PartPins {
     fn drop(&mut self) {
         let segments = &self.places.segments;
-        self.reads.catalog.segments.pins.more_pins(-signed(segments.len()));
+        self.reads.catalog.pins().more_pins(-signed(segments.len()));
         self.reads.unpin_all(segments);
     }
 }
@@ -39,7 +39,7 @@ impl ReadSide {
             *description.places.lock() = Some(found.clone());
             found
         };
-        self.catalog.segments.pins.more_pins(signed(places.segments.len()));
+        self.catalog.pins().more_pins(signed(places.segments.len()));
         Some(PartPins { reads: self.clone(), places })
     }
 
@@ -51,7 +51,7 @@ impl ReadSide {
                 self.catalog.pin_now(self.catalog.part_hash(divided.body, part))?;
             // Neighbouring parts mostly share a segment.
             if segments.iter().rev().any(|known| *known == pinned) {
-                self.catalog.segments.pins.unpin(pinned.0);
+                self.catalog.pins().unpin(pinned.0);
             } else {
                 segments.push(pinned);
             }
@@ -68,17 +68,17 @@ impl ReadSide {
 
     fn unpin_all(&self, segments: &[(u32, u64)]) {
         for (leader, _) in segments {
-            self.catalog.segments.pins.unpin(*leader);
+            self.catalog.pins().unpin(*leader);
         }
     }
 
     fn pin_all(&self, segments: &[(u32, u64)]) -> bool {
         for (count, (leader, seq)) in segments.iter().enumerate() {
-            let pinned = self.catalog.segments.pins.try_pin(*leader, Location::seq_low(*seq));
+            let pinned = self.catalog.pins().try_pin(*leader, Location::seq_low(*seq));
             // The parts of a draining segment are being copied. The index has their new locations.
-            if pinned != Some((*leader, *seq)) || self.catalog.segments.pins.is_draining(*leader) {
+            if pinned != Some((*leader, *seq)) || self.catalog.pins().is_draining(*leader) {
                 if let Some((leader, _)) = pinned {
-                    self.catalog.segments.pins.unpin(leader);
+                    self.catalog.pins().unpin(leader);
                 }
                 self.unpin_all(&segments[..count]);
                 return false;

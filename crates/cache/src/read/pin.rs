@@ -36,6 +36,6 @@ impl<'a> PinGuard<'a> {
 
 impl Drop for PinGuard<'_> {
     fn drop(&mut self) {
-        self.reads.catalog.segments.pins.unpin(self.leader);
+        self.reads.catalog.pins().unpin(self.leader);
     }
 }

@@ -10,6 +10,7 @@ use crate::format::part;
 use crate::format::units::UNIT_BYTES;
 use crate::meta::Version;
 use crate::observe::{Observer, Removal};
+use crate::segment::pin::PinTable;
 use crate::segment::reserve::SegmentAllocator;
 use crate::state::claim::BodyClaims;
 use crate::state::description::{Description, DescriptionCache};
@@ -49,6 +50,16 @@ impl fmt::Debug for Catalog {
 }
 
 impl Catalog {
+    /// The pins that keep segments from being reused while they are read.
+    pub(crate) fn pins(&self) -> &PinTable {
+        &self.segments.pins
+    }
+
+    /// The most bytes that keeps may claim.
+    pub(crate) fn max_kept_bytes(&self) -> u64 {
+        self.keeps.limits.bytes
+    }
+
     /// Computes the index hash of `key`, keyed with the cache's secret.
     pub(crate) fn hash(&self, key: &str) -> u64 {
         hash_key(&self.secret, key)

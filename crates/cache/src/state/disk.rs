@@ -45,6 +45,11 @@ impl fmt::Debug for Disk {
 }
 
 impl Disk {
+    /// The size of one region of the cache file, in bytes.
+    pub(crate) fn region_size(&self) -> u64 {
+        self.layout.region_size
+    }
+
     /// The cache file if it is mapped.
     pub(crate) fn mapped_file(&self) -> Option<&CacheFile> {
         self.device.file().filter(|file| file.is_mapped())

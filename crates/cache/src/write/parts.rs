@@ -85,7 +85,7 @@ impl PartWriter {
             .map_err(|error| writes.disk.io_error("naming a body", std::io::Error::other(error)))?;
         let divided = DividedBody {
             body: u64::from_le_bytes(body),
-            part_bytes: part::bytes(writes.disk.layout.region_size),
+            part_bytes: part::bytes(writes.disk.region_size()),
         };
         let returns = writes.catalog.ghosts.take(owner);
         let kind = if returns { SegmentClass::LargeMain } else { SegmentClass::LargeProbation };
@@ -237,7 +237,7 @@ impl PartWriter {
     fn renew_own_segments(&self, claim: &BodyClaim) {
         for run in claim.pinned().iter().filter(|_| self.lane.is_some()) {
             let bytes: u64 = run.parts.iter().map(|part| part.units * UNIT_BYTES).sum();
-            if bytes > self.writes.disk.layout.region_size / 2 {
+            if bytes > self.writes.disk.region_size() / 2 {
                 self.writes.catalog.segments.renew(run.leader());
             }
         }

@@ -136,7 +136,7 @@ impl Ask<'_> {
         mut sent: HeaderMap,
     ) -> Result<Response<OriginBody>, IndexReadError> {
         let step = &self.mirrored.step;
-        let resource = &self.mirrored.located.resource;
+        let resource = self.mirrored.resource();
         let asked_tag = sent.get(IF_NONE_MATCH).cloned();
         if matches!(step, MirrorStep::Body(name) if asked_tag.as_ref() == Some(&name.etag)) {
             let mut response = bare(StatusCode::NOT_MODIFIED);
@@ -326,7 +326,7 @@ impl Ask<'_> {
         kept: &mut HeaderMap,
     ) -> Result<(), IndexReadError> {
         let message = followed.response.headers();
-        let in_path = &self.mirrored.located.resource.digest;
+        let in_path = &self.mirrored.resource().digest;
         let is_name = matches!(self.mirrored.step, MirrorStep::Name);
         let promised = in_path.clone().or_else(|| stated.clone()).or(relayed);
         if let MirrorStep::Body(name) = &self.mirrored.step {

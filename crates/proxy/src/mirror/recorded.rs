@@ -203,7 +203,7 @@ impl<'a> RecordReader<'a> {
         };
         let mirrors = self.reader.mirrors;
         // Between two outages, a client of another member may have moved a tag.
-        let reuse = mirrors.reuse(self.reader.client.route.settings.offline).lagging_if_slow();
+        let reuse = mirrors.reuse(self.reader.client.is_offline()).lagging_if_slow();
         mirrors.recent.tags.get((self.state(), &self.name.repository), reuse, asking).await
     }
 }

@@ -267,7 +267,7 @@ impl<'a> MirrorVisit<'a> {
             _ => first,
         };
         // A newer file for everybody would take the place of its name, without any change of that.
-        let resource = &self.mirrored.located.resource;
+        let resource = self.mirrored.resource();
         if matches!((step, resource.form), (MirrorStep::Name, Form::File))
             && resource.class == Class::Revalidate
             && self.mirrored.credentials.is_none()
@@ -408,7 +408,7 @@ impl<'a> MirrorVisit<'a> {
         let client = as_client(self.client, "");
         let current = || preset.versioned_path(client.path, named.head.headers());
         let bound = preset.bound_path(&client).filter(|bound| current().as_ref() != Some(bound))?;
-        let location = format!("{}{bound}", self.client.route.settings.path).try_into().ok()?;
+        let location = format!("{}{bound}", self.client.route_path()).try_into().ok()?;
         let result = CacheResult::bypass(Forward::Bypass, Reason::OwnAnswer);
         let mut response =
             ProxyResponse::new(self.client, Response::new(()), ProxyBody::Empty, result);

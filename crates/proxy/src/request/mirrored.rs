@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, ETAG};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use straightway_mirrors::{Class, Digest, Entry, Form, Hasher};
+use straightway_mirrors::{Class, Digest, Entry, Form, Hasher, Resource};
 use tokio::sync::OnceCell;
 
 use crate::route::LocatedResource;
@@ -130,6 +130,11 @@ impl BodyName {
 }
 
 impl MirrorRequest {
+    /// What the preset knows about the requested resource.
+    pub(crate) fn resource(&self) -> &Resource {
+        &self.located.resource
+    }
+
     /// How the resource's body is fetched and stored.
     pub(crate) fn form(&self) -> Form {
         self.located.resource.form

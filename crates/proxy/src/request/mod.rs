@@ -5,6 +5,7 @@ pub(crate) mod mirrored;
 mod own_fields;
 mod public;
 mod s3_signature;
+mod settings;
 pub(crate) mod stripe;
 
 use std::borrow::Cow;

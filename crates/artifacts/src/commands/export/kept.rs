@@ -30,9 +30,9 @@ pub(super) async fn select(
     beginning: &ArtifactName,
 ) -> Result<(KeptSelection, Vec<MissingMember>), KeepError> {
     for _ in 0..MAX_SCANS {
-        let before = kept_file_counts(&artifacts.keeps.ledger.copy.read(), beginning);
+        let before = kept_file_counts(&artifacts.keeps.ledger.read(), beginning);
         let (name, stored, missing) = scan(artifacts, typed, beginning).await?;
-        let ledger = artifacts.keeps.ledger.copy.read();
+        let ledger = artifacts.keeps.ledger.read();
         if kept_file_counts(&ledger, beginning) == before {
             return Ok((among(&ledger, &name, &stored), missing));
         }

@@ -77,7 +77,7 @@ impl Artifacts {
                 ));
             }
             ledger.await_changes().await;
-            let as_of = ledger.copy.read().position().clone();
+            let as_of = ledger.read().position().clone();
             let mut names = Vec::new();
             for typed in &request.names {
                 names.push(self.name_to_prune(typed).await?);
@@ -136,7 +136,7 @@ impl Artifacts {
         let ((mut plan, versions), missing_members) = planning.await?;
         let ledger = &pruning.ledger;
         let items: Vec<_> = plan.artifacts.iter().filter_map(Artifact::item_id).collect();
-        let freed_bytes = freed_bytes(&ledger.copy.read(), &plan, &items);
+        let freed_bytes = freed_bytes(&ledger.read(), &plan, &items);
         let removed = pruning.request.remove;
         if removed && !items.is_empty() {
             // A member that is away may have other names for the blobs.
@@ -147,7 +147,7 @@ impl Artifacts {
             };
             let as_of = pruning.as_of.clone();
             let removal = Removal { items, as_of, is_pruning: true, ..Removal::default() };
-            let mut removal = with_discards(removal, &ledger.copy.read(), &plan);
+            let mut removal = with_discards(removal, &ledger.read(), &plan);
             let absent: Vec<_> = missing_members.iter().map(|member| member.id).collect();
             for (name, references) in plan.pruned_references.iter().filter(|_| !absent.is_empty()) {
                 removal.discards.push(self.named_discard(name, references, absent.clone()));

@@ -81,7 +81,7 @@ impl PruneSurvey<'_> {
         let Some((ItemId::Version(repository, _), first)) = versions.first() else {
             return Vec::new();
         };
-        let ledger = self.ledger.copy.read();
+        let ledger = self.ledger.read();
         add_ledger_tags(&ledger, repository, is_npm(first), &mut tags);
         let recency = ledger.recency(repository);
         let mut all = Vec::new();

@@ -130,7 +130,7 @@ impl Replicator {
     fn stems_for(&self, placement: &Placement, names: Option<&[String]>) -> Vec<String> {
         let named: Vec<Text> = match names {
             Some(names) => {
-                let ledger = self.members.ledger.copy.read();
+                let ledger = self.members.ledger.read();
                 let leases =
                     ledger.leases().iter().filter(|(id, _)| names.contains(&lease_name(**id)));
                 let kept =

@@ -271,7 +271,7 @@ impl Replicator {
             .unwrap_or(1);
         let ledger = self.members.ledger.clone();
         let placing = self.members.ledger.runtime.spawn_blocking(move || {
-            let mut wanted = WantedStems::of(&ledger.copy.read());
+            let mut wanted = WantedStems::of(&ledger.read());
             wanted.add(&further, false);
             Placement::new(wanted, voters, copies)
         });

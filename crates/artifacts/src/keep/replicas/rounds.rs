@@ -61,7 +61,7 @@ impl Replicator {
     /// member is unreachable or is the only voter.
     pub(in crate::keep) async fn drain(self: &Arc<Self>, member: u64) -> Result<(), KeepError> {
         let has_files =
-            self.members.ledger.copy.protects_any() || !self.members.ledger.await_changes().await;
+            self.members.ledger.protects_any() || !self.members.ledger.await_changes().await;
         if !has_files
             || self.cluster.member(member).is_none()
             || !self.cluster.answers(member)

@@ -72,7 +72,7 @@ pub(in crate::keep) async fn refetch(
     let mut outcome = RefetchOutcome::Needless;
     let Some(proxy) = keeps.proxy().filter(|_| !keeps.is_behind()) else { return outcome };
     // The census may be older than a purge, or than the return of a member.
-    stems.retain(|stored| keeps.ledger.copy.read().claim(stored.stem).is_some());
+    stems.retain(|stored| keeps.ledger.read().claim(stored.stem).is_some());
     let lost = keeps.lost_everywhere(stems).await;
     let routes = keeps.routes();
     let mut places: Vec<_> =

@@ -54,7 +54,7 @@ impl MirrorVisit<'_> {
     pub(super) async fn refer_to_alternative(&self) -> Option<ProxyResponse> {
         let preset = self.client.preset()?;
         let LocatedResource { place, target, .. } = &*self.mirrored.located;
-        let is_offline = self.client.route.settings.offline;
+        let is_offline = self.client.is_offline();
         // The loss of a kept file stays an error.
         if self.mirrors.store.is_kept_anywhere(&target.key) {
             return None;

@@ -55,7 +55,7 @@ impl MirrorVisit<'_> {
         let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
         let making = Box::pin(self.make_page(page, records).map(Some));
         // While the service is asked, a login may lose its access at any time.
-        let reuse = self.mirrors.reuse(client.route.settings.offline);
+        let reuse = self.mirrors.reuse(client.is_offline());
         let key = (records.state(), self.request(MirrorStep::Whole, None).key().to_owned());
         let made = self.mirrors.recent.pages.get(key, reuse, making).await;
         Some(self.respond_with(made??))
@@ -121,7 +121,7 @@ impl MirrorVisit<'_> {
         mut page: Page,
         records: &RecordReader<'_>,
     ) -> Option<Response<Bytes>> {
-        let is_offline = self.client.route.settings.offline;
+        let is_offline = self.client.is_offline();
         let imported = self.imported_document().await;
         let mut is_changed = imported.is_some();
         if !is_offline && !is_changed && records.all().is_empty() {
@@ -276,9 +276,9 @@ impl MirrorVisit<'_> {
 
     /// The URL prefix of links to this mirror's files.
     fn link_base(&self) -> String {
-        let names_node = self.mirrored.located.resource.rewrite().is_some_and(Rewrite::names_node);
+        let names_node = self.mirrored.resource().rewrite().is_some_and(Rewrite::names_node);
         let node = if names_node { self.client.node_url() } else { String::new() };
-        node + &self.client.route.settings.path
+        node + self.client.route_path()
     }
 
     async fn read_into(&self, mut page: Page, bytes: Vec<u8>) -> Option<Page> {
@@ -287,7 +287,7 @@ impl MirrorVisit<'_> {
     }
 
     async fn write(&self, page: Page) -> Option<Response<Bytes>> {
-        let accept = self.mirrored.located.resource.accept;
+        let accept = self.mirrored.resource().accept;
         let writing = spawn_blocking(move || {
             let mut made = page.write(accept)?;
             let tag = HEXLOWER.encode(&Sha256::digest(made.body())[..16]);

@@ -119,7 +119,7 @@ impl PassedVisit<'_> {
         let mut response = self.file(file, Method::HEAD, unconditional).await?;
         // The redirect of a former name has to stay below `raw/`.
         if let Some(location) = response.head.headers_mut().get_mut(LOCATION) {
-            let mirror = &self.client.route.settings.path;
+            let mirror = self.client.route_path();
             let moved = location.to_str().ok()?.strip_prefix(mirror)?;
             let raw = format!("{mirror}{}", moved.replacen("/resolve/", "/raw/", 1));
             *location = raw.try_into().ok()?;

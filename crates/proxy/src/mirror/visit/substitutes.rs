@@ -104,7 +104,7 @@ impl MirrorVisit<'_> {
         let has_records =
             || self.mirrors.cache.record_source().is_some_and(|source| source.has_records());
         self.mirrored.class() == Class::Revalidate
-            && (self.client.route.settings.offline
+            && (self.client.is_offline()
                 || self.client.preset().is_some_and(Preset::has_index_pages) && has_records())
     }
 
@@ -153,7 +153,7 @@ impl MirrorVisit<'_> {
         };
         let status = response.head.status();
         let fields = response.head.headers();
-        let is_offline = self.client.route.settings.offline;
+        let is_offline = self.client.is_offline();
         let plain = match () {
             // The node itself refuses, and would refuse a substitute after the same wait.
             () if status.is_server_error() && response.result.reason == Some(Reason::OwnAnswer) => {
@@ -235,7 +235,7 @@ impl MirrorVisit<'_> {
             (Substitute::NoRepository, Outage) => {
                 async { self.reader().absence_of_entry(&self.hub_request()?).await }.boxed()
             }
-            (Substitute::Absent, Outage) if self.client.route.settings.offline => {
+            (Substitute::Absent, Outage) if self.client.is_offline() => {
                 async { self.absent(&OriginError::Offline.to_string()).await }.boxed()
             }
             (Substitute::Absent, Outage) => self.unsigned().boxed(),

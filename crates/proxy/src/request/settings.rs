@@ -1,0 +1,14 @@
+//! The settings of a request's route that the steps of a mirror ask for.
+use super::ProxyRequest;
+
+impl ProxyRequest {
+    /// Whether the request's route is offline, so that its origin is never asked.
+    pub(crate) fn is_offline(&self) -> bool {
+        self.route.settings.offline
+    }
+
+    /// The path under which the node serves the request's route.
+    pub(crate) fn route_path(&self) -> &str {
+        &self.route.settings.path
+    }
+}
