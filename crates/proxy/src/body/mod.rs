@@ -9,4 +9,5 @@ pub(crate) mod fill;
 pub(crate) mod origin_stream;
 pub(crate) mod progress;
 pub(crate) mod service;
+mod straggler;
 pub(crate) mod writer;

@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use crate::body::fallback::{OnOutage, OriginFallback, ResumedBody};
 use crate::body::progress::{BodyProgress, new_checksum};
 use crate::body::service::BodyService;
+use crate::body::straggler::StragglerSignal;
 use crate::checksums::{RightSums, SumCheck};
 use crate::extent::{is_part, part_of};
 use crate::origin::response::{HadBody, OriginResponse};
@@ -64,7 +65,7 @@ pub(crate) struct OriginStream {
     /// the origin's response.
     spare_hasher: Option<Box<Hasher>>,
     /// Signals that the current response is too slow and should be replaced by a new request.
-    repeat: Option<Arc<Notify>>,
+    repeat: Option<StragglerSignal>,
 }
 
 impl OriginStream {
@@ -205,7 +206,7 @@ impl OriginStream {
     }
 
     pub(crate) fn repeat_on(&mut self, signal: Arc<Notify>) {
-        self.repeat = Some(signal);
+        self.repeat = Some(StragglerSignal::new(signal));
     }
 
     /// Whether the body is known to have no more bytes. After `false`, the next read may still find the end.
@@ -291,7 +292,7 @@ impl OriginStream {
             });
             let is_slow = async {
                 match repeat {
-                    Some(signal) => signal.notified().await,
+                    Some(signal) => signal.confirmed().await,
                     None => pending().await,
                 }
             };
