@@ -52,6 +52,12 @@ impl Files {
     fn requests(&self) -> usize {
         self.origin.count(|_| true)
     }
+
+    /// The range and the sending member of each request for `path`, one on each line.
+    fn log(&self, path: &str) -> String {
+        let line = |asked: &Asked| format!("{:?} {:?}", asked.field("range"), asked.field("via"));
+        self.origin.asked(path).iter().map(line).collect::<Vec<_>>().join("\n")
+    }
 }
 
 fn body(path: &str, version: u32) -> Vec<u8> {
@@ -128,7 +134,7 @@ fn each_member_serves_a_body_of_which_each_has_a_share() {
     wait_until_stored(&nodes, path, &[]);
     assert_spread(&nodes);
     let asked = files.requests();
-    assert_eq!(asked, 1 + 3 + 64, "the first request, the probes, and each slice once");
+    assert_eq!(asked, 1 + 3 + 64, "the first request, 3 probes, 64 slices:\n{}", files.log(path));
     for at in 0..3 {
         assert!(nodes.get(at, path, &[("range", "bytes=100-299999")]).body == whole[100..300_000]);
         let parts = nodes.get(at, path, &[("range", "bytes=0-99,4000000-4000099")]).body;
@@ -149,7 +155,7 @@ fn each_member_serves_a_body_of_which_each_has_a_share() {
         assert!(answer.body == whole);
         answer.values("cache-status").last().unwrap().contains("; hit")
     });
-    assert_eq!(files.requests(), asked);
+    assert_eq!(files.requests(), asked, "{}", files.log(path));
 }
 
 #[test]

@@ -13,6 +13,9 @@ use bytes::Bytes;
 use super::request::Asked;
 use crate::http::{content_range, selected};
 
+/// Room for a head and a slice of 64 KiB. If a busy machine paused the origin between the two, a node would request the slice again.
+const WRITE_BUFFER_BYTES: usize = 72 * 1024;
+
 static HELD_REPLIES: AtomicUsize = AtomicUsize::new(0);
 
 /// A response as the origin sends it.
@@ -200,7 +203,7 @@ impl Reply {
 
     /// Writes the response, with the head and a short body in one piece. Returns whether the connection can be used again.
     pub(super) fn send(&self, stream: &TcpStream, asked: &Asked) -> io::Result<bool> {
-        let mut writer = BufWriter::new(stream);
+        let mut writer = BufWriter::with_capacity(WRITE_BUFFER_BYTES, stream);
         let can_be_used = self.write(&mut writer, asked)?;
         writer.flush()?;
         Ok(can_be_used)
