@@ -91,13 +91,13 @@ impl Progress {
 
     /// Returns the offset of the slowest reader, or `None` without readers. Ignores the readers that the download no longer waits for (see
     /// [`Reader::overtake`]), unless only such readers remain.
-    fn slowest(&self) -> Option<u64> {
+    fn slowest_offset(&self) -> Option<u64> {
         self.readers.values().map(|reader| (reader.is_overtaken, reader.at)).min().map(|(_, at)| at)
     }
 
     /// Whether a reader at offset `at` has at least `RECENT_BYTES` of unread bytes in memory. If the body is not being stored, the download
     /// must then pause to bound its memory.
-    fn waits_for(&self, at: u64) -> bool {
+    fn must_wait_for(&self, at: u64) -> bool {
         self.arrived.saturating_sub(at.max(self.start())) >= RECENT_BYTES
     }
 
@@ -115,7 +115,7 @@ impl Progress {
         }
     }
 
-    fn wakers(&mut self) -> Vec<Waker> {
+    fn take_wakers(&mut self) -> Vec<Waker> {
         self.readers.values_mut().filter_map(|reader| reader.waker.take()).collect()
     }
 
@@ -218,16 +218,16 @@ impl Arrival {
 
     /// Applies backpressure to a body that is not being stored: waits until the slowest reader has caught up enough to buffer more bytes.
     /// Returns `false` if there are no readers.
-    pub(crate) async fn room(&self) -> bool {
+    pub(crate) async fn wait_for_capacity(&self) -> bool {
         loop {
             let taken = self.taken.notified();
             {
                 let mut progress = self.progress.lock();
-                let Some(slowest) = progress.slowest() else { return false };
+                let Some(slowest) = progress.slowest_offset() else { return false };
                 while progress.recent.get(1).is_some_and(|(next, _)| *next <= slowest) {
                     progress.recent.pop_front();
                 }
-                if !progress.waits_for(slowest) {
+                if !progress.must_wait_for(slowest) {
                     return true;
                 }
             }
@@ -251,7 +251,7 @@ impl Arrival {
     }
 
     /// Marks the body as stored, and wakes the readers.
-    pub(crate) fn stored(&self) {
+    pub(crate) fn mark_stored(&self) {
         let mut progress = self.progress.lock();
         progress.stored = true;
         progress.trim();
@@ -284,7 +284,7 @@ impl Drop for KeptBytes {
 
 /// Wakes all readers after the lock is released.
 fn wake(mut progress: MutexGuard<'_, Progress>) {
-    let wakers = progress.wakers();
+    let wakers = progress.take_wakers();
     drop(progress);
     wakers.into_iter().for_each(Waker::wake);
 }
@@ -387,7 +387,9 @@ impl Reader {
     pub fn is_held_back(&self) -> bool {
         let progress = self.arrival.progress.lock();
         progress.unstored
-            && progress.slowest().is_some_and(|at| at < self.at && progress.waits_for(at))
+            && progress
+                .slowest_offset()
+                .is_some_and(|at| at < self.at && progress.must_wait_for(at))
     }
 
     /// Resumes the download without waiting for the slow readers that [hold it back](Self::is_held_back). A slow reader gets
@@ -397,7 +399,7 @@ impl Reader {
         let mut readers = std::mem::take(&mut progress.readers);
         for (id, reader) in &mut readers {
             reader.is_overtaken =
-                *id != self.id && (reader.is_overtaken || progress.waits_for(reader.at));
+                *id != self.id && (reader.is_overtaken || progress.must_wait_for(reader.at));
         }
         progress.readers = readers;
         drop(progress);

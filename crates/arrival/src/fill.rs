@@ -83,7 +83,7 @@ pub async fn fill<C: Into<Bytes>, U: Upstream<C>, S: Sink<C>>(
         if let Some(chunk) = certain {
             arrival.publish(chunk);
         }
-        if storing.is_err() && !arrival.room().await {
+        if storing.is_err() && !arrival.wait_for_capacity().await {
             return storing.map(drop).map_err(Unfilled::Store);
         }
     }
@@ -98,7 +98,7 @@ pub async fn fill<C: Into<Bytes>, U: Upstream<C>, S: Sink<C>>(
     match stored {
         Ok(()) => {
             arrival.finish(withheld);
-            arrival.stored();
+            arrival.mark_stored();
             Ok(())
         }
         Err(error) => {

@@ -13,7 +13,7 @@ const LONG_BATCH_BYTES: usize = 2 << 20;
 const MIN_CHUNK_BYTES: usize = 8 * 1024;
 
 /// Limits concurrent background hashing to one batch per CPU core.
-static CORES: LazyLock<Semaphore> =
+static HASH_PERMITS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)));
 
 /// Feeds one body into the hasher state `S`, on a background thread if the body is long. Buffers at most two batches of input. Hashing
@@ -75,25 +75,25 @@ impl<S: Send + 'static> BackgroundHasher<S> {
     /// Starts to hash the batch if it is full, after waiting for the previous batch. This is
     /// cancel-safe.
     pub async fn make_room(&mut self) -> io::Result<()> {
-        if self.batch_bytes >= self.max_batch_bytes { self.start().await } else { Ok(()) }
+        if self.batch_bytes >= self.max_batch_bytes { self.spawn_batch().await } else { Ok(()) }
     }
 
     /// Hashes the remaining bytes and returns the state. A second call fails. This is cancel-safe.
     pub async fn finish(&mut self) -> io::Result<S> {
         if !self.batch.is_empty() {
-            self.start().await?;
+            self.spawn_batch().await?;
         }
         self.take_state().await
     }
 
-    async fn start(&mut self) -> io::Result<()> {
+    async fn spawn_batch(&mut self) -> io::Result<()> {
         let mut state = self.take_state().await?;
         let add = self.add;
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         // A task of its own waits for the permit. The caller may not be polled while its client is slow, and would then keep it.
         self.job = Some(tokio::spawn(async move {
-            let core = CORES.acquire().await;
+            let core = HASH_PERMITS.acquire().await;
             let hashing = spawn_blocking(move || {
                 let _core = core;
                 for chunk in batch {
