@@ -84,7 +84,7 @@ impl KeepError {
     }
 
     /// Prefixes a [`Self::NoRoom`] message with `done`, which says what succeeded despite the error. Returns other errors unchanged.
-    pub(crate) fn after(self, done: &str) -> Self {
+    pub(crate) fn prefixed_with(self, done: &str) -> Self {
         match self {
             Self::NoRoom(why) => Self::NoRoom(format!("{done}: {why}")),
             other => other,

@@ -9,7 +9,7 @@ use straightway_mirrors::{ArtifactName, HubRequest};
 /// Maximum size of a model configuration file that is read.
 pub(crate) const MAX_CONFIGURATION_BYTES: u64 = 8 << 20;
 /// Maximum number of dependency repositories that one command includes.
-pub(crate) const MAX_TAKEN: usize = 1000;
+pub(crate) const MAX_DEPENDENCIES: usize = 1000;
 /// Maximum number of characters of an invalid repository name that a message quotes.
 const MAX_SHOWN_CHARS: usize = 200;
 
@@ -58,7 +58,7 @@ pub(crate) fn is_configuration(artifact: &ArtifactName, file: &str) -> bool {
 }
 
 /// Whether `file` is an `adapter_config.json`, which names an adapter's base model and optionally its revision.
-pub(crate) fn names_base(file: &str) -> bool {
+pub(crate) fn is_adapter_config(file: &str) -> bool {
     file_name(file) == "adapter_config.json"
 }
 
@@ -76,16 +76,16 @@ impl<'a> ModelNeeds<'a> {
     /// Parses a configuration file, and adds the dependencies that it names. Ignores invalid JSON, because no client could load that file
     /// either.
     pub(crate) fn read(&mut self, file: &str, bytes: &[u8]) {
-        let json = strict_json(bytes);
+        let json = to_strict_json(bytes);
         if file_name(file) == "modules.json" {
             let modules: Vec<Module> = serde_json::from_str(&json).unwrap_or_default();
             return self.add_code(file, modules.iter().map(|module| &*module.class).collect());
         }
         let found: Configuration = serde_json::from_str(&json).unwrap_or_default();
-        if names_base(file)
-            && let Some(base) = text_in(&found.base_model_name_or_path)
+        if is_adapter_config(file)
+            && let Some(base) = non_empty_str(&found.base_model_name_or_path)
         {
-            self.add(file, base, text_in(&found.revision), "as its base");
+            self.add(file, base, non_empty_str(&found.revision), "as its base");
         }
         self.add_code(file, strings_in(&found.auto_map));
         self.add_code(file, strings_in(&found.custom_pipelines));
@@ -107,7 +107,7 @@ impl<'a> ModelNeeds<'a> {
 
     fn add(&mut self, file: &str, repository: &str, revision: Option<&str>, purpose: &str) {
         // One more than a command takes, so that it notices the excess.
-        if self.by_reference.len() > MAX_TAKEN {
+        if self.by_reference.len() > MAX_DEPENDENCIES {
             return;
         }
         let kind = self.model.kind.about().name;
@@ -121,7 +121,7 @@ impl<'a> ModelNeeds<'a> {
 }
 
 /// The warning for a configuration that could not be read.
-pub(crate) fn unread_text(model: &ArtifactName, file: &str) -> String {
+pub(crate) fn unreadable_warning(model: &ArtifactName, file: &str) -> String {
     let limit = MAX_CONFIGURATION_BYTES >> 20;
     format!(
         "{model} may need other repositories, because {file} is unreadable or longer than {limit} MiB; look into that file"
@@ -130,7 +130,7 @@ pub(crate) fn unread_text(model: &ArtifactName, file: &str) -> String {
 
 /// Replaces `NaN` and `Infinity` outside strings with `0`, to get valid JSON. Python's `json` module writes them, for example in Mamba's
 /// `time_step_limit`.
-fn strict_json(bytes: &[u8]) -> String {
+fn to_strict_json(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let mut json = String::with_capacity(text.len());
     let mut is_in_string = false;
@@ -156,7 +156,7 @@ fn strings_in(value: &Value) -> BTreeSet<&str> {
     }
 }
 
-fn text_in(value: &Value) -> Option<&str> {
+fn non_empty_str(value: &Value) -> Option<&str> {
     value.as_str().filter(|text| !text.is_empty())
 }
 

@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep};
 use crate::error::KeepError;
 
 /// How long a key listing waits for the key index to be rebuilt after a crash.
-const COLLECTION_TIMEOUT: Duration = Duration::from_mins(1);
+const KEY_REBUILD_TIMEOUT: Duration = Duration::from_mins(1);
 /// The polling interval while waiting for the key index to be rebuilt.
-const COLLECTION_CHECK: Duration = Duration::from_millis(100);
+const KEY_REBUILD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The cache of a node.
 #[derive(Debug, Clone)]
@@ -62,11 +62,11 @@ impl KeepStorage {
         at_most: usize,
     ) -> Result<Vec<String>, CacheError> {
         let list = || self.disks.sorted_keys(prefix, after, at_most).map(Ok);
-        let deadline = Instant::now() + COLLECTION_TIMEOUT;
+        let deadline = Instant::now() + KEY_REBUILD_TIMEOUT;
         while Instant::now() < deadline {
             match self.watch.limit(self.timeout, list).await? {
                 Some(keys) => return Ok(keys),
-                None => sleep(COLLECTION_CHECK).await,
+                None => sleep(KEY_REBUILD_POLL_INTERVAL).await,
             }
         }
         Err(CacheError::Stalled)

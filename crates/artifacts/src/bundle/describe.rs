@@ -55,11 +55,11 @@ impl ArtifactReader {
     }
 
     /// Builds the records that describe a stored version. For an image, these are the same records that importing the image would produce.
-    pub(crate) async fn records(
+    pub(crate) async fn build_records(
         &mut self,
         stored: &Artifact,
     ) -> Result<Vec<ArtifactRecord>, TransferError> {
-        let (site, record) = self.begin(stored)?;
+        let (site, record) = self.begin_record(stored)?;
         match record.kind.shape() {
             ArtifactShape::Model | ArtifactShape::Package => {
                 self.describe(&site, record, stored, false).await
@@ -78,7 +78,7 @@ impl ArtifactReader {
         layout: &mut LayoutWriter,
         stored: &Artifact,
     ) -> Result<(), TransferError> {
-        let (site, mut record) = self.begin(stored)?;
+        let (site, mut record) = self.begin_record(stored)?;
         record.tags.extend(stored.fallback_for.iter().cloned());
         record.locks.clone_from(&stored.locks);
         record.add_aliases(stored.aliases.iter().cloned());
@@ -102,12 +102,15 @@ impl ArtifactReader {
         file: &ArtifactFile,
         limit: u64,
     ) -> Option<Vec<u8>> {
-        let (site, _) = self.begin(stored).ok()?;
-        collect(self.open(&site, &SourceFile::of(file)).await.ok(), limit).await
+        let (site, _) = self.begin_record(stored).ok()?;
+        collect(self.open(&site, &SourceFile::from_file(file)).await.ok(), limit).await
     }
 
     /// Finds the mirror of a stored version, and creates the version's record with an empty file list.
-    fn begin(&self, stored: &Artifact) -> Result<(Arc<MirrorSite>, ArtifactRecord), TransferError> {
+    fn begin_record(
+        &self,
+        stored: &Artifact,
+    ) -> Result<(Arc<MirrorSite>, ArtifactRecord), TransferError> {
         let about = stored.name.kind.about();
         let path = &stored.route.settings.path;
         let kind = RecordKind::of(about.name).ok_or(TransferError::NoMirror(about.name))?;
@@ -155,7 +158,7 @@ impl ArtifactReader {
             };
             files.push((file.path.clone(), described));
         }
-        let pages = self.pages(site, stored).await?;
+        let pages = self.read_pages(site, stored).await?;
         let earlier = stored.records.clone();
         spawn_blocking(move || {
             let pages = choose_pages(&record, &files, pages);
@@ -166,7 +169,7 @@ impl ArtifactReader {
     }
 
     /// Reads the stored variants of a version's metadata: index pages, file lists and descriptions.
-    async fn pages(
+    async fn read_pages(
         &self,
         site: &MirrorSite,
         stored: &Artifact,
@@ -232,7 +235,7 @@ impl ArtifactReader {
         file: &ArtifactFile,
         algorithm: Algorithm,
     ) -> Result<RecordedFile, TransferError> {
-        let source = SourceFile::of(file);
+        let source = SourceFile::from_file(file);
         let stated = file.digest.as_ref().map(Digest::algorithm);
         let (len, mut body) = self.open(site, &source).await?;
         let known = source
@@ -248,9 +251,9 @@ impl ArtifactReader {
                 hasher.update(bytes).await?;
             }
             let hashers = hasher.finish().await.unwrap_or_default();
-            let [sha256, hashed] = &hashers[..] else { return Err(unreadable(&source)) };
+            let [sha256, hashed] = &hashers[..] else { return Err(unreadable_error(&source)) };
             if stated == Some(algorithm) && source.digest != Some(hashed.actual()) {
-                return Err(unreadable(&source));
+                return Err(unreadable_error(&source));
             }
             (sha256.actual(), hashed.actual())
         };
@@ -281,8 +284,8 @@ impl ArtifactReader {
             if file.missing.is_some() {
                 left_out.absent.push(digest.to_string());
             } else {
-                self.open(site, &SourceFile::of(file)).await.map(drop)?;
-                self.blobs.insert(digest.hex(), (site.clone(), SourceFile::of(file)));
+                self.open(site, &SourceFile::from_file(file)).await.map(drop)?;
+                self.blobs.insert(digest.hex(), (site.clone(), SourceFile::from_file(file)));
             }
         }
         for document in &stored.documents {
@@ -291,7 +294,7 @@ impl ArtifactReader {
             let found = self.open(site, &source).await?;
             let bytes = collect(Some(found), MAX_DOCUMENT_BYTES)
                 .await
-                .ok_or_else(|| unreadable(&source))?;
+                .ok_or_else(|| unreadable_error(&source))?;
             let hex =
                 source.digest.as_ref().map_or_else(|| BundleBlob::of(&bytes).hex, Digest::hex);
             let parts = ImageParts::read(&hex, &bytes)?;
@@ -341,12 +344,12 @@ impl ArtifactReader {
                 return Ok(found);
             }
         }
-        Err(unreadable(file))
+        Err(unreadable_error(file))
     }
 }
 
 impl SourceFile {
-    fn of(file: &ArtifactFile) -> Self {
+    fn from_file(file: &ArtifactFile) -> Self {
         Self {
             path: file.path.clone(),
             len: file.len,
@@ -356,6 +359,6 @@ impl SourceFile {
     }
 }
 
-pub(super) fn unreadable(file: &SourceFile) -> TransferError {
+pub(super) fn unreadable_error(file: &SourceFile) -> TransferError {
     TransferError::Unreadable(file.path.clone())
 }

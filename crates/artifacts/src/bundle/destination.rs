@@ -16,7 +16,7 @@ use crate::keep::Keeps;
 const OVERHEAD_BYTES: u64 = 8 * 1024;
 /// The free-space safety factor for placing imported files by key hash. If a member cannot hold this multiple of its share, the files that
 /// are not kept are distributed by capacity instead.
-const OWNER_MARGIN: u64 = 2;
+const FREE_SPACE_FACTOR: u64 = 2;
 
 /// A response that an import stores.
 #[derive(Debug, Clone)]
@@ -32,7 +32,7 @@ impl ImportDestination {
     }
 
     /// Builds the call that checks whether the response is stored. With `is_use`, the check counts as an access, which delays eviction.
-    pub(super) fn check(&self, is_use: bool) -> HolderCall {
+    pub(super) fn presence_call(&self, is_use: bool) -> HolderCall {
         let file = match &self.form {
             ResponseForm::Bytes(digest, len) => Some(WantedFile {
                 digest: Some(digest.to_string()),
@@ -54,7 +54,7 @@ impl ImportDestination {
 ///
 /// # Errors
 /// The bodies do not fit, or a member does not respond.
-pub(super) async fn place(
+pub(super) async fn place_bodies(
     holders: &mut ResponseHolders,
     keeps: &Keeps,
     bodies: &[&ImportDestination],
@@ -65,7 +65,7 @@ pub(super) async fn place(
     if holders.placement.is_none() || mode == ImportMode::Blobs {
         return check_room(holders, keeps, bodies, 1).await;
     }
-    match check_room(holders, keeps, bodies, OWNER_MARGIN).await {
+    match check_room(holders, keeps, bodies, FREE_SPACE_FACTOR).await {
         Err(error) if error.status() == StatusCode::INSUFFICIENT_STORAGE => {}
         outcome => return outcome,
     }

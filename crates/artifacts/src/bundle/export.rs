@@ -14,7 +14,7 @@ use straightway_proxy::transfer::{BodyHasher, BundleOperator, TransferError};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
-use super::describe::{ArtifactReader, unreadable};
+use super::describe::{ArtifactReader, unreadable_error};
 use crate::inventory::Artifact;
 
 /// A bundle that is ready to be written.
@@ -83,7 +83,7 @@ impl BundleExport {
                     hasher.update(bytes.clone()).await?;
                     send(&to, bytes).await?;
                 }
-                hasher.verify(&file.path).await.map_err(|_| unreadable(file))?;
+                hasher.verify(&file.path).await.map_err(|_| unreadable_error(file))?;
                 send(&to, Bytes::from_static(padding(blob.len))).await?;
             }
             send(&to, Bytes::from_static(END_OF_ARCHIVE)).await

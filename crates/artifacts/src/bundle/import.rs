@@ -22,17 +22,18 @@ use straightway_proxy::transfer::{
 use straightway_proxy::{Proxy, ProxyRequest};
 use tokio::task::spawn_blocking;
 
-use super::destination::{ImportDestination, place};
+use super::destination::{ImportDestination, place_bodies};
 use super::reuse::{
-    ReuseSource, SitedRecord, find_sources, image_name, lack_of, needed_sources, site_for,
+    ReuseSource, SitedRecord, find_sources, image_name, missing_files_error, needed_sources,
+    site_for,
 };
 use super::update::skip_removed;
 use crate::keep::Keeps;
 
 /// Concurrency limit for storing name entries (URL-to-file mappings), and for checking that responses are stored.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT_CALLS: usize = 16;
 /// Maximum size of bundle metadata that is parsed inline. Larger input is parsed on a blocking thread.
-const SHORT_BYTES: usize = 64 * 1024;
+const MAX_INLINE_PARSE_BYTES: usize = 64 * 1024;
 
 /// What an import has stored.
 #[derive(Debug, Serialize)]
@@ -136,7 +137,7 @@ impl<'a> OpenBundle<'a> {
             is_for_one_route: operator.route.is_some() && mode == ImportMode::Artifacts,
             bodies: BTreeMap::new(),
         };
-        let mut artifacts = with_sites(proxy, operator, artifacts)?;
+        let mut artifacts = find_sites(proxy, operator, artifacts)?;
         import.note_known_keys(&artifacts, mode).await;
         let sources =
             Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused)).await?;
@@ -173,7 +174,7 @@ impl<'a> OpenBundle<'a> {
         }
         for (hex, document) in self.documents.drain(..) {
             let blob = BundleBlob { hex, len: document.len() as u64 };
-            import.store_blob(&blob, in_memory(document.into()).1, unfinished).await?;
+            import.store_blob(&blob, stream_from_bytes(document.into()).1, unfinished).await?;
         }
         while let Some((reader, BundleStep::Blob(blob))) = self.reader.take() {
             import.store_blob(&blob, input.next_bytes(blob.len), unfinished).await?;
@@ -188,10 +189,10 @@ impl<'a> OpenBundle<'a> {
             reused_bytes: reused.iter().map(|(reused, _)| reused.blob.len).sum(),
             skipped: std::mem::take(&mut self.skipped),
         };
-        import.confirm(&destinations).await?;
+        import.confirm_stored(&destinations).await?;
         if *mode == ImportMode::Artifacts {
-            destinations.extend(import.name(artifacts).await?);
-            import.confirm(&destinations).await?;
+            destinations.extend(import.store_names(artifacts).await?);
+            import.confirm_stored(&destinations).await?;
             for (site, record) in artifacts {
                 report.artifacts.push(ImportedArtifact::of(record));
                 if let Some(known) = image_name(site, record) {
@@ -204,7 +205,7 @@ impl<'a> OpenBundle<'a> {
 }
 
 /// Finds the mirror of each artifact.
-fn with_sites(
+fn find_sites(
     proxy: &Proxy,
     operator: &BundleOperator,
     records: Vec<ArtifactRecord>,
@@ -263,7 +264,7 @@ impl Import {
             }
         }
         let bodies: Vec<_> = self.bodies.values().flatten().collect();
-        place(&mut self.holders, &self.keeps, &bodies, mode).await?;
+        place_bodies(&mut self.holders, &self.keeps, &bodies, mode).await?;
         Ok(total)
     }
 
@@ -276,13 +277,18 @@ impl Import {
         unfinished: &Unfinished,
     ) -> Result<(), TransferError> {
         for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
-            if self.holds_sound(destination).await? {
+            if self.has_intact_copy(destination).await? {
                 continue;
             }
-            let bytes = source.open(&self.holders).await?.ok_or_else(|| lack_of(files))?;
+            let bytes =
+                source.open(&self.holders).await?.ok_or_else(|| missing_files_error(files))?;
             // Wrong or too few bytes mean that the stored file is damaged, not the bundle.
             return self.store_blob(blob, bytes, unfinished).await.map_err(|error| {
-                if error.status() == StatusCode::BAD_REQUEST { lack_of(files) } else { error }
+                if error.status() == StatusCode::BAD_REQUEST {
+                    missing_files_error(files)
+                } else {
+                    error
+                }
             });
         }
         Ok(())
@@ -301,7 +307,7 @@ impl Import {
         let mut first = None;
         for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
             let ResponseForm::Bytes(digest, _) = &destination.form else { continue };
-            if self.holds_sound(destination).await? {
+            if self.has_intact_copy(destination).await? {
                 continue;
             }
             let request = self.request(destination)?;
@@ -339,7 +345,7 @@ impl Import {
     }
 
     /// Stores the name entries (URL-to-file mappings) that make the imported files reachable. Returns the destinations that were written.
-    async fn name(
+    async fn store_names(
         &self,
         artifacts: &[SitedRecord],
     ) -> Result<Vec<ImportDestination>, TransferError> {
@@ -356,7 +362,7 @@ impl Import {
         let mut destinations = Vec::new();
         for (site, record) in artifacts {
             for file in &record.files {
-                if running.len() == AT_ONCE {
+                if running.len() == MAX_CONCURRENT_CALLS {
                     destinations.extend(running.try_next().await?);
                 }
                 if let Some(lines) =
@@ -392,14 +398,17 @@ impl Import {
             fields.extend(value.try_into().map(|value| (HeaderName::from_static(name), value)));
         }
         self.holders
-            .store(&self.request(&destination)?, (&fields, &[]), in_memory(Bytes::new()))
+            .store(&self.request(&destination)?, (&fields, &[]), stream_from_bytes(Bytes::new()))
             .await?;
         Ok(destination)
     }
 
     /// Fails unless all of these responses are still stored.
-    async fn confirm(&self, destinations: &[ImportDestination]) -> Result<(), TransferError> {
-        for some in destinations.chunks(AT_ONCE) {
+    async fn confirm_stored(
+        &self,
+        destinations: &[ImportDestination],
+    ) -> Result<(), TransferError> {
+        for some in destinations.chunks(MAX_CONCURRENT_CALLS) {
             let checks: Vec<_> =
                 some.iter().map(|destination| self.is_stored(destination)).collect();
             let held = futures_util::future::try_join_all(checks).await?;
@@ -413,16 +422,21 @@ impl Import {
 
     /// Whether an undamaged copy of the body is already stored, so that the import can skip it. Reads the copy from disk, because the cache
     /// index does not show damage and the operator may be importing the bundle as a repair.
-    async fn holds_sound(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
+    async fn has_intact_copy(
+        &self,
+        destination: &ImportDestination,
+    ) -> Result<bool, TransferError> {
         let request = self.request(destination)?;
         // Other members may have a body of the ledger that its holder lacks, sound or damaged.
-        if !self.holds(destination, true).await? && !self.known_keys.contains(request.key()) {
+        if !self.is_stored_at_holder(destination, true).await?
+            && !self.known_keys.contains(request.key())
+        {
             return Ok(false);
         }
         let check = Box::pin(self.keeps.read_back(request.key(), &|_| ())).await;
         match check.covers_all(self.keeps.local_id()) {
             Ok(true) => self.is_stored(destination).await,
-            Ok(false) => self.holds(destination, false).await,
+            Ok(false) => self.is_stored_at_holder(destination, false).await,
             Err(why) => Err(TransferError::Unchecked(destination.path.clone(), why.to_string())),
         }
     }
@@ -430,12 +444,14 @@ impl Import {
     /// Whether any member stores the response. Asks the member assigned to the key first, and then all members, because the assignment may
     /// have changed since the response was written.
     async fn is_stored(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
-        let at_holder = self.holds(destination, false).await;
+        let at_holder = self.is_stored_at_holder(destination, false).await;
         if !matches!(at_holder, Ok(true)) {
             let request = self.request(destination)?;
             for holder in self.holders.all() {
-                if let Ok(Some(_)) =
-                    self.holders.send(holder, &request, &destination.check(false), None).await
+                if let Ok(Some(_)) = self
+                    .holders
+                    .send(holder, &request, &destination.presence_call(false), None)
+                    .await
                 {
                     return Ok(true);
                 }
@@ -444,14 +460,18 @@ impl Import {
         at_holder
     }
 
-    async fn holds(
+    async fn is_stored_at_holder(
         &self,
         destination: &ImportDestination,
         is_use: bool,
     ) -> Result<bool, TransferError> {
         let request = self.request(destination)?;
         let holder = self.holders.head_holder(&request, destination.len());
-        Ok(self.holders.send(holder, &request, &destination.check(is_use), None).await?.is_some())
+        Ok(self
+            .holders
+            .send(holder, &request, &destination.presence_call(is_use), None)
+            .await?
+            .is_some())
     }
 
     fn request(&self, destination: &ImportDestination) -> Result<ProxyRequest, TransferError> {
@@ -496,7 +516,7 @@ fn body_destinations(
     all
 }
 
-fn in_memory(bytes: Bytes) -> (u64, TransferStream<'static>) {
+fn stream_from_bytes(bytes: Bytes) -> (u64, TransferStream<'static>) {
     let len = bytes.len() as u64;
     (len, stream::iter((len > 0).then_some(Ok(bytes))).boxed())
 }
@@ -534,7 +554,7 @@ impl BundleInput<'_> {
                 bytes.extend_from_slice(&piece);
             }
             let step;
-            (reader, step) = if bytes.len() > SHORT_BYTES {
+            (reader, step) = if bytes.len() > MAX_INLINE_PARSE_BYTES {
                 let feeding = spawn_blocking(move || reader.feed(bytes).map(|step| (reader, step)));
                 feeding.await.map_err(|_| TransferError::Interrupted)??
             } else {

@@ -13,7 +13,7 @@ use straightway_proxy::transfer::{
 };
 
 /// Maximum number of artifacts listed in an error message.
-const MAX_NAMED: usize = 20;
+const MAX_NAMES_IN_ERROR: usize = 20;
 
 /// An artifact and its mirror.
 pub(crate) type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
@@ -97,7 +97,7 @@ pub(super) fn needed_sources(
     mut sources: ReuseSources,
 ) -> Result<Vec<(ReusedBlob, ReuseSource)>, TransferError> {
     if artifacts.is_empty() {
-        return Err(lack_of(reused.iter().flat_map(|reused| &reused.files)));
+        return Err(missing_files_error(reused.iter().flat_map(|reused| &reused.files)));
     }
     let files = artifacts.iter().flat_map(|(_, record)| &record.files);
     let needed: BTreeSet<_> = files.filter_map(|file| file.blob.as_ref()).collect();
@@ -109,14 +109,16 @@ pub(super) fn needed_sources(
             None => missing.extend(reused.files),
         }
     }
-    if missing.is_empty() { Ok(found) } else { Err(lack_of(&missing)) }
+    if missing.is_empty() { Ok(found) } else { Err(missing_files_error(&missing)) }
 }
 
 /// Builds the error for an incremental bundle that depends on `files`, which are not stored.
-pub(super) fn lack_of<'a>(files: impl IntoIterator<Item = &'a EarlierFile>) -> TransferError {
+pub(super) fn missing_files_error<'a>(
+    files: impl IntoIterator<Item = &'a EarlierFile>,
+) -> TransferError {
     let all: BTreeSet<_> = files.into_iter().map(|file| &file.artifact).collect();
-    let more = all.len().saturating_sub(MAX_NAMED);
-    let mut names: Vec<_> = all.into_iter().take(MAX_NAMED).cloned().collect();
+    let more = all.len().saturating_sub(MAX_NAMES_IN_ERROR);
+    let mut names: Vec<_> = all.into_iter().take(MAX_NAMES_IN_ERROR).cloned().collect();
     names.extend((more > 0).then(|| format!("and {more} more")));
     TransferError::NoEarlierFiles(names.join(", "))
 }
@@ -127,13 +129,13 @@ impl ReuseSource {
         &self,
         holders: &ResponseHolders,
     ) -> Result<Option<TransferStream<'static>>, TransferError> {
-        self.ask(holders, HolderCall::ReadAny { file: Some(self.wanted()), skip: 0 }).await
+        self.ask(holders, HolderCall::ReadAny { file: Some(self.wanted_file()), skip: 0 }).await
     }
 
     /// Whether any member stores the blob. Starts with a cheap existence check on the member assigned to the key. Falls back to opening the
     /// blob on any member, because the assignment may have changed.
     async fn is_stored(&self, holders: &ResponseHolders) -> Result<bool, TransferError> {
-        let check = HolderCall::Check { file: Some(self.wanted()), is_use: true };
+        let check = HolderCall::Check { file: Some(self.wanted_file()), is_use: true };
         let is_at_owner = self.ask(holders, check).await?.is_some();
         Ok(is_at_owner || self.open(holders).await?.is_some())
     }
@@ -148,7 +150,7 @@ impl ReuseSource {
         Ok(holders.ask(&request, call).await?.map(|(_, bytes)| bytes))
     }
 
-    fn wanted(&self) -> WantedFile {
+    fn wanted_file(&self) -> WantedFile {
         WantedFile { digest: Some(self.digest.to_string()), len: Some(self.len), seen_at: None }
     }
 }

@@ -7,7 +7,7 @@ use tokio::time::sleep_until;
 
 use super::link::ClusterLink;
 
-const TICK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for the probe that checks whether the leader is reachable. It gives a member that has just resumed from suspend time to
 /// reconnect before it counts as partitioned.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -23,7 +23,7 @@ impl MajorityWatch {
         loop {
             let has_failed = seems_cut_off(cluster) && !cluster.ready(PROBE_TIMEOUT).await;
             self.has_probe_failed.store(has_failed, Ordering::Relaxed);
-            sleep_until(next_check(TICK)).await;
+            sleep_until(next_check(CHECK_INTERVAL)).await;
         }
     }
 

@@ -18,11 +18,11 @@ use crate::inventory::Artifact;
 
 const README: &str = "README.md";
 /// Maximum size of a model description or `README.md` that is read.
-const MAX_BYTES: u64 = 4 << 20;
+const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
 /// Maximum number of stored descriptions, files or branches that one lookup tries.
 const MAX_TRIES: usize = 4;
 /// Maximum length of a field value in characters. Longer values are truncated.
-const MAX_CHARS: usize = 200;
+const MAX_FIELD_CHARS: usize = 200;
 
 /// A model's licence, task and library, as stated by its publisher.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -50,29 +50,31 @@ impl ModelCard {
             let reader = ArtifactReader::new(proxy, &operator);
             if !is_admin && !is_public(&holders, &site, model).await {
                 // Any client may read the description of a gated model.
-                let card = described(&holders, &site, model, false).await;
+                let card = card_from_descriptions(&holders, &site, model, false).await;
                 if !has_public_readme(&holders, &site, model).await {
                     return card;
                 }
-                return Some(card.unwrap_or_default().or(in_readme(&reader, model).await));
+                return Some(card.unwrap_or_default().or(card_from_readme(&reader, model).await));
             }
             let recorded = model.records.iter().find_map(|record| record.description.as_ref());
-            let mut card = recorded.map(Self::of).unwrap_or_default();
-            if !card.is_whole() {
-                card = card.or(described(&holders, &site, model, is_admin).await);
+            let mut card = recorded.map(Self::from_description).unwrap_or_default();
+            if !card.is_complete() {
+                card = card.or(card_from_descriptions(&holders, &site, model, is_admin).await);
             }
-            if !card.is_whole() {
-                card = card.or(in_readme(&reader, model).await);
+            if !card.is_complete() {
+                card = card.or(card_from_readme(&reader, model).await);
             }
             Some(card)
         })
     }
 
-    fn of(description: &ServiceEntry) -> Self {
+    fn from_description(description: &ServiceEntry) -> Self {
         let fields = Value::Object(description.fields());
-        let stated = |pointer: &str| joined(words(fields.pointer(pointer)));
+        let stated = |pointer: &str| join_truncated(field_strings(fields.pointer(pointer)));
         let tagged = |prefix: &str| {
-            joined(words(fields.get("tags")).filter_map(|tag| tag.strip_prefix(prefix)))
+            join_truncated(
+                field_strings(fields.get("tags")).filter_map(|tag| tag.strip_prefix(prefix)),
+            )
         };
         let license = stated("/cardData/license").or_else(|| tagged("license:"));
         // The hub calls each licence that it does not know `other`.
@@ -85,7 +87,7 @@ impl ModelCard {
         }
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_complete(&self) -> bool {
         self.license.is_some() && self.task.is_some()
     }
 
@@ -138,7 +140,7 @@ async fn has_public_readme(holders: &ResponseHolders, site: &MirrorSite, model: 
 }
 
 /// Builds the card from the hub's stored API descriptions of this commit. Returns `None` if the user may read no such description.
-async fn described(
+async fn card_from_descriptions(
     holders: &ResponseHolders,
     site: &MirrorSite,
     model: &Artifact,
@@ -154,9 +156,10 @@ async fn described(
         let call =
             if is_admin { HolderCall::ReadAny { file: None, skip: 0 } } else { HolderCall::Read };
         let found = holders.ask(&request, call).await.ok().flatten();
-        let Some(bytes) = collect(found, MAX_BYTES).await else { continue };
+        let Some(bytes) = collect(found, MAX_DOCUMENT_BYTES).await else { continue };
         let commit = model.revision.clone()?;
-        let parse = move || description_in(&bytes, &commit).as_ref().map(ModelCard::of);
+        let parse =
+            move || description_in(&bytes, &commit).as_ref().map(ModelCard::from_description);
         if let Ok(Some(parsed)) = spawn_blocking(parse).await {
             card = Some(parsed.or(card));
         }
@@ -164,10 +167,11 @@ async fn described(
     card
 }
 
-async fn in_readme(reader: &ArtifactReader, model: &Artifact) -> Option<ModelCard> {
+async fn card_from_readme(reader: &ArtifactReader, model: &Artifact) -> Option<ModelCard> {
     let file = model.files.iter().find(|file| file.name == README && file.missing.is_none())?;
-    let bytes = reader.read_file(model, file, MAX_BYTES).await?;
-    let parse = move || card_description(&bytes).ok().flatten().as_ref().map(ModelCard::of);
+    let bytes = reader.read_file(model, file, MAX_DOCUMENT_BYTES).await?;
+    let parse =
+        move || card_description(&bytes).ok().flatten().as_ref().map(ModelCard::from_description);
     spawn_blocking(parse).await.ok().flatten()
 }
 
@@ -180,14 +184,14 @@ fn is_description(path: &str, repository: &str) -> bool {
 }
 
 /// The strings of a field, which may have one string or a list.
-fn words(value: Option<&Value>) -> impl Iterator<Item = &str> {
+fn field_strings(value: Option<&Value>) -> impl Iterator<Item = &str> {
     let items = value.and_then(Value::as_array).into_iter().flatten();
     items.chain(value).filter_map(Value::as_str)
 }
 
-fn joined<'a>(words: impl Iterator<Item = &'a str>) -> Option<String> {
+fn join_truncated<'a>(words: impl Iterator<Item = &'a str>) -> Option<String> {
     let text = words.collect::<Vec<_>>().join(", ");
-    (!text.is_empty()).then(|| text.chars().take(MAX_CHARS).collect())
+    (!text.is_empty()).then(|| text.chars().take(MAX_FIELD_CHARS).collect())
 }
 
 #[cfg(test)]
@@ -198,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_licence_has_many_forms() {
-        let long = "é".repeat(MAX_CHARS);
+        let long = "é".repeat(MAX_FIELD_CHARS);
         for (fields, expected) in [
             (json!({ "cardData": { "license": ["mit", 1, "isc"] } }), Some("mit, isc")),
             (json!({ "cardData": { "license": "other", "license_name": "acme" } }), Some("acme")),
@@ -208,7 +212,11 @@ mod tests {
             (json!({ "cardData": { "license": {} }, "tags": null }), None),
         ] {
             let description = description_in(fields.to_string().as_bytes(), "").unwrap();
-            assert_eq!(ModelCard::of(&description).license.as_deref(), expected, "{fields}");
+            assert_eq!(
+                ModelCard::from_description(&description).license.as_deref(),
+                expected,
+                "{fields}"
+            );
         }
     }
 

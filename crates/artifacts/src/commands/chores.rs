@@ -23,33 +23,33 @@ use crate::ledger::{Requester, address_changes};
 use crate::service::Artifacts;
 
 /// The key that is hashed to choose the member responsible for background maintenance.
-const CHORE: &str = "records";
+const CHORE_KEY: &str = "records";
 const TIDY_INTERVAL: Duration = Duration::from_hours(1);
 /// How often a member checks whether it has become responsible for background maintenance.
-const CHORE_TICK: Duration = Duration::from_secs(5);
+const CHORE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a member checks whether all members are reachable, which is required to free the blobs of removed artifacts.
-const REMOVAL_TICK: Duration = Duration::from_secs(1);
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the node checks for expired keeps and expired file leases.
-const EXPIRY_TICK: Duration = Duration::from_millis(250);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Artifacts {
     /// Runs the background tasks until the future is dropped: keeps the ledger in sync and tidy, and reports and repairs lost files.
     #[inline(never)]
     pub fn maintain(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let complete_among = |versions| self.complete_among(versions).boxed();
+            let complete_among = |versions| self.filter_complete(versions).boxed();
             tokio::join!(
                 Box::pin(self.keeps.ledger.maintain()),
                 keep::watch(&self.keeps, &complete_among),
-                Box::pin(self.expire()),
-                Box::pin(self.tidy()),
+                Box::pin(self.run_expiry()),
+                Box::pin(self.run_ledger_cleanup()),
                 Box::pin(self.watch_members()),
-                Box::pin(self.note_addresses())
+                Box::pin(self.track_mirror_addresses())
             );
         })
     }
 
-    async fn expire(&self) {
+    async fn run_expiry(&self) {
         let ledger = &self.keeps.ledger;
         let mut changed = ledger.copy.changed.subscribe();
         let mut watch = ExpiryWatch::default();
@@ -58,11 +58,11 @@ impl Artifacts {
             while !ledger.read().has_deadlines() {
                 drop(changed.changed().await);
             }
-            sleep_until(next_check(EXPIRY_TICK)).await;
+            sleep_until(next_check(EXPIRY_CHECK_INTERVAL)).await;
             if let Err(error) = self.keeps.end_abandoned_leases().await {
                 tracing::debug!(%error, "the lease of a command that has left has not ended yet");
             }
-            if !self.keeps.has_chore(CHORE) {
+            if !self.keeps.should_run_chore(CHORE_KEY) {
                 watch = ExpiryWatch::default();
                 continue;
             }
@@ -70,18 +70,18 @@ impl Artifacts {
                 continue;
             }
             // This member's clock may be the only one that is ahead.
-            let clocks = ledger.clocks().await;
+            let clocks = ledger.member_clocks_ms().await;
             let time_ms =
                 clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or_default();
             let due = watch.due(&ledger.read(), time_ms, started.elapsed());
-            if let Err(error) = self.end_due(due, time_ms).await {
+            if let Err(error) = self.commit_expiries(due, time_ms).await {
                 tracing::debug!(%error, "holds and leases that are over have not ended yet");
-                sleep(CHORE_TICK).await;
+                sleep(CHORE_CHECK_INTERVAL).await;
             }
         }
     }
 
-    async fn end_due(&self, due: Vec<Expiry>, time_ms: u64) -> Result<(), KeepError> {
+    async fn commit_expiries(&self, due: Vec<Expiry>, time_ms: u64) -> Result<(), KeepError> {
         if due.is_empty() {
             return Ok(());
         }
@@ -114,9 +114,12 @@ impl Artifacts {
     async fn watch_members(&self) {
         let Some(cluster) = self.keeps.cluster() else { return self.note_members(&[]) };
         let unnamed_blobs = &self.keeps.ledger.copy.unnamed_blobs;
-        let mut pause = REMOVAL_TICK;
+        let mut pause = REMOVAL_CHECK_INTERVAL;
         loop {
-            sleep_until(next_check(REMOVAL_TICK) + pause.saturating_sub(REMOVAL_TICK)).await;
+            sleep_until(
+                next_check(REMOVAL_CHECK_INTERVAL) + pause.saturating_sub(REMOVAL_CHECK_INTERVAL),
+            )
+            .await;
             let members = cluster.members();
             self.note_members(&members);
             if !members.into_iter().all(|member| cluster.answers(member)) {
@@ -124,22 +127,25 @@ impl Artifacts {
             }
             let blobs = unnamed_blobs.take();
             if !blobs.is_empty()
-                && let Err(error) = self.free_unnamed(&blobs).await
+                && let Err(error) = self.free_unreferenced_blobs(&blobs).await
             {
                 tracing::debug!(%error, "the files of removed artifacts are not freed yet");
                 unnamed_blobs.add(blobs);
                 pause = TIDY_INTERVAL.min(2 * pause);
             } else {
-                pause = REMOVAL_TICK;
+                pause = REMOVAL_CHECK_INTERVAL;
             }
         }
     }
 
-    async fn note_addresses(&self) {
+    async fn track_mirror_addresses(&self) {
         let ledger = &self.keeps.ledger;
         loop {
             let changes = address_changes(&ledger.read(), &self.keeps.routes());
-            if !changes.is_empty() && self.keeps.has_chore(CHORE) && ledger.is_handed_out().await {
+            if !changes.is_empty()
+                && self.keeps.should_run_chore(CHORE_KEY)
+                && ledger.are_peers_current().await
+            {
                 for command in changes {
                     if let Err(error) = ledger
                         .commit(Requester::default().stamp(now_ms()), Action::Commit(None, command))
@@ -149,20 +155,22 @@ impl Artifacts {
                     }
                 }
             }
-            sleep(CHORE_TICK).await;
+            sleep(CHORE_CHECK_INTERVAL).await;
         }
     }
 
-    async fn tidy(&self) {
+    async fn run_ledger_cleanup(&self) {
         let note = |error: KeepError| tracing::debug!(%error, "the ledger is not tidied yet");
         loop {
-            while !self.keeps.has_chore(CHORE) || !self.keeps.ledger.is_handed_out().await {
-                sleep(CHORE_TICK).await;
+            while !self.keeps.should_run_chore(CHORE_KEY)
+                || !self.keeps.ledger.are_peers_current().await
+            {
+                sleep(CHORE_CHECK_INTERVAL).await;
             }
             self.record_keeps().await.unwrap_or_else(note);
             self.keeps.ledger.drop_legacy_keeps().await.unwrap_or_else(note);
             sleep(TIDY_INTERVAL).await;
-            if self.keeps.has_chore(CHORE) {
+            if self.keeps.should_run_chore(CHORE_KEY) {
                 self.forget_evicted_versions().await.unwrap_or_else(note);
             }
         }

@@ -91,18 +91,19 @@ impl Artifacts {
         request: ExportRequest,
     ) -> BoxFuture<'a, Result<PreparedExport, KeepError>> {
         Box::pin(async move {
-            if request.kept && !self.keeps.ledger.await_changes().await {
+            if request.kept && !self.keeps.ledger.wait_for_catch_up().await {
                 self.keeps.ledger.require_current().await?;
             }
             let mut choice = choose(self, &request).await?;
             let reader = ArtifactReader::new(proxy, operator);
-            let needs = Box::pin(needed::follow(self, &reader, &request, &mut choice)).await?;
+            let needs =
+                Box::pin(needed::follow_dependencies(self, &reader, &request, &mut choice)).await?;
             let ExportChoice { mut sources, left_out, missing_members, warnings } = choice;
             kept::add_locks(&self.keeps.ledger.read(), &mut sources);
             // An import skips the old commits of a branch anyway, and needs the other models that were named.
             let names_bundles =
                 request.kept || sources.iter().any(|artifact| !artifact.name.kind.is_hub());
-            let since = require_named(request.since, &request.locked, names_bundles);
+            let since = force_requested_content(request.since, &request.locked, names_bundles);
             let sources = self.with_aliases(sources).await;
             let bundle = bundle::prepare(proxy, operator, sources, since).await?;
             let gaps = locked::verify(&request.locked, &left_out, bundle.records())?;
@@ -116,7 +117,7 @@ impl Artifacts {
 ///
 /// An import recognizes removed content by the lock file and bundle digests in `since`. This function therefore strips the digests of the
 /// lock files in `locked`, and also all bundle digests if `names_bundles` is `false`.
-fn require_named(
+fn force_requested_content(
     since: BTreeSet<EarlierFile>,
     locked: &[LockedPackage],
     names_bundles: bool,
@@ -167,22 +168,23 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
         if request.kept && found.is_empty() {
             continue;
         }
-        let has_nothing = !found.iter().any(can_travel);
-        let is_doubtful = has_nothing || !request.partial && !found.iter().all(is_vouched_for);
+        let has_nothing = !found.iter().any(can_export_partially);
+        let is_doubtful =
+            has_nothing || !request.partial && !found.iter().all(is_kept_and_complete);
         if let Some(member) = missing.first().filter(|_| is_doubtful) {
-            return Err(unanswered(member, has_nothing));
+            return Err(member_away_error(member, has_nothing));
         }
         if found.is_empty() {
             return Err(KeepError::NotFound(no_match_text(&name)));
         }
         choice.missing_members.extend(missing.iter().map(|member| member.id));
         let incomplete = found.iter().find(|artifact| !artifact.has_all_parts());
-        match incomplete.map(|artifact| refusal(artifact, kind)) {
+        match incomplete.map(|artifact| incomplete_error(artifact, kind)) {
             Some(refusal) if !request.partial => return Err(refusal),
             refusal => first_refusal = first_refusal.or(refusal),
         }
         for artifact in found {
-            if can_travel(&artifact) {
+            if can_export_partially(&artifact) {
                 for attachment in
                     artifact.attachments.iter().filter(|attachment| !attachment.is_complete)
                 {
@@ -260,16 +262,17 @@ async fn choose_locked(
             let all = artifacts.required_name(&format!("{kind}:"), true)?;
             let (mut found, missing) = artifacts.find(&all).await?;
             if request.kept {
-                found = kept::among(&artifacts.keeps.ledger.read(), &all, &found).found;
+                found =
+                    kept::select_from_stored(&artifacts.keeps.ledger.read(), &all, &found).found;
             }
             missing_members.extend(missing);
             stored.extend(found);
         }
     }
     let (found, lacking) = locked::select(&request.locked, &stored);
-    let is_doubtful = !lacking.is_empty() || !found.iter().all(is_vouched_for);
+    let is_doubtful = !lacking.is_empty() || !found.iter().all(is_kept_and_complete);
     if let Some(member) = missing_members.first().filter(|_| is_doubtful && !request.partial) {
-        return Err(unanswered(member, false));
+        return Err(member_away_error(member, false));
     }
     choice.missing_members.extend(missing_members.iter().map(|member| member.id));
     // A name takes all files of a version.
@@ -284,7 +287,7 @@ async fn choose_locked(
         }
     }
     if !lacking.is_empty() && (!request.partial || choice.sources.is_empty()) {
-        return Err(locked::refusal(&lacking, request.kept));
+        return Err(locked::missing_packages_error(&lacking, request.kept));
     }
     choice.left_out.extend(lacking.iter().map(|(package, _)| package.name.to_string()));
     Ok(())
@@ -292,11 +295,14 @@ async fn choose_locked(
 
 /// Whether the artifact is kept and complete, which makes it safe to export while a member is unreachable. An artifact that is not kept can
 /// falsely look complete, because the unreachable member may store additional platforms, signatures or wheels.
-fn is_vouched_for(artifact: &Artifact) -> bool {
+fn is_kept_and_complete(artifact: &Artifact) -> bool {
     artifact.files.iter().any(|file| file.is_kept) && artifact.has_all_parts()
 }
 
-fn unanswered(MissingMember { id, name, reason }: &MissingMember, has_nothing: bool) -> KeepError {
+fn member_away_error(
+    MissingMember { id, name, reason }: &MissingMember,
+    has_nothing: bool,
+) -> KeepError {
     let or = if has_nothing { "" } else { ", or export what the others have with --partial" };
     KeepError::MemberAway(format!(
         "member {id} ({name}) does not answer, and may have a part of the export: {reason}; try again when it is back{or}"
@@ -305,13 +311,13 @@ fn unanswered(MissingMember { id, name, reason }: &MissingMember, has_nothing: b
 
 /// Whether enough of an artifact is stored for a partial export. A model or image needs its file list or manifests, or else the importing
 /// site would consider it complete. A package needs no index page, because the importing site generates one.
-fn can_travel(artifact: &Artifact) -> bool {
+fn can_export_partially(artifact: &Artifact) -> bool {
     let is_package = artifact.name.kind.has_index_pages();
     let has_file = artifact.files.iter().any(|file| file.missing.is_none());
     artifact.has_all_parts() || has_file && (artifact.is_listed || is_package)
 }
 
-fn refusal(artifact: &Artifact, kind: RecordKind) -> KeepError {
+fn incomplete_error(artifact: &Artifact, kind: RecordKind) -> KeepError {
     let missing = artifact.files.iter().find_map(|file| Some((&file.name, file.fault()?)));
     let lacks = match (missing.filter(|_| artifact.is_listed), kind.shape()) {
         (Some((name, why)), _) => format!("{name}, which {}", why.cause()),
@@ -319,7 +325,11 @@ fn refusal(artifact: &Artifact, kind: RecordKind) -> KeepError {
         (None, ArtifactShape::Image) => "a manifest".to_owned(),
         (None, ArtifactShape::Package) => "its index page".to_owned(),
     };
-    let or = if can_travel(artifact) { ", or export what is stored with --partial" } else { "" };
+    let or = if can_export_partially(artifact) {
+        ", or export what is stored with --partial"
+    } else {
+        ""
+    };
     let name = artifact.versioned_name();
     let fetch =
         if artifact.route.settings.offline || artifact.is_own_model() { "import" } else { "warm" };

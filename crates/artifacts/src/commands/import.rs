@@ -13,7 +13,7 @@ use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::{BundleOperator, TransferStream};
 
-use super::records::{LedgerAdditions, paths_of, spelled};
+use super::records::{LedgerAdditions, normalize_name, paths_of};
 use crate::bundle::{ImportReport, OpenBundle};
 use crate::error::KeepError;
 use crate::keep::messages::KeepList;
@@ -54,7 +54,7 @@ impl Artifacts {
         stream: TransferStream<'a>,
     ) -> BoxFuture<'a, Result<(ImportReport, KeepList), KeepError>> {
         Box::pin(async move {
-            self.keeps.notice_absences().await;
+            self.keeps.detect_unreachable().await;
             if request.mode == ImportMode::Artifacts {
                 self.keeps.ledger.require_current().await?;
             }
@@ -77,11 +77,11 @@ impl Artifacts {
             self.give_main_to_new_models(&mut bundle);
             let (mut lease, refusal) = self.lease_bundle(&wanted_paths(&bundle), request).await?;
             let keep = request.keep.filter(|_| refusal.is_none());
-            let imported = Box::pin(self.import_under(&mut lease, bundle, keep)).await;
+            let imported = Box::pin(self.import_with_lease(&mut lease, bundle, keep)).await;
             lease.end().await;
             let imported = imported?;
             refusal.map_or(Ok(imported), |error| {
-                Err(error.after("the bundle is imported, but not kept"))
+                Err(error.prefixed_with("the bundle is imported, but not kept"))
             })
         })
     }
@@ -118,7 +118,7 @@ impl Artifacts {
         Ok((leased?, refusal))
     }
 
-    async fn import_under(
+    async fn import_with_lease(
         &self,
         lease: &mut CommandLease,
         mut bundle: OpenBundle<'_>,
@@ -140,7 +140,7 @@ impl Artifacts {
             }
             Ok((report, resolved))
         };
-        let (report, resolved) = lease.during(storing).await?;
+        let (report, resolved) = lease.renew_during(storing).await?;
         let mut additions = LedgerAdditions::default();
         let mut with_bodies = BTreeSet::new();
         for ((site, mut record), paths) in bundle.artifacts.into_iter().zip(resolved) {
@@ -161,7 +161,7 @@ impl Artifacts {
             with_bodies.extend(paths.with_bodies);
             tokio::task::consume_budget().await;
         }
-        Ok((report, self.commit_under(lease, additions, &with_bodies).await?))
+        Ok((report, self.commit_with_lease(lease, additions, &with_bodies).await?))
     }
 
     /// Adds the branch `main` to each new model from a local folder whose bundle names no branch. Clients could not load the model
@@ -225,12 +225,16 @@ fn hold_of(record: &ArtifactRecord, owner: Owner, time: KeepTime) -> NewHold {
         .first()
         .filter(|_| record.kind.shape() == ArtifactShape::Image)
         .map(|tag| format!(":{tag}"));
-    let typed_name =
-        spelled(format!("{}:{}{}", record.kind.name(), record.repository, tag.unwrap_or_default()));
+    let typed_name = normalize_name(format!(
+        "{}:{}{}",
+        record.kind.name(),
+        record.repository,
+        tag.unwrap_or_default()
+    ));
     let length_ms = if let KeepTime::Millis(length_ms) = time { Some(length_ms) } else { None };
     NewHold {
         owner,
-        name: spelled(record.name()).into(),
+        name: normalize_name(record.name()).into(),
         typed_names: [typed_name.into()].into(),
         length_ms,
     }

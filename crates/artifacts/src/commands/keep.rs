@@ -16,7 +16,7 @@ use super::records::LedgerAdditions;
 use crate::error::KeepError;
 use crate::keep::messages::{KeepList, KeepRequest, KeepSummary, WantedKeep};
 use crate::keep::{CommandLease, ResolvedPaths, WantedPaths, owner_of, resolve, versions_of};
-use crate::ledger::{Requester, detached};
+use crate::ledger::{Requester, run_detached};
 use crate::service::Artifacts;
 
 impl Artifacts {
@@ -44,7 +44,7 @@ impl Artifacts {
             }
             let artifacts = self.clone();
             let requester = requester.clone();
-            detached(
+            run_detached(
                 async move { Box::pin(artifacts.make_keeps(request, token, &requester)).await },
             )
             .await
@@ -97,14 +97,14 @@ impl Artifacts {
                 return Err(KeepError::file_is_gone(missing.host_and_path().1));
             }
             let (additions, with_bodies) =
-                lease.during(Box::pin(self.additions_for(&operator, holds, resolved))).await;
+                lease.renew_during(Box::pin(self.additions_for(&operator, holds, resolved))).await;
             if let Some(version) = removed_version(&self.keeps.ledger.read(), lease.id, &additions)
             {
                 return Err(KeepError::Conflict(format!(
                     "nothing new is kept, because {version} was removed meanwhile; import or warm it again"
                 )));
             }
-            self.commit_under(&mut lease, additions, &with_bodies).await
+            self.commit_with_lease(&mut lease, additions, &with_bodies).await
         };
         let kept = kept.await;
         lease.end().await;
@@ -155,15 +155,20 @@ impl Artifacts {
 
     /// Finishes a command that adds files: ensures that the files are stored and replicated, and commits `additions` to the ledger. Returns
     /// the created keeps.
-    pub(super) async fn commit_under(
+    pub(super) async fn commit_with_lease(
         &self,
         lease: &mut CommandLease,
         additions: LedgerAdditions,
         with_bodies: &BTreeSet<Text>,
     ) -> Result<KeepList, KeepError> {
         let files: Vec<&File> = additions.all.iter().flat_map(|addition| &addition.files).collect();
-        let shortages =
-            lease.during(self.keeps.secure(lease, &files, &with_bodies.iter().collect())).await?;
+        let shortages = lease
+            .renew_during(self.keeps.lease_and_replicate(
+                lease,
+                &files,
+                &with_bodies.iter().collect(),
+            ))
+            .await?;
         let holds = || {
             additions
                 .all
@@ -175,11 +180,11 @@ impl Artifacts {
             .collect();
         let mut time_ms = now_ms();
         if holds().any(|(hold, _)| hold.length_ms.is_some()) {
-            let clocks = self.keeps.ledger.clocks().await;
+            let clocks = self.keeps.ledger.member_clocks_ms().await;
             time_ms = clocks.get(clocks.len() / 2).copied().unwrap_or(time_ms);
         }
         lease.commit(time_ms, additions.into_command()).await?;
-        self.keeps.note_commit().await;
+        self.keeps.update_shortages().await;
         let keeps = made.into_iter().filter_map(|(name, shortage)| {
             Some(KeepSummary { shortage, ..self.keeps.find(&name)? })
         });
@@ -240,5 +245,5 @@ fn version_of(
     let (route, repository) = places.find_map(|place| {
         Some((place.route(), place.repository().filter(|repository| name.selects(repository))?))
     })?;
-    Some(additions.version_at(route, kind, &repository, name.version.as_ref()?))
+    Some(additions.register_version(route, kind, &repository, name.version.as_ref()?))
 }

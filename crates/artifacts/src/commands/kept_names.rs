@@ -23,27 +23,27 @@ pub struct KeptNames {
 }
 
 impl KeptNames {
-    pub(super) fn of_purge(state: &Ledger, forms: &[Purge], tagged_keys: &[String]) -> Self {
+    pub(super) fn from_purge(state: &Ledger, forms: &[Purge], tagged_keys: &[String]) -> Self {
         let tagged = tagged_keys.iter().map(|key| ledger::Purge::Key(key.as_str().into()));
         let items = state.items_purged_by(forms.iter().filter_map(ledger_purge).chain(tagged));
-        Self::of_items(state, items.iter())
+        Self::from_items(state, items.iter())
     }
 
-    pub(super) fn of_removal(state: &Ledger, removal: &Removal) -> Self {
+    pub(super) fn from_removal(state: &Ledger, removal: &Removal) -> Self {
         let versions =
             removal.repositories.iter().flat_map(|name| state.versions(name)).map(|(id, _)| id);
         let released = removal.holds.iter().map(|selector| match selector {
             HoldSelector::Item(id) | HoldSelector::One(id, _) => id,
         });
-        Self::of_items(state, removal.items.iter().chain(versions).chain(released))
+        Self::from_items(state, removal.items.iter().chain(versions).chain(released))
     }
 
-    fn of_items<'a>(state: &Ledger, items: impl Iterator<Item = &'a ItemId>) -> Self {
+    fn from_items<'a>(state: &Ledger, items: impl Iterator<Item = &'a ItemId>) -> Self {
         let holds = items.filter_map(|id| state.item(id)?.holds().next());
-        Self::of_names(holds.map(|hold| hold.name.to_string()).collect())
+        Self::from_names(holds.map(|hold| hold.name.to_string()).collect())
     }
 
-    fn of_names(names: BTreeSet<String>) -> Self {
+    fn from_names(names: BTreeSet<String>) -> Self {
         let total = names.len();
         Self { names: names.into_iter().take(MAX_NAMES).collect(), total }
     }
@@ -63,7 +63,7 @@ impl KeptNames {
     pub fn merge(&mut self, other: Self) {
         let unnamed = self.unnamed().saturating_add(other.unnamed());
         self.names.extend(other.names);
-        *self = Self::of_names(std::mem::take(&mut self.names));
+        *self = Self::from_names(std::mem::take(&mut self.names));
         self.total = self.total.saturating_add(unnamed);
     }
 }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     fn numbered(numbers: std::ops::Range<usize>) -> KeptNames {
-        KeptNames::of_names(numbers.map(|number| format!("{number:03}")).collect())
+        KeptNames::from_names(numbers.map(|number| format!("{number:03}")).collect())
     }
 
     #[test]

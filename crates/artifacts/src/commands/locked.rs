@@ -8,7 +8,7 @@ use crate::inventory::Artifact;
 use crate::lock::{LockedPackage, OfferedFile, WheelGap};
 
 /// Maximum number of packages listed in an error message.
-const MAX_NAMED: usize = 10;
+const MAX_NAMES_IN_ERROR: usize = 10;
 
 /// Matches lock file packages against the `stored` versions. Returns the matching versions, reduced to the needed files, and the unmatched
 /// packages, each with a reason.
@@ -36,7 +36,7 @@ pub(super) fn select<'a>(
         for version in package.versions_among(found.iter().map(|(version, _)| *version)) {
             // Several mirrors may have it, and the node does not know which one the clients ask.
             for (_, at) in found.iter().filter(|(stored_version, _)| *stored_version == version) {
-                match files_of(package, &stored[*at]) {
+                match needed_file_indices(package, &stored[*at]) {
                     Ok(files) => {
                         needed.entry(*at).or_default().extend(files);
                         locks.entry(*at).or_default().insert(package.lock.clone());
@@ -60,11 +60,16 @@ pub(super) fn select<'a>(
     (narrowed.collect(), lacking)
 }
 
-pub(super) fn refusal(lacking: &[(&LockedPackage, String)], needs_keeps: bool) -> KeepError {
+pub(super) fn missing_packages_error(
+    lacking: &[(&LockedPackage, String)],
+    needs_keeps: bool,
+) -> KeepError {
     let (lacks, warm) =
         if needs_keeps { ("lacks or does not keep", "warm --keep") } else { ("lacks", "warm") };
-    let named =
-        lacking.iter().take(MAX_NAMED).map(|(package, why)| format!("{} {why}", package.name));
+    let named = lacking
+        .iter()
+        .take(MAX_NAMES_IN_ERROR)
+        .map(|(package, why)| format!("{} {why}", package.name));
     let detail = format!(
         "the node {lacks} {} of the lock's packages: {}. Run {warm} with the same --file, --platform and --python, or export the others with --partial",
         lacking.len(),
@@ -99,13 +104,13 @@ pub(super) fn verify(
             .choose(&files)
             .map_err(|why| KeepError::Conflict(format!("{} {why}", package.name)))?;
         let names: Vec<_> = files.iter().map(|(name, _)| *name).collect();
-        gaps.extend(package.gap(&names));
+        gaps.extend(package.find_wheel_gap(&names));
     }
     Ok(WheelGap::warnings(&gaps))
 }
 
 /// Returns the indices in `stored.files` of the files that `package` needs. Fails if a required file is not stored.
-fn files_of(package: &LockedPackage, stored: &Artifact) -> Result<Vec<usize>, String> {
+fn needed_file_indices(package: &LockedPackage, stored: &Artifact) -> Result<Vec<usize>, String> {
     let offered: Vec<_> =
         stored.files.iter().map(|file| (&*file.name, file.digest.as_ref())).collect();
     stored_positions(package, &offered, |at| stored.files[at].missing.is_none())

@@ -9,7 +9,7 @@ use crate::inventory::{AliasSearch, Artifact, MissingMember};
 use crate::service::Artifacts;
 
 /// The allowed number of hex digits in an abbreviated commit or digest. The minimum follows git.
-const SHORT_DIGITS: std::ops::Range<usize> = 7..40;
+const ABBREVIATION_DIGITS: std::ops::Range<usize> = 7..40;
 
 /// The artifacts that a name selects, and the members that have not answered.
 type FoundArtifacts = (Vec<Artifact>, Vec<MissingMember>);
@@ -85,7 +85,7 @@ impl Artifacts {
         Box::pin(async move {
             let typed = name.version.as_deref().unwrap_or_default();
             let digits = digits_of(typed);
-            let is_short = SHORT_DIGITS.contains(&digits.len())
+            let is_short = ABBREVIATION_DIGITS.contains(&digits.len())
                 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
             if !is_short || !name.kind.has_blobs() {
                 return Ok(name.clone());
@@ -94,13 +94,16 @@ impl Artifacts {
             if found.iter().flat_map(|artifact| &artifact.pointers).any(|tag| tag == typed) {
                 return Ok(name.clone());
             }
-            completed(name, found.iter().filter_map(|artifact| artifact.revision.as_deref()))
+            expand_abbreviation(
+                name,
+                found.iter().filter_map(|artifact| artifact.revision.as_deref()),
+            )
         })
     }
 
     /// Fills in the `aliases` of renamed models: the former names under which clients have requested them.
     pub(super) async fn with_aliases(&self, mut artifacts: Vec<Artifact>) -> Vec<Artifact> {
-        let Some(search) = AliasSearch::of(&artifacts) else { return artifacts };
+        let Some(search) = AliasSearch::for_artifacts(&artifacts) else { return artifacts };
         match self.with_inventory(move |inventory| search.run(inventory)).await {
             Ok((found, _)) => found.add_to(&mut artifacts),
             Err(error) => {
@@ -140,7 +143,7 @@ fn digits_of(revision: &str) -> &str {
     revision.strip_prefix("sha256:").unwrap_or(revision)
 }
 
-fn completed<'a>(
+fn expand_abbreviation<'a>(
     name: &ArtifactName,
     revisions: impl Iterator<Item = &'a str>,
 ) -> Result<ArtifactName, KeepError> {
@@ -173,7 +176,8 @@ mod tests {
     #[test]
     fn a_short_digest_stands_for_one_version_or_is_refused() {
         let revisions = ["sha256:abcdef012", "sha256:abcdef012", "sha256:abcdef034"];
-        let whole = |typed: &str| completed(&typed.parse().unwrap(), revisions.into_iter());
+        let whole =
+            |typed: &str| expand_abbreviation(&typed.parse().unwrap(), revisions.into_iter());
         for typed in ["docker:a@abcdef01", "docker:a:abcdef01", "docker:a@sha256:abcdef01"] {
             assert_eq!(whole(typed).unwrap().version.unwrap(), revisions[0]);
         }

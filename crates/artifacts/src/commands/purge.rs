@@ -25,7 +25,7 @@ impl Artifacts {
         requester: &'a Requester,
     ) -> BoxFuture<'a, Result<(Purged, KeptNames), KeepError>> {
         Box::pin(async move {
-            self.purge_naming_kept(&what, self.forms_of(what.clone()), requester).await
+            self.purge_and_list_kept(&what, self.expand_purge(what.clone()), requester).await
         })
     }
 
@@ -37,7 +37,9 @@ impl Artifacts {
         what: Purge,
         requester: &'a Requester,
     ) -> BoxFuture<'a, Result<(Purged, KeptNames), KeepError>> {
-        Box::pin(async move { self.purge_naming_kept(&what, vec![what.clone()], requester).await })
+        Box::pin(
+            async move { self.purge_and_list_kept(&what, vec![what.clone()], requester).await },
+        )
     }
 
     /// Returns the kept artifacts that [`Self::purge`] would affect now, without changing anything.
@@ -49,27 +51,29 @@ impl Artifacts {
         Box::pin(async move {
             self.keeps.ledger.has_switched().await?;
             let tagged_keys = self.tagged_keys(&what).await;
-            let forms = self.forms_of(what);
-            Ok(KeptNames::of_purge(&self.keeps.ledger.read(), &forms, &tagged_keys))
+            let forms = self.expand_purge(what);
+            Ok(KeptNames::from_purge(&self.keeps.ledger.read(), &forms, &tagged_keys))
         })
     }
 
     /// Returns the keys of the kept responses that a tag purge matches. Empty for other kinds of purge.
     async fn tagged_keys(&self, what: &Purge) -> Vec<String> {
         match what {
-            Purge::Tag(tag) if self.keeps.ledger.protects_any() => self.keeps.tagged(tag).await,
+            Purge::Tag(tag) if self.keeps.ledger.protects_any() => {
+                self.keeps.tagged_keys(tag).await
+            }
             _ => Vec::new(),
         }
     }
 
-    async fn purge_naming_kept(
+    async fn purge_and_list_kept(
         self: &Arc<Self>,
         what: &Purge,
         forms: Vec<Purge>,
         requester: &Requester,
     ) -> Result<(Purged, KeptNames), KeepError> {
         let tagged_keys = self.tagged_keys(what).await;
-        let kept = KeptNames::of_purge(&self.keeps.ledger.read(), &forms, &tagged_keys);
+        let kept = KeptNames::from_purge(&self.keeps.ledger.read(), &forms, &tagged_keys);
         Ok((self.purge_forms(what, forms, tagged_keys, requester).await?, kept))
     }
 
@@ -92,7 +96,7 @@ impl Artifacts {
         if self.keeps.cluster().is_none() {
             let artifacts = self.clone();
             let purging = ledger.runtime.spawn(async move {
-                Box::pin(artifacts.purge_alone(forms, purges, tagged_keys, stamp)).await
+                Box::pin(artifacts.purge_standalone(forms, purges, tagged_keys, stamp)).await
             });
             return purging.await.map_err(|_| KeepError::STOPPING)?;
         }
@@ -133,7 +137,7 @@ impl Artifacts {
 
     /// Purges on a standalone node. Holds the ledger lock until the cache is purged, so that no concurrent command starts to rely on a file
     /// that is about to be removed. Not cancel-safe.
-    async fn purge_alone(
+    async fn purge_standalone(
         &self,
         forms: Vec<Purge>,
         purges: Vec<ledger::Purge>,
@@ -159,13 +163,13 @@ impl Artifacts {
             purges,
             tagged_keys: tagged_keys.into_iter().map(Into::into).collect(),
         };
-        let mut turn = copy.turn().await;
+        let mut turn = copy.write_turn().await;
         // An error does not keep the responses from being hidden.
         let written = turn.write(Change { stamp, action: Action::Commit(None, command) }).await;
         let purged = self.purge_each(&forms).await;
         match &written {
-            Ok(_) if purged.is_ok() => turn.note_finished().await,
-            Ok(effects) => turn.finish(&effects.discards).await,
+            Ok(_) if purged.is_ok() => turn.mark_finished().await,
+            Ok(effects) => turn.finish_discards(&effects.discards).await,
             Err(_) => {}
         }
         purged.and_then(|purged| written.map(|_| purged))
@@ -186,7 +190,7 @@ impl Artifacts {
     #[inline(never)]
     pub fn purge_softly(&self, what: Purge) -> BoxFuture<'_, Result<(), KeepError>> {
         Box::pin(async move {
-            for what in self.forms_of(what) {
+            for what in self.expand_purge(what) {
                 self.mark_stale(&what).await?;
             }
             Ok(())
@@ -238,7 +242,7 @@ impl Artifacts {
     }
 
     /// Expands `what` into purges that also cover a mirror's related keys: equivalent spellings of the URL, and keys with a `#` suffix.
-    fn forms_of(&self, what: Purge) -> Vec<Purge> {
+    fn expand_purge(&self, what: Purge) -> Vec<Purge> {
         let Some(routes) = self.keeps.proxy().map(|proxy| proxy.routes.load()) else {
             return vec![what];
         };

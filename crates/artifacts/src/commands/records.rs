@@ -113,7 +113,7 @@ impl Artifacts {
                     file.missing = Some(MissingReason::NotChosen);
                 }
             }
-            match reader.records(&stored).await {
+            match reader.build_records(&stored).await {
                 Ok(described) => {
                     for mut record in described {
                         omit_pulled_files(&mut record, &stored, is_wanted);
@@ -176,7 +176,7 @@ impl LedgerAdditions {
         mut record: ArtifactRecord,
         reason: RecordReason,
     ) -> &mut Addition {
-        let item = self.version_at(route, record.kind, &record.repository, &record.version);
+        let item = self.register_version(route, record.kind, &record.repository, &record.version);
         let own_tags = std::mem::take(&mut record.tags).into_iter().map(|tag| (tag, None));
         let signatures = std::mem::take(&mut record.signatures)
             .into_iter()
@@ -206,7 +206,7 @@ impl LedgerAdditions {
     }
 
     /// Returns the ledger ID of a version at the mirror `route`, and records the address of that mirror.
-    pub(crate) fn version_at(
+    pub(crate) fn register_version(
         &mut self,
         route: &Route,
         kind: RecordKind,
@@ -281,7 +281,7 @@ pub(super) fn paths_of(
         .map(|path| WantedFile { is_tag: true, ..at(path) });
     let files = files.chain(pointers).chain(rules.list_path(record).map(at)).collect();
     WantedPaths {
-        name: spelled(record.name()),
+        name: normalize_name(record.name()),
         host: host.to_owned(),
         route: Some(route.clone()),
         files,
@@ -289,6 +289,6 @@ pub(super) fn paths_of(
 }
 
 /// Normalizes an artifact name to the spelling that `warm` uses.
-pub(super) fn spelled(name: String) -> String {
+pub(super) fn normalize_name(name: String) -> String {
     name.parse::<ArtifactName>().map_or(name, |parsed| parsed.to_string())
 }

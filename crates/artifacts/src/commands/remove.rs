@@ -21,7 +21,7 @@ use crate::ledger::{Requester, cache_purges, ledger_purge};
 use crate::service::Artifacts;
 
 /// Concurrency limit for purges. Concurrent purges share disk flushes.
-const TOGETHER: usize = 32;
+const MAX_CONCURRENT_PURGES: usize = 32;
 
 /// The result of removing artifacts.
 #[derive(Debug, Serialize, Deserialize)]
@@ -92,7 +92,7 @@ impl Artifacts {
             } else {
                 Removal { as_of, ..removal_of(&ledger.read(), name, &plan) }
             };
-            let kept = KeptNames::of_removal(&ledger.read(), &removal);
+            let kept = KeptNames::from_removal(&ledger.read(), &removal);
             // A keep whose files have never arrived still claims their space.
             let removed =
                 if has_found { removed_names(&plan) } else { item_names(&ledger.read(), &removal) };
@@ -112,7 +112,10 @@ impl Artifacts {
             let mut is_leased = false;
             if is_soft {
                 let marking: Vec<_> = plan.names.iter().map(|what| self.mark_stale(what)).collect();
-                stream::iter(marking).buffer_unordered(TOGETHER).try_collect::<()>().await?;
+                stream::iter(marking)
+                    .buffer_unordered(MAX_CONCURRENT_PURGES)
+                    .try_collect::<()>()
+                    .await?;
             } else if has_ledger || has_items {
                 let stamp = requester.stamp(now_ms()).with_note(note_of(Some(name), &plan));
                 let effects =
@@ -155,7 +158,7 @@ impl Artifacts {
                 .with_inventory(move |inventory| inventory.plan_removal(&selected, false))
                 .await?;
             let ledger = self.keeps.ledger.read();
-            Ok(KeptNames::of_removal(&ledger, &removal_of(&ledger, name, &plan)))
+            Ok(KeptNames::from_removal(&ledger, &removal_of(&ledger, name, &plan)))
         })
     }
 
@@ -186,8 +189,12 @@ impl Artifacts {
     ///
     /// # Errors
     /// A member does not answer.
-    pub(super) async fn free_unnamed(&self, blobs: &BTreeSet<String>) -> Result<(), KeepError> {
-        let (named, missing) = self.with_inventory(|inventory| inventory.named_blobs()).await?;
+    pub(super) async fn free_unreferenced_blobs(
+        &self,
+        blobs: &BTreeSet<String>,
+    ) -> Result<(), KeepError> {
+        let (named, missing) =
+            self.with_inventory(|inventory| inventory.referenced_blobs()).await?;
         if let Some(member) = missing.into_iter().next() {
             return Err(KeepError::MemberAway(member.reason));
         }
@@ -207,7 +214,11 @@ impl Artifacts {
         let purges: Vec<_> =
             discards.iter().flat_map(cache_purges).filter(|what| !is_used(what)).collect();
         let purging: Vec<_> = purges.chunks(1).map(|what| self.purge_each(what)).collect();
-        stream::iter(purging).buffer_unordered(TOGETHER).try_collect::<Vec<_>>().await.map(drop)
+        stream::iter(purging)
+            .buffer_unordered(MAX_CONCURRENT_PURGES)
+            .try_collect::<Vec<_>>()
+            .await
+            .map(drop)
     }
 }
 

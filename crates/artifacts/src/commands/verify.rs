@@ -19,7 +19,7 @@ use crate::keep::KeptVersions;
 use crate::service::Artifacts;
 
 /// The number of files verified concurrently, so that disk reads overlap with hashing.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT_CHECKS: usize = 4;
 
 /// The progress of `verify` in bytes, counting each file once regardless of its replicas. The total grows if files have to be checked
 /// again.
@@ -60,7 +60,7 @@ impl Artifacts {
                 return Err(KeepError::Invalid("names is empty; give at least one".to_owned()));
             }
             self.keeps.ledger.require_current().await?;
-            self.keeps.notice_absences().await;
+            self.keeps.detect_unreachable().await;
             self.keeps.wait_for_stores().await;
             let mut chosen = Versions::new();
             for typed in &names {
@@ -102,7 +102,7 @@ impl Verification {
     ) -> BoxFuture<'_, Result<VerifyReport, KeepError>> {
         Box::pin(async move {
             self.check(self.due_stems(&self.chosen), progress).await;
-            Box::pin(self.mend()).await;
+            Box::pin(self.repair()).await;
             // A mended list may name further files.
             let (mut present, mut missing_members) = self.list().await?;
             let due = self.due_stems(&present);
@@ -173,7 +173,7 @@ impl Verification {
             reach(len);
             (stem, check)
         });
-        let mut checks = checks.buffer_unordered(AT_ONCE);
+        let mut checks = checks.buffer_unordered(MAX_CONCURRENT_CHECKS);
         while let Some((stem, last)) = checks.next().await {
             let first =
                 self.histories.remove(&stem).map_or_else(|| last.clone(), |history| history.first);
@@ -181,7 +181,7 @@ impl Verification {
         }
     }
 
-    async fn mend(&self) {
+    async fn repair(&self) {
         let mut keeps = BTreeMap::<_, Vec<_>>::new();
         let mut has_flaws = false;
         for artifact in self.chosen.values() {
@@ -194,7 +194,7 @@ impl Verification {
             }
         }
         if has_flaws {
-            self.artifacts.keeps.mend(&keeps).await;
+            self.artifacts.keeps.repair(&keeps).await;
         }
     }
 
@@ -251,7 +251,10 @@ impl Verification {
         let histories = || stems.keys().filter_map(|stem| self.histories.get(stem));
         let files = self.judge_files(before, after);
         let presence = if self.must_be_complete(before) {
-            CheckState::of_presence(before.is_complete(), after.is_some_and(Artifact::is_complete))
+            CheckState::from_presence(
+                before.is_complete(),
+                after.is_some_and(Artifact::is_complete),
+            )
         } else {
             CheckState::Sound
         };
@@ -309,7 +312,7 @@ impl Verification {
                 name: file.name.clone(),
                 bytes: file.len,
                 digest: file.digest.as_ref().or(earlier.digest.as_ref()).map(ToString::to_string),
-                state: CheckState::of_presence(earlier.missing.is_none(), is_whole)
+                state: CheckState::from_presence(earlier.missing.is_none(), is_whole)
                     .max(history.map_or(unread, StemHistory::state)),
                 damaged_on: history
                     .map(|history| &history.first.damaged | &history.last.damaged)

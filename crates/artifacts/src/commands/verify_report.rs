@@ -90,7 +90,7 @@ impl CheckState {
     }
 
     /// Derives a state from whether a file or version was fully stored before (`was_whole`) and after (`is_whole`) the checks.
-    pub(super) fn of_presence(was_whole: bool, is_whole: bool) -> Self {
+    pub(super) fn from_presence(was_whole: bool, is_whole: bool) -> Self {
         match (was_whole, is_whole) {
             (_, false) => Self::Missing,
             (false, true) => Self::Mended,

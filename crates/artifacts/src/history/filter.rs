@@ -9,7 +9,7 @@ use straightway_proxy::probe::StoredKey;
 use straightway_proxy::route::KeyOwners;
 
 /// Minimum number of hex digits in an abbreviated commit or digest, as in git.
-const MIN_DIGITS: usize = 7;
+const MIN_REVISION_DIGITS: usize = 7;
 
 pub(super) enum HistoryFilter {
     Name(ArtifactName),
@@ -21,7 +21,7 @@ pub(super) enum HistoryFilter {
 impl HistoryFilter {
     /// Parses the argument of `history`. A name is treated as a prefix only if no entry has exactly that repository, so `org/model` does
     /// not match `org/model-large`.
-    pub(super) fn read(
+    pub(super) fn parse(
         typed: &str,
         is_exact: bool,
         entries: &[HistoryEntry],
@@ -73,7 +73,7 @@ impl HistoryFilter {
         match self {
             Self::Name(name) => {
                 let prefix = prefix.to_lowercase();
-                folders_of(name, routes).iter().any(|folder| folder.starts_with(&prefix))
+                key_prefixes_of(name, routes).iter().any(|folder| folder.starts_with(&prefix))
             }
             Self::Text(_, key) => key.as_deref().unwrap_or_default().starts_with(&**prefix),
         }
@@ -99,7 +99,7 @@ fn has_version(name: &ArtifactName, version: &str) -> bool {
     let version = version.trim_start_matches("sha256:");
     name.version.as_deref().is_none_or(|typed| {
         let may_be_short = name.kind.has_blobs()
-            && typed.len() >= MIN_DIGITS
+            && typed.len() >= MIN_REVISION_DIGITS
             && version.bytes().all(|byte| byte.is_ascii_hexdigit());
         typed == version || may_be_short && version.starts_with(typed)
     })
@@ -127,11 +127,11 @@ fn is_within(purged: &str, name: &ArtifactName, routes: &Routes) -> bool {
     let path = format!("{purged}/").to_lowercase();
     is_key_of(purged, name, routes)
         || name.version.is_none()
-            && folders_of(name, routes).iter().any(|folder| path.starts_with(folder))
+            && key_prefixes_of(name, routes).iter().any(|folder| path.starts_with(folder))
 }
 
 /// Returns the possible cache key prefixes of the artifact `name`, in lower case.
-fn folders_of(name: &ArtifactName, routes: &Routes) -> Vec<String> {
+fn key_prefixes_of(name: &ArtifactName, routes: &Routes) -> Vec<String> {
     let long_name = name.kind.long_name(&name.repository);
     let end = if name.is_beginning { "" } else { "/" };
     let mirrors = routes.iter().filter(|route| route.preset() == Some(name.kind));

@@ -104,24 +104,27 @@ fn select(
     routes: &Routes,
 ) -> Result<(Vec<ListedChange>, Option<ListedChange>), KeepError> {
     // This comes first, because a search would give away what it matches.
-    let entries =
-        if request.shows_clients { entries } else { entries.into_iter().map(public).collect() };
-    let filter = HistoryFilter::read(&request.name, request.is_exact, &entries, routes)
+    let entries = if request.shows_clients {
+        entries
+    } else {
+        entries.into_iter().map(redact_entry).collect()
+    };
+    let filter = HistoryFilter::parse(&request.name, request.is_exact, &entries, routes)
         .map_err(|error| KeepError::Invalid(error.to_string()))?;
     let mut changes = Vec::new();
     let mut wider_purge = None;
     for mut entry in entries {
         if filter.narrow(&mut entry, routes) {
-            changes.push(listed(entry));
+            changes.push(to_listed_change(entry));
         } else if filter.is_covered_by(&entry, routes) {
             wider_purge = Some(entry);
         }
     }
-    Ok((changes, wider_purge.map(listed)))
+    Ok((changes, wider_purge.map(to_listed_change)))
 }
 
 /// Redacts `entry` for users without a token. Purged keys are hidden too, because a URL may have been purged to keep it secret.
-fn public(mut entry: HistoryEntry) -> HistoryEntry {
+fn redact_entry(mut entry: HistoryEntry) -> HistoryEntry {
     entry.token = None;
     entry.client = None;
     entry
@@ -136,7 +139,7 @@ fn public(mut entry: HistoryEntry) -> HistoryEntry {
     entry
 }
 
-fn listed(entry: HistoryEntry) -> ListedChange {
+fn to_listed_change(entry: HistoryEntry) -> ListedChange {
     ListedChange {
         number: entry.number(),
         time_ms: entry.time_ms,

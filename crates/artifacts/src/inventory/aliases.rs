@@ -7,14 +7,14 @@ use straightway_mirrors::{ArtifactName, HubQuestion, HubRepository, HubRequest};
 use straightway_proxy::probe::{InventoryError, KeyForm, Probe};
 
 use super::artifact::Artifact;
-use super::batch::ask;
+use super::batch::send_probes;
 use super::repository::StoredRepository;
 use super::service::Inventory;
 
 /// Maximum number of repositories whose description is read in one search.
 const MAX_CANDIDATES: usize = 10_000;
 /// Maximum number of model descriptions held in memory at once.
-const TOGETHER: usize = 64;
+const DESCRIPTIONS_PER_BATCH: usize = 64;
 
 /// The search for the former names of some models.
 pub(crate) struct AliasSearch {
@@ -29,8 +29,8 @@ pub(crate) struct FoundAliases(BTreeMap<(Option<String>, String), BTreeSet<Strin
 
 impl AliasSearch {
     /// Prepares a search for the former names of `artifacts`. Returns `None` if no artifact comes from a model hub.
-    pub(crate) fn of(artifacts: &[Artifact]) -> Option<Self> {
-        let models = || artifacts.iter().filter(|artifact| is_of_hub(artifact));
+    pub(crate) fn for_artifacts(artifacts: &[Artifact]) -> Option<Self> {
+        let models = || artifacts.iter().filter(|artifact| is_from_hub(artifact));
         let prefixes: BTreeSet<_> =
             models().filter_map(|model| Some(model.route.root()? + "api/")).collect();
         Some(Self {
@@ -55,11 +55,15 @@ impl AliasSearch {
             .iter()
             .filter_map(|repository| Some((repository, description_key(repository)?)));
         let mut found = BTreeMap::<_, BTreeSet<_>>::new();
-        for some in described.take(MAX_CANDIDATES).collect::<Vec<_>>().chunks(TOGETHER) {
+        for some in
+            described.take(MAX_CANDIDATES).collect::<Vec<_>>().chunks(DESCRIPTIONS_PER_BATCH)
+        {
             let probes: Vec<_> = some.iter().map(|(_, key)| Probe::Document(key.clone())).collect();
-            for ((repository, _), probed) in some.iter().zip(ask(inventory.caches, &probes)?) {
+            for ((repository, _), probed) in
+                some.iter().zip(send_probes(inventory.caches, &probes)?)
+            {
                 if let Some(present) =
-                    probed.text().and_then(|text| present_name(&repository.name, text))
+                    probed.text().and_then(|text| parse_new_name(&repository.name, text))
                 {
                     found
                         .entry((repository.route.root(), present))
@@ -74,14 +78,14 @@ impl AliasSearch {
 
 impl FoundAliases {
     pub(crate) fn add_to(&self, artifacts: &mut [Artifact]) {
-        for model in artifacts.iter_mut().filter(|artifact| is_of_hub(artifact)) {
+        for model in artifacts.iter_mut().filter(|artifact| is_from_hub(artifact)) {
             let key = (model.route.root(), model.name.repository.to_ascii_lowercase());
             model.aliases.extend(self.0.get(&key).into_iter().flatten().cloned());
         }
     }
 }
 
-fn is_of_hub(artifact: &Artifact) -> bool {
+fn is_from_hub(artifact: &Artifact) -> bool {
     artifact.name.kind.is_hub() && !artifact.is_own_model()
 }
 
@@ -98,7 +102,7 @@ fn description_key(repository: &StoredRepository) -> Option<String> {
 
 /// Extracts a renamed model's new name from its JSON `description`. Returns `None` if the model is still called `name`, or the JSON is
 /// invalid.
-fn present_name(name: &str, description: &str) -> Option<String> {
+fn parse_new_name(name: &str, description: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct Description {
         id: String,

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::caches::SiteCaches;
 
 /// The total [weight](Probe::weight) at which a batch of cache lookups is full. Keeps a request to another member within its 64 KiB limit.
-const MAX_QUESTION_WEIGHT: usize = 40 << 10;
+const MAX_BATCH_WEIGHT: usize = 40 << 10;
 
 type Waiting = (Vec<Probe>, oneshot::Sender<Vec<ProbeResult>>);
 
@@ -43,7 +43,7 @@ impl ProbeBatch {
             }
             let (probes, senders): (Vec<_>, Vec<_>) = self.0.take().into_iter().unzip();
             let counts: Vec<_> = probes.iter().map(Vec::len).collect();
-            let mut findings = ask(caches, &probes.concat())?.into_iter();
+            let mut findings = send_probes(caches, &probes.concat())?.into_iter();
             for (sender, count) in senders.into_iter().zip(counts) {
                 drop(sender.send(findings.by_ref().take(count).collect()));
             }
@@ -52,7 +52,7 @@ impl ProbeBatch {
 }
 
 /// Sends the lookups in `probes` to all caches, and returns the best result for each lookup.
-pub(super) fn ask(
+pub(super) fn send_probes(
     caches: &SiteCaches,
     probes: &[Probe],
 ) -> Result<Vec<ProbeResult>, InventoryError> {
@@ -60,7 +60,7 @@ pub(super) fn ask(
     while let Some(rest) = probes.get(findings.len()..).filter(|rest| !rest.is_empty()) {
         let mut weight = 0;
         let fitting = rest.iter().take_while(|probe| {
-            let has_room = weight < MAX_QUESTION_WEIGHT;
+            let has_room = weight < MAX_BATCH_WEIGHT;
             weight += probe.weight();
             has_room
         });

@@ -37,7 +37,7 @@ impl SiteCaches {
     }
 
     /// Returns the members that have failed to respond so far.
-    pub(crate) fn missing(&self) -> Vec<MissingMember> {
+    pub(crate) fn missing_members(&self) -> Vec<MissingMember> {
         self.missing.borrow().clone()
     }
 

@@ -7,7 +7,7 @@ use super::batch::ProbeBatch;
 use super::repository::StoredRepository;
 
 /// Maximum number of URLs under which the body of one file is looked up.
-const MAX_PLACES: usize = 32;
+const MAX_URLS_PER_FILE: usize = 32;
 
 /// A file of an artifact whose stored size has not been looked up yet.
 pub(super) struct UnmeasuredFile<'a> {
@@ -35,7 +35,7 @@ pub(super) struct FileContent {
 }
 
 impl FileContent {
-    pub(super) fn of(probed: &ProbeResult) -> Self {
+    pub(super) fn from_probe(probed: &ProbeResult) -> Self {
         let head = probed.head.as_deref();
         let digest = head.and_then(|head| head.digest.as_ref()?.parse().ok());
         Self { len: probed.len, digest, etag: head.and_then(|head| head.etag.clone()) }
@@ -63,7 +63,7 @@ impl UnmeasuredFile<'_> {
             return vec![body(key, None)];
         }
         let etag = etag.clone().or_else(|| Some(format!("\"{}\"", digest.as_ref()?.hex())));
-        let places = self.places.iter().take(if etag.is_some() { MAX_PLACES } else { 0 });
+        let places = self.places.iter().take(if etag.is_some() { MAX_URLS_PER_FILE } else { 0 });
         places.map(|name| body(name.stem(), etag.clone())).collect()
     }
 }

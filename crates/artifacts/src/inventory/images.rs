@@ -42,8 +42,11 @@ struct NamedManifest {
     parsed: Option<ImageManifest>,
 }
 
-pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) -> Vec<Artifact> {
-    let mut keys = ImageKeys { recorded: repository.recorded(), ..ImageKeys::default() };
+pub(super) async fn list_versions(
+    repository: &StoredRepository,
+    batch: &ProbeBatch,
+) -> Vec<Artifact> {
+    let mut keys = ImageKeys { recorded: repository.records_by_version(), ..ImageKeys::default() };
     for (key, subject) in repository.subjects() {
         match (subject.version, subject.file) {
             (Some(reference), _) => keys.references.entry(reference).or_default().push(key),
@@ -56,7 +59,7 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
         }
     }
     keys.read_manifests(repository, batch).await;
-    let recorded = tags::newest(repository, &keys.sent_ms).into_iter();
+    let recorded = tags::overriding_ledger_tags(repository, &keys.sent_ms).into_iter();
     keys.tags.extend(recorded.filter(|(_, digest)| keys.manifests.contains_key(digest)));
     let parsed = keys.manifests.values().filter_map(|manifest| manifest.parsed.as_ref());
     let parts = parsed.flat_map(|index| index.manifests.iter().flatten()).map(|part| &part.digest);
@@ -70,7 +73,7 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
     let roots = keys.tags.iter().map(|(tag, digest)| (Some(tag), digest));
     let mut versions = Vec::new();
     for (tag, digest) in roots.chain(untagged.map(|digest| (None, digest))) {
-        versions.push(keys.version(repository, batch, tag, digest).await);
+        versions.push(keys.build_artifact(repository, batch, tag, digest).await);
     }
     if versions.is_empty() {
         versions.extend(
@@ -78,7 +81,7 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
         );
     }
     let (mut versions, manifests): (Vec<_>, Vec<_>) = versions.into_iter().unzip();
-    keys.attach(repository, &mut versions, &manifests);
+    keys.attach_referrers(repository, &mut versions, &manifests);
     versions
 }
 
@@ -97,7 +100,7 @@ impl ImageKeys<'_> {
         found.sort_by_key(|(_, probed)| probed.stored_ms());
         let answered: BTreeSet<_> = found.iter().map(|((reference, _), _)| *reference).collect();
         for ((reference, key), probed) in found {
-            let content = FileContent::of(&probed);
+            let content = FileContent::from_probe(&probed);
             // A registry that states no digest has its manifests stored beside their names.
             let of_text =
                 || Some(format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(probed.text()?))));
@@ -117,7 +120,7 @@ impl ImageKeys<'_> {
             }
             let mut document =
                 ArtifactDocument { digest: content.digest.clone(), ..repository.document(key) };
-            let parsed = manifest_in(&probed);
+            let parsed = parse_manifest(&probed);
             if let Some(blob_key) =
                 content.blob_key(repository.preset, key.root()).filter(|_| parsed.is_none())
             {
@@ -133,20 +136,20 @@ impl ImageKeys<'_> {
             .probe(unread.iter().map(|manifest| Probe::Document(manifest.document.key.clone())))
             .await;
         for (manifest, probed) in unread.into_iter().zip(findings) {
-            manifest.parsed = manifest_in(&probed);
+            manifest.parsed = parse_manifest(&probed);
         }
     }
 
     /// Builds the artifact for the image with the manifest `digest`, named by `tag` if given. Also returns the digests of the image's
     /// stored manifests.
-    async fn version(
+    async fn build_artifact(
         &self,
         repository: &StoredRepository,
         batch: &ProbeBatch,
         tag: Option<&String>,
         digest: &String,
     ) -> (Artifact, Vec<String>) {
-        let mut artifact = repository.artifact(Some(digest.clone()));
+        let mut artifact = repository.empty_artifact(Some(digest.clone()));
         artifact.name.version = Some(tag.unwrap_or(digest).clone());
         artifact.pointers.extend(tag.cloned());
         artifact.stored_ms = self.stored_ms.get(digest).copied().filter(|ms| *ms > 0);
@@ -191,7 +194,7 @@ impl ImageKeys<'_> {
                 .chain(config);
             layers.extend(blobs.map(|blob| (&blob.digest, blob.size)));
             let Some(parts) = &manifest.manifests else { continue };
-            let pulled = self.pulled(parts, &recorded);
+            let pulled = self.pulled_parts(parts, &recorded);
             let images = || pulled.iter().filter(|part| part.attested().is_none());
             artifact.is_listed &= parts.is_empty() || images().next().is_some();
             artifact
@@ -209,7 +212,7 @@ impl ImageKeys<'_> {
     /// Selects the entries of a multi-platform image index whose layers were pulled or are in `recorded`. A stored manifest alone is not
     /// enough, because clients also fetch manifests just to inspect them. If no platform qualifies, returns all entries with a stored
     /// manifest.
-    fn pulled<'p>(
+    fn pulled_parts<'p>(
         &self,
         parts: &'p [ImagePart],
         recorded: &BTreeSet<String>,
@@ -242,7 +245,7 @@ impl ImageKeys<'_> {
     }
 
     /// Attaches signatures and OCI referrers to their images, recursively. `manifests[i]` lists the manifest digests of `versions[i]`.
-    fn attach(
+    fn attach_referrers(
         &self,
         repository: &StoredRepository,
         versions: &mut [Artifact],
@@ -306,7 +309,7 @@ impl ImageKeys<'_> {
         repository: &StoredRepository,
         batch: &ProbeBatch,
     ) -> Option<Artifact> {
-        let mut artifact = repository.artifact(None);
+        let mut artifact = repository.empty_artifact(None);
         let layers = self.blobs.keys().map(|digest| (digest, None)).collect();
         self.add_layers(repository, batch, &mut artifact, layers).await;
         artifact.files.retain(|file| file.stored_bytes > 0);
@@ -338,7 +341,7 @@ impl ImageKeys<'_> {
                 keys_of(digest).filter(|key| key.form() == KeyForm::Name).collect();
             UnmeasuredFile {
                 name: digest.clone(),
-                path: repository.path_beside(sample, &format!("{folder}blobs/{digest}")),
+                path: repository.path_on_same_origin(sample, &format!("{folder}blobs/{digest}")),
                 content: FileContent { len, digest: digest.parse().ok(), etag: None },
                 root: sample.root(),
                 is_named: !places.is_empty(),
@@ -351,6 +354,6 @@ impl ImageKeys<'_> {
     }
 }
 
-fn manifest_in(probed: &ProbeResult) -> Option<ImageManifest> {
+fn parse_manifest(probed: &ProbeResult) -> Option<ImageManifest> {
     serde_json::from_str(probed.text()?).ok().filter(ImageManifest::is_known)
 }

@@ -67,7 +67,11 @@ pub(super) struct KeptPlace {
 
 impl KeptVersion {
     /// Groups the version's kept paths by mirror and repository.
-    pub(super) fn split(self, routes: &Routes, owners: &mut KeyOwners<'_>) -> Vec<RepositoryKeep> {
+    pub(super) fn split_by_repository(
+        self,
+        routes: &Routes,
+        owners: &mut KeyOwners<'_>,
+    ) -> Vec<RepositoryKeep> {
         let name = self.name;
         let mut parts = BTreeMap::<_, Vec<_>>::new();
         let mirrors =
@@ -111,13 +115,13 @@ impl KeptVersion {
 
 impl RepositoryKeep {
     /// Returns the paths that were stored when the version was kept. Only these can count as lost.
-    pub(super) fn stored(&self) -> impl Iterator<Item = &KeptPlace> {
+    pub(super) fn stored_places(&self) -> impl Iterator<Item = &KeptPlace> {
         self.places.iter().filter(|place| place.response.was_stored)
     }
 
     /// The branches and tags by which the version was kept. They may have moved since.
     pub(super) fn pointers(&self, preset: &dyn Preset) -> BTreeSet<&str> {
-        let versioned = self.stored().filter(|place| place.subject.version.is_some());
+        let versioned = self.stored_places().filter(|place| place.subject.version.is_some());
         versioned.filter_map(|place| pointer_in(preset, &place.subject)).collect()
     }
 }

@@ -21,7 +21,7 @@ struct LossSearch<'a> {
 
 /// Adds the kept versions, files and tags that are missing from the caches to `versions`. `targets` maps a model's branches to commits,
 /// including commits with no stored files.
-pub(super) async fn add(
+pub(super) async fn add_lost(
     repository: &StoredRepository,
     batch: &ProbeBatch,
     versions: &mut Vec<Artifact>,
@@ -40,13 +40,13 @@ pub(super) async fn add(
         for pointer in keep.pointers(repository.preset) {
             search.add_pointer(keep, pointer, targets.get(pointer), versions);
         }
-        for artifact in versions.iter_mut().filter(|artifact| is_of(keep, artifact)) {
+        for artifact in versions.iter_mut().filter(|artifact| is_same_version(keep, artifact)) {
             let unlisted = measure(repository, batch, search.unlisted_files(keep, artifact)).await;
             // The manifest of one platform may be lost while those of the others are there.
             artifact.is_listed &= !is_image || unlisted.is_empty();
             artifact.files.extend(unlisted);
             artifact.files.sort_by(|file, other| file.name.cmp(&other.name));
-            search.mark(keep, artifact);
+            search.mark_kept_and_lost(keep, artifact);
         }
     }
 }
@@ -54,7 +54,7 @@ pub(super) async fn add(
 impl LossSearch<'_> {
     /// Whether a kept path has a stored response or name entry (URL-to-file mapping). A body alone does not count, because clients cannot
     /// reach it.
-    fn has(&self, place: &KeptPlace) -> bool {
+    fn is_stored(&self, place: &KeptPlace) -> bool {
         self.keys_of(place).iter().any(|key| key.form() != KeyForm::Body)
     }
 
@@ -64,12 +64,12 @@ impl LossSearch<'_> {
 
     fn add_version(&self, keep: &RepositoryKeep, versions: &mut Vec<Artifact>) {
         // A version can be whole without a row of its own, as one platform of a stored index is.
-        if versions.iter().any(|artifact| is_of(keep, artifact))
-            || keep.stored().all(|place| self.has(place))
+        if versions.iter().any(|artifact| is_same_version(keep, artifact))
+            || keep.stored_places().all(|place| self.is_stored(place))
         {
             return;
         }
-        let mut artifact = self.repository.artifact(Some(keep.version.clone()));
+        let mut artifact = self.repository.empty_artifact(Some(keep.version.clone()));
         if self.is_image {
             artifact.name.version = Some(keep.version.clone());
         } else {
@@ -94,12 +94,14 @@ impl LossSearch<'_> {
         if has_moved || versions.iter().any(|artifact| artifact.has_version(Some(pointer))) {
             return;
         }
-        let Some(mut at) = versions.iter().position(|artifact| is_of(keep, artifact)) else {
+        let Some(mut at) = versions.iter().position(|artifact| is_same_version(keep, artifact))
+        else {
             return;
         };
-        let mut places =
-            keep.stored().filter(|place| pointer_in(*preset, &place.subject) == Some(pointer));
-        let is_lost = target.is_none() && places.any(|place| !self.has(place));
+        let mut places = keep
+            .stored_places()
+            .filter(|place| pointer_in(*preset, &place.subject) == Some(pointer));
+        let is_lost = target.is_none() && places.any(|place| !self.is_stored(place));
         let is_rival = |other: &Artifact| {
             let mut kept = keeps.iter().flat_map(|keep| &keep.places);
             other.pointers.is_empty() && !kept.any(|place| place.subject.version == other.revision)
@@ -127,7 +129,7 @@ impl LossSearch<'_> {
     ) -> Vec<UnmeasuredFile<'a>> {
         let mut known: HashSet<_> = artifact.files.iter().map(|file| &file.name).collect();
         // Except for a layer, a path that has a response and no file is a redirect, or that of a branch which has moved.
-        let places = keep.stored().filter(|place| self.is_image || !self.has(place));
+        let places = keep.stored_places().filter(|place| self.is_image || !self.is_stored(place));
         let wanted = |place: &'a KeptPlace| {
             let name = place.subject.file.as_ref().filter(|name| known.insert(*name))?;
             let response = &place.response;
@@ -143,7 +145,7 @@ impl LossSearch<'_> {
                     etag: None,
                 },
                 root: blob.url,
-                is_named: self.has(place),
+                is_named: self.is_stored(place),
                 places: Vec::new(),
                 whole: None,
             })
@@ -153,7 +155,7 @@ impl LossSearch<'_> {
 
     /// Whether a kept path could be served from a ledger record or another cached response if its own response is missing. Does not check
     /// that such a substitute is usable.
-    fn may_have_stand_in(&self, keep: &RepositoryKeep, subject: &Subject) -> bool {
+    fn may_have_substitute(&self, keep: &RepositoryKeep, subject: &Subject) -> bool {
         let StoredRepository { preset, records, .. } = self.repository;
         let mut records = records.iter().filter(|record| record.artifact.version == keep.version);
         let is_digest = subject.version.as_ref().is_some_and(|version| version.contains(':'));
@@ -168,11 +170,11 @@ impl LossSearch<'_> {
     }
 
     /// Flags the files of `artifact` as kept or lost according to `keep`, and adds the kept cache keys to the artifact.
-    fn mark(&self, keep: &RepositoryKeep, artifact: &mut Artifact) {
+    fn mark_kept_and_lost(&self, keep: &RepositoryKeep, artifact: &mut Artifact) {
         for place in &keep.places {
             let KeptPlace { response, subject, key } = place;
             let files = &mut artifact.files;
-            let is_absent = response.was_stored && !self.has(place);
+            let is_absent = response.was_stored && !self.is_stored(place);
             if let Some(name) = &subject.file {
                 let first = files.partition_point(|file| file.name < *name);
                 for file in files[first..].iter_mut().take_while(|file| file.name == *name) {
@@ -186,7 +188,7 @@ impl LossSearch<'_> {
                 let may_be_lost = is_absent || self.is_image && response.was_stored;
                 artifact.has_lost_lists |= may_be_lost && !artifact.is_listed;
             }
-            artifact.has_lost_lists |= is_absent && !self.may_have_stand_in(keep, subject);
+            artifact.has_lost_lists |= is_absent && !self.may_have_substitute(keep, subject);
             if artifact.has_version(pointer_in(self.repository.preset, subject)) {
                 artifact.keys.extend(self.keys_of(place).iter().map(|key| key.key.clone()));
                 artifact.absent.extend(is_absent.then(|| key.clone()));
@@ -196,6 +198,6 @@ impl LossSearch<'_> {
     }
 }
 
-fn is_of(keep: &RepositoryKeep, artifact: &Artifact) -> bool {
+fn is_same_version(keep: &RepositoryKeep, artifact: &Artifact) -> bool {
     artifact.has_version(Some(&keep.version))
 }

@@ -57,7 +57,7 @@ struct ModelKeys<'a> {
 
 /// Derives the stored versions of a model repository. Also returns the current commit of each branch and tag, and all commits that they
 /// were seen to point to.
-pub(super) async fn versions(
+pub(super) async fn list_versions(
     repository: &StoredRepository,
     batch: &ProbeBatch,
 ) -> (Vec<Artifact>, BTreeMap<String, String>, TagSightings) {
@@ -75,7 +75,7 @@ pub(super) async fn versions(
         }
     }
     keys.read_lists(repository, batch).await;
-    let recorded = repository.recorded();
+    let recorded = repository.records_by_version();
     for model in recorded.values() {
         let list = keys.lists.entry(model.version.clone()).or_default();
         list.is_recorded = true;
@@ -92,12 +92,14 @@ pub(super) async fn versions(
     if commits.len() > 1 || lacks_kept || !recorded.is_empty() || keys.pointers.is_empty() {
         keys.read_descriptions(batch).await;
     }
-    for (tag, commit) in tags::newest(repository, &keys.sightings.last_ms()) {
+    for (tag, commit) in tags::overriding_ledger_tags(repository, &keys.sightings.last_seen_ms()) {
         keys.pointers.insert(tag, (0, commit));
     }
     let mut versions = Vec::new();
     for commit in commits {
-        let Some((mut artifact, wanted)) = keys.version(repository, &commit) else { continue };
+        let Some((mut artifact, wanted)) = keys.build_artifact(repository, &commit) else {
+            continue;
+        };
         artifact.files = measure(repository, batch, wanted).await;
         let files = recorded.get(&*commit).into_iter().flat_map(|model| &model.files);
         let omitted: HashSet<_> =
@@ -105,17 +107,17 @@ pub(super) async fn versions(
         for file in artifact.files.iter_mut().filter(|file| omitted.contains(&file.name)) {
             file.missing = file.missing.and(Some(MissingReason::NotChosen));
         }
-        let needed = artifact.files.iter().flat_map(|file| keys.needed_for(&commit, file));
+        let needed = artifact.files.iter().flat_map(|file| keys.keys_needed_for(&commit, file));
         artifact.keys.extend(needed.map(|key| key.key.clone()));
         versions.push(artifact);
     }
     let targets = keys.pointers.into_iter().map(|(pointer, (_, commit))| (pointer, commit));
-    (without_remains(repository, versions), targets.collect(), keys.sightings)
+    (drop_leftovers(repository, versions), targets.collect(), keys.sightings)
 }
 
 /// Drops the leftovers of removed commits from `versions`. A leftover is not kept, has no file list, branch or tag, and consists only of
 /// cache keys that other versions use.
-fn without_remains(repository: &StoredRepository, versions: Vec<Artifact>) -> Vec<Artifact> {
+fn drop_leftovers(repository: &StoredRepository, versions: Vec<Artifact>) -> Vec<Artifact> {
     let is_kept = |artifact: &Artifact| {
         repository.keeps.iter().any(|keep| artifact.has_version(Some(&keep.version)))
     };
@@ -151,7 +153,7 @@ impl<'a> ModelKeys<'a> {
                 };
             }
             list.pages.push(key);
-            note_stored(&mut self.stored_ms, commit, &probed);
+            record_first_stored(&mut self.stored_ms, commit, &probed);
             list.cursors.insert(cursor_in(key.target()));
             let link = probed.head.and_then(|head| head.link?.try_into().ok());
             let fields = link.map(|link| (LINK, link)).into_iter().collect();
@@ -194,10 +196,16 @@ impl<'a> ModelKeys<'a> {
             let stated = probed.head.as_ref().and_then(|head| head.commit.clone());
             // A service that names no commits has one version for each branch.
             let commit = stated.unwrap_or_else(|| name.revision.clone());
-            point(&mut self.pointers, &mut self.sightings, &name.revision, &probed, &commit);
-            note_stored(&mut self.stored_ms, &commit, &probed);
+            record_pointer(
+                &mut self.pointers,
+                &mut self.sightings,
+                &name.revision,
+                &probed,
+                &commit,
+            );
+            record_first_stored(&mut self.stored_ms, &commit, &probed);
             name.commit = Some(commit);
-            name.content = FileContent::of(&probed);
+            name.content = FileContent::from_probe(&probed);
         }
     }
 
@@ -212,7 +220,7 @@ impl<'a> ModelKeys<'a> {
             let found =
                 probed.text().and_then(|text| HubRepository::commit_in(text.as_bytes(), revision));
             if let Some((commit, _)) = found {
-                point(&mut self.pointers, &mut self.sightings, revision, &probed, &commit);
+                record_pointer(&mut self.pointers, &mut self.sightings, revision, &probed, &commit);
             }
         }
     }
@@ -222,7 +230,11 @@ impl<'a> ModelKeys<'a> {
     ///
     /// The result covers that body and its URL-to-file mappings. If `commit` has no mapping for the file, it also covers all mappings with
     /// the same digest.
-    fn needed_for(&self, commit: &str, file: &ArtifactFile) -> impl Iterator<Item = &'a StoredKey> {
+    fn keys_needed_for(
+        &self,
+        commit: &str,
+        file: &ArtifactFile,
+    ) -> impl Iterator<Item = &'a StoredKey> {
         let keys = self.files.get(&file.name).map_or(&[][..], Vec::as_slice);
         let stem = file.body_key.as_ref().map(|key| ResponseKey::parse(key).stem);
         let has_name = keys.iter().any(|file_key| file_key.commit.as_deref() == Some(commit));
@@ -240,7 +252,7 @@ impl<'a> ModelKeys<'a> {
     }
 
     /// Builds the artifact for `commit`. Also returns its files, whose bodies the caller still has to look up.
-    fn version(
+    fn build_artifact(
         &self,
         repository: &StoredRepository,
         commit: &str,
@@ -254,7 +266,7 @@ impl<'a> ModelKeys<'a> {
         }
         let named = || self.files.values().flatten().find(is_in_commit).map(|name| name.key);
         let sample = named().or(list.and_then(|list| list.pages.first().copied()))?;
-        let mut artifact = repository.artifact(Some(commit.to_owned()));
+        let mut artifact = repository.empty_artifact(Some(commit.to_owned()));
         artifact.name.repository = spelled_name(repository, sample);
         artifact.stored_ms = self.stored_ms.get(commit).copied().filter(|ms| *ms > 0);
         let pointers = self.pointers.iter().filter(|(_, (_, target))| *target == commit);
@@ -279,7 +291,7 @@ impl<'a> ModelKeys<'a> {
             places.sort_by_key(|file_key| !names_commit(&file_key.revision));
             UnmeasuredFile {
                 name: file.clone(),
-                path: repository.path_beside(sample, &target),
+                path: repository.path_on_same_origin(sample, &target),
                 content: content.clone(),
                 root: sample.root(),
                 is_named: keys.iter().any(opens),
@@ -313,13 +325,13 @@ impl<'a> ModelKeys<'a> {
     }
 }
 
-fn note_stored(times: &mut BTreeMap<String, u64>, commit: &str, probed: &ProbeResult) {
+fn record_first_stored(times: &mut BTreeMap<String, u64>, commit: &str, probed: &ProbeResult) {
     let first_ms = times.entry(commit.to_owned()).or_insert(u64::MAX);
     *first_ms = probed.stored_ms().min(*first_ms);
 }
 
 /// Records that the branch or tag `revision` points to `commit`. In `pointers`, the most recently stored response wins.
-fn point(
+fn record_pointer(
     pointers: &mut BTreeMap<String, (u64, String)>,
     sightings: &mut TagSightings,
     revision: &str,

@@ -13,7 +13,10 @@ use super::repository::StoredRepository;
 
 type FoundKeys<'a> = Vec<(&'a StoredKey, ProbeResult)>;
 
-pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) -> Vec<Artifact> {
+pub(super) async fn list_versions(
+    repository: &StoredRepository,
+    batch: &ProbeBatch,
+) -> Vec<Artifact> {
     let keys: Vec<_> = repository.subjects().collect();
     let findings = batch.probe(keys.iter().map(|(key, _)| Probe::Head(key.key.clone()))).await;
     let mut files: BTreeMap<String, BTreeMap<_, FoundKeys<'_>>> = BTreeMap::new();
@@ -37,12 +40,12 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
     let kept_paths: HashSet<_> = repository
         .keeps
         .iter()
-        .flat_map(RepositoryKeep::stored)
+        .flat_map(RepositoryKeep::stored_places)
         .map(|place| repository.path_of(&place.key))
         .collect();
     let mut versions = Vec::new();
     for (version, files) in files {
-        let mut artifact = repository.artifact(Some(version.clone()));
+        let mut artifact = repository.empty_artifact(Some(version.clone()));
         let times = files.values().flatten().map(|(_, probed)| probed.stored_ms());
         artifact.stored_ms = times.filter(|ms| *ms > 0).min();
         let pages = documents.get(&None).into_iter().flatten();
@@ -58,7 +61,7 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
         artifact.keys.extend(files.values().flatten().map(|(key, _)| key.key.clone()));
         let wanted = files
             .into_iter()
-            .filter_map(|((name, _), keys)| wanted(repository, name, keys))
+            .filter_map(|((name, _), keys)| file_from_keys(repository, name, keys))
             .collect();
         artifact.files = measure(repository, batch, wanted).await;
         let whole = artifact.files.iter().filter(|file| file.missing.is_none());
@@ -71,7 +74,7 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
     versions
 }
 
-fn wanted<'a>(
+fn file_from_keys<'a>(
     repository: &StoredRepository,
     name: String,
     keys: FoundKeys<'a>,
@@ -85,7 +88,7 @@ fn wanted<'a>(
         .or(names().max_by_key(|(_, probed)| probed.stored_ms()))
         .or(others.first())?;
     let key: &'a StoredKey = key;
-    let content = FileContent::of(probed);
+    let content = FileContent::from_probe(probed);
     let is_named = names().next().is_some();
     let has_body = others.iter().any(|(key, _)| key.form() == KeyForm::Body);
     let places = others

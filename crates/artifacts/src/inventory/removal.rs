@@ -58,7 +58,7 @@ pub struct RecordRemoval {
 
 impl RecordRemoval {
     /// Creates a removal of `versions` and `tags`. Returns `None` if there is nothing to remove from the ledger.
-    fn of(
+    fn for_repository(
         stored: &StoredRepository,
         versions: BTreeSet<String>,
         tags: BTreeSet<String>,
@@ -69,7 +69,7 @@ impl RecordRemoval {
         );
         let repository = RepositoryId::new(mirror, &stored.name);
         (versions.len() + tags.len() > 0).then(|| Self {
-            name: stored.artifact(None).name,
+            name: stored.empty_artifact(None).name,
             versions,
             repository,
             tags,
@@ -101,9 +101,9 @@ impl Inventory<'_> {
         kind: &'static dyn Preset,
     ) -> Result<Vec<RecordRemoval>, InventoryError> {
         let mut unused = Vec::new();
-        self.each_repository(&ArtifactName::all(kind), &mut |repository, rows| {
+        self.for_each_repository(&ArtifactName::all(kind), &mut |repository, rows| {
             let mut versions: BTreeSet<_> =
-                repository.recorded().into_keys().map(str::to_owned).collect();
+                repository.records_by_version().into_keys().map(str::to_owned).collect();
             for used in rows
                 .iter()
                 .flat_map(|artifact| &artifact.revision)
@@ -111,7 +111,7 @@ impl Inventory<'_> {
             {
                 versions.remove(used);
             }
-            unused.extend(RecordRemoval::of(repository, versions, BTreeSet::new()));
+            unused.extend(RecordRemoval::for_repository(repository, versions, BTreeSet::new()));
         })?;
         Ok(unused)
     }
@@ -140,7 +140,7 @@ impl Inventory<'_> {
             let plan = RemovalPlan::default();
             let mut planner =
                 RemovalPlanner { name, lacks_member, chosen: None, plan, shared, folders };
-            inventory.each_repository(scope, &mut |repository, versions| {
+            inventory.for_each_repository(scope, &mut |repository, versions| {
                 planner.add(repository, versions);
             })?;
             let RemovalPlanner { mut plan, shared, mut folders, .. } = planner;
@@ -152,7 +152,7 @@ impl Inventory<'_> {
         };
         // A member can fail at any question, so only the end shows whether the plan holds.
         let plan = plan_with(false)?;
-        if is_soft || self.caches.missing().is_empty() { Ok(plan) } else { plan_with(true) }
+        if is_soft || self.caches.missing_members().is_empty() { Ok(plan) } else { plan_with(true) }
     }
 
     /// Extends `plan` with the versions to prune. `choose` is called with the versions of each repository that matches `names`, and returns
@@ -181,7 +181,7 @@ impl Inventory<'_> {
             shared: HashSet::new(),
             folders: BTreeMap::new(),
         };
-        inventory.each_repository(scope, &mut |repository, versions| {
+        inventory.for_each_repository(scope, &mut |repository, versions| {
             let chosen =
                 if is_selected(&repository.name) { choose(&versions) } else { HashSet::new() };
             planner.chosen = Some(chosen);
@@ -197,7 +197,7 @@ impl Inventory<'_> {
 
     /// Returns the keys of the blobs that cached URLs still refer to. Blobs that only kept URLs use may be missing, because the ledger
     /// tracks those separately.
-    pub(crate) fn named_blobs(&self) -> Result<HashSet<String>, InventoryError> {
+    pub(crate) fn referenced_blobs(&self) -> Result<HashSet<String>, InventoryError> {
         let mut named = HashSet::new();
         for kind in self.kinds().into_iter().filter(|kind| kind.has_blobs()) {
             let nothing = ArtifactName { is_beginning: false, ..ArtifactName::all(kind) };
@@ -219,7 +219,7 @@ impl RemovalPlan {
 }
 
 impl RemovalPlanner<'_> {
-    fn takes(&self, artifact: &Artifact) -> bool {
+    fn should_remove(&self, artifact: &Artifact) -> bool {
         match &self.chosen {
             Some(chosen) => {
                 artifact.revision.as_ref().is_some_and(|revision| chosen.contains(revision))
@@ -238,7 +238,7 @@ impl RemovalPlanner<'_> {
         let versions =
             versions.into_iter().filter(|artifact| !artifact.is_attached || is_named(artifact));
         let (going, staying): (Vec<_>, Vec<_>) =
-            versions.partition(|artifact| is_selected && self.takes(artifact));
+            versions.partition(|artifact| is_selected && self.should_remove(artifact));
         let is_last = staying.is_empty() && !going.is_empty() && !self.lacks_member;
         let is_whole = is_selected && self.chosen.is_none() && (version.is_none() || is_last);
         if let Some(pointer) = version.filter(|_| is_selected && going.is_empty()) {
@@ -368,7 +368,11 @@ impl RemovalPlanner<'_> {
             .iter()
             .filter(|_| !repository.records.is_empty())
             .flat_map(|artifact| artifact.pointers.clone());
-        self.plan.records.extend(RecordRemoval::of(repository, versions, tags.collect()));
+        self.plan.records.extend(RecordRemoval::for_repository(
+            repository,
+            versions,
+            tags.collect(),
+        ));
         urls
     }
 
@@ -389,7 +393,7 @@ impl RemovalPlanner<'_> {
         key: &StoredKey,
         is_whole: bool,
     ) -> &mut Vec<Purge> {
-        match folder_of(repository, key).filter(|_| is_whole) {
+        match repository_prefix(repository, key).filter(|_| is_whole) {
             Some(folder) => self.folders.entry(folder).or_default(),
             None => &mut self.plan.names,
         }
@@ -434,7 +438,7 @@ fn blob_in_path(repository: &StoredRepository, key: &StoredKey) -> Option<String
 
 /// Returns the prefix of `key` that is unique to its repository, such as `ROOT/ORG/MODEL/resolve/`. Purging by prefix also covers keys that
 /// only unreachable members have.
-fn folder_of(repository: &StoredRepository, key: &StoredKey) -> Option<String> {
+fn repository_prefix(repository: &StoredRepository, key: &StoredKey) -> Option<String> {
     let name = repository.preset.repository(key.target())?;
     let (action, _) = key.target().strip_prefix(name)?.split_once('/')?;
     Some(format!("{}{name}{action}/", key.root()))

@@ -37,12 +37,12 @@ impl StoredRepository {
     }
 
     /// Maps each version that is recorded in the ledger to one of its records.
-    pub(super) fn recorded(&self) -> HashMap<&str, &ArtifactRecord> {
+    pub(super) fn records_by_version(&self) -> HashMap<&str, &ArtifactRecord> {
         self.records.iter().map(|record| (&*record.artifact.version, &record.artifact)).collect()
     }
 
     /// Creates an artifact for `revision`, with no files yet.
-    pub(super) fn artifact(&self, revision: Option<String>) -> Artifact {
+    pub(super) fn empty_artifact(&self, revision: Option<String>) -> Artifact {
         let pulls = revision.as_ref().and_then(|revision| self.pulls.get(revision));
         Artifact {
             name: ArtifactName {
@@ -76,11 +76,11 @@ impl StoredRepository {
 
     /// Returns the path and query of `key`, relative to the mirror's path.
     pub(super) fn path_of(&self, key: &StoredKey) -> String {
-        self.path_beside(key, key.target())
+        self.path_on_same_origin(key, key.target())
     }
 
     /// Returns the mirror-relative path for `target`, which is a path on the same origin server as `key`.
-    pub(super) fn path_beside(&self, key: &StoredKey, target: &str) -> String {
+    pub(super) fn path_on_same_origin(&self, key: &StoredKey, target: &str) -> String {
         let host = place_of(key.root(), key.base, key.is_elsewhere).host;
         host.map_or_else(|| target.to_owned(), |host| self.preset.path_on(&host, target))
     }

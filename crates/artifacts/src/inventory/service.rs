@@ -12,7 +12,7 @@ use straightway_proxy::probe::{
 use straightway_proxy::route::KeyOwners;
 
 use super::artifact::Artifact;
-use super::batch::{ProbeBatch, ask};
+use super::batch::{ProbeBatch, send_probes};
 use super::caches::SiteCaches;
 use super::files::FileContent;
 use super::kept::Holdings;
@@ -21,7 +21,7 @@ use super::tags::TagSightings;
 use super::{images, losses, models, packages, tags};
 
 /// The number of repositories processed per batch, which bounds the file lists held in memory.
-const TOGETHER: usize = 128;
+const REPOSITORIES_PER_BATCH: usize = 128;
 
 /// The times of the last pulls in milliseconds since the Unix epoch, by repository and version.
 pub(crate) type LastPulls = HashMap<(String, String), u64>;
@@ -65,7 +65,7 @@ impl<'a> Inventory<'a> {
         name: &ArtifactName,
         mut visit: impl FnMut(Artifact),
     ) -> Result<(), InventoryError> {
-        self.each_repository(name, &mut |_, versions| {
+        self.for_each_repository(name, &mut |_, versions| {
             versions
                 .into_iter()
                 .filter(|artifact| {
@@ -116,7 +116,7 @@ impl<'a> Inventory<'a> {
     /// # Errors
     /// A cache cannot be read.
     pub fn document(&self, key: &str) -> Result<Option<String>, InventoryError> {
-        let found = ask(self.caches, &[Probe::Document(key.to_owned())])?.pop();
+        let found = send_probes(self.caches, &[Probe::Document(key.to_owned())])?.pop();
         Ok(found.and_then(|probed| probed.head?.text))
     }
 
@@ -136,7 +136,7 @@ impl<'a> Inventory<'a> {
         let file = async |name: Option<(&dyn Preset, StoredKey)>| {
             let (preset, name) = name?;
             let content =
-                FileContent::of(&batch.probe([Probe::Head(name.key.clone())]).await.pop()?);
+                FileContent::from_probe(&batch.probe([Probe::Head(name.key.clone())]).await.pop()?);
             let len = content.len?;
             let blob_key = content.blob_key(preset, name.root());
             let body = |stem: &str, etag| Probe::Body {
@@ -158,7 +158,7 @@ impl<'a> Inventory<'a> {
 
     /// Visits the repositories that a name selects, each with all its versions.
     #[inline(never)]
-    pub(super) fn each_repository(
+    pub(super) fn for_each_repository(
         &self,
         name: &ArtifactName,
         visit: &mut dyn FnMut(&StoredRepository, Vec<Artifact>),
@@ -166,7 +166,7 @@ impl<'a> Inventory<'a> {
         let mut repositories = self.repositories(name)?.into_iter();
         let batch = ProbeBatch::default();
         loop {
-            let mut some: Vec<_> = repositories.by_ref().take(TOGETHER).collect();
+            let mut some: Vec<_> = repositories.by_ref().take(REPOSITORIES_PER_BATCH).collect();
             if some.is_empty() {
                 return Ok(());
             }
@@ -184,7 +184,7 @@ impl<'a> Inventory<'a> {
             }
             let found = batch.run(
                 self.caches,
-                some.iter().map(|repository| versions(repository, &batch, self.caches)),
+                some.iter().map(|repository| list_versions(repository, &batch, self.caches)),
             )?;
             some.iter().zip(found).for_each(|(repository, versions)| visit(repository, versions));
         }
@@ -200,7 +200,7 @@ impl<'a> Inventory<'a> {
         name: &ArtifactName,
     ) -> Result<HashSet<String>, InventoryError> {
         let mut found = HashSet::new();
-        for answer in self.caches.ask(&self.question(name, true))? {
+        for answer in self.caches.ask(&self.keys_question(name, true))? {
             let CacheAnswer::Keys { repositories, .. } = answer else { continue };
             found.extend(repositories.into_iter().map(|held| held.repository));
         }
@@ -215,7 +215,7 @@ impl<'a> Inventory<'a> {
     ) -> Result<(LastPulls, Vec<PullCoverage>), InventoryError> {
         let mut last = LastPulls::new();
         let mut coverages = Vec::new();
-        for answer in self.caches.ask(&self.question(&ArtifactName::all(kind), true))? {
+        for answer in self.caches.ask(&self.keys_question(&ArtifactName::all(kind), true))? {
             let CacheAnswer::Keys { pulls, coverage, .. } = answer else { continue };
             coverages.push(coverage);
             for (repository, version, count) in pulls {
@@ -228,10 +228,10 @@ impl<'a> Inventory<'a> {
 
     /// Whether any member has failed to respond so far, so that the results may be incomplete.
     pub fn lacks_member(&self) -> bool {
-        !self.caches.missing().is_empty()
+        !self.caches.missing_members().is_empty()
     }
 
-    fn question(&self, name: &ArtifactName, is_for_unkept_names: bool) -> CacheQuestion {
+    fn keys_question(&self, name: &ArtifactName, is_for_unkept_names: bool) -> CacheQuestion {
         CacheQuestion::Keys {
             kind: name.kind.about().name.to_owned(),
             repository: name.repository.clone(),
@@ -247,7 +247,7 @@ impl<'a> Inventory<'a> {
     ) -> Result<Vec<StoredRepository>, InventoryError> {
         let mut keys: BTreeMap<_, (Vec<StoredKey>, Vec<_>)> = BTreeMap::new();
         let mut counts: HashMap<String, HashMap<String, PullCount>> = HashMap::new();
-        for answer in self.caches.ask(&self.question(name, false))? {
+        for answer in self.caches.ask(&self.keys_question(name, false))? {
             let CacheAnswer::Keys { repositories, pulls, .. } = answer else { continue };
             for HeldKeys { route, repository, keys: held } in repositories {
                 keys.entry((repository, route)).or_default().0.extend(held);
@@ -261,7 +261,7 @@ impl<'a> Inventory<'a> {
             .holdings
             .keeps(name)
             .into_iter()
-            .flat_map(|keep| keep.split(self.caches.local.routes(), &mut owners));
+            .flat_map(|keep| keep.split_by_repository(self.caches.local.routes(), &mut owners));
         for keep in keeps.filter(|keep| name.selects(&keep.repository)) {
             keys.entry((keep.repository.clone(), address_of(&keep.route)))
                 .or_default()
@@ -301,22 +301,32 @@ impl<'a> Inventory<'a> {
     }
 }
 
-async fn versions(
+async fn list_versions(
     repository: &StoredRepository,
     batch: &ProbeBatch,
     caches: &SiteCaches,
 ) -> Vec<Artifact> {
     let (mut versions, targets, sightings) = match ArtifactShape::of(repository.preset) {
-        Some(ArtifactShape::Model) => models::versions(repository, batch).await,
-        Some(ArtifactShape::Image) => {
-            (images::versions(repository, batch).await, BTreeMap::new(), TagSightings::default())
-        }
-        Some(ArtifactShape::Package) | None => {
-            (packages::versions(repository, batch).await, BTreeMap::new(), TagSightings::default())
-        }
+        Some(ArtifactShape::Model) => models::list_versions(repository, batch).await,
+        Some(ArtifactShape::Image) => (
+            images::list_versions(repository, batch).await,
+            BTreeMap::new(),
+            TagSightings::default(),
+        ),
+        Some(ArtifactShape::Package) | None => (
+            packages::list_versions(repository, batch).await,
+            BTreeMap::new(),
+            TagSightings::default(),
+        ),
     };
-    losses::add(repository, batch, &mut versions, &targets).await;
-    tags::settle(repository, &mut versions, &targets, &sightings, !caches.missing().is_empty());
+    losses::add_lost(repository, batch, &mut versions, &targets).await;
+    tags::assign_fallbacks(
+        repository,
+        &mut versions,
+        &targets,
+        &sightings,
+        !caches.missing_members().is_empty(),
+    );
     let mut records: HashMap<_, Vec<_>> = HashMap::new();
     for StoredRecord { artifact, tags, .. } in &repository.records {
         let record = ArtifactRecord { tags: tags.keys().cloned().collect(), ..artifact.clone() };

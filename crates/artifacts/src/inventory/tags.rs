@@ -19,7 +19,7 @@ impl TagSightings {
     }
 
     /// Returns the time of the latest origin response for each tag, in milliseconds since the Unix epoch.
-    pub(super) fn last_ms(&self) -> HashMap<String, u64> {
+    pub(super) fn last_seen_ms(&self) -> HashMap<String, u64> {
         self.0
             .iter()
             .filter_map(|(tag, versions)| Some((tag.clone(), *versions.values().max()?)))
@@ -27,7 +27,7 @@ impl TagSightings {
     }
 
     /// Returns the versions that `tag` was seen to point to after `time_ms`, the newest first.
-    fn since(&self, tag: &str, time_ms: u64) -> impl Iterator<Item = &String> {
+    fn versions_since(&self, tag: &str, time_ms: u64) -> impl Iterator<Item = &String> {
         let mut later: Vec<_> = self
             .0
             .get(tag)
@@ -41,7 +41,7 @@ impl TagSightings {
 }
 
 /// Returns the recorded targets of each branch and tag, the newest first. The flag is `true` if the target version was imported.
-fn histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget, bool)>> {
+fn tag_histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget, bool)>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     let is_own = repository.is_own_model();
     let records = repository.records.iter().filter(|record| record.artifact.is_own == is_own);
@@ -64,11 +64,11 @@ fn histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget
 ///
 /// The ledger wins if the tag has no such response, if the tag was imported after that response, or if the model was imported from a local
 /// folder.
-pub(super) fn newest(
+pub(super) fn overriding_ledger_tags(
     repository: &StoredRepository,
     sent_ms: &HashMap<String, u64>,
 ) -> Vec<(String, String)> {
-    let newest = histories(repository).into_iter().filter_map(|(tag, history)| {
+    let newest = tag_histories(repository).into_iter().filter_map(|(tag, history)| {
         let (target, is_imported) = history.first()?;
         let holds = repository.is_own_model()
             || sent_ms.get(tag).is_none_or(|ms| *is_imported && *ms < target.since_ms);
@@ -80,7 +80,7 @@ pub(super) fn newest(
 /// Assigns a fully stored fallback version to each recorded tag whose current version is incomplete. If the mirror is offline or the
 /// current version is unknown, moves the tag to the fallback. `targets` maps a model's branches to commits, including commits that are not
 /// in `versions`.
-pub(super) fn settle(
+pub(super) fn assign_fallbacks(
     repository: &StoredRepository,
     versions: &mut Vec<Artifact>,
     targets: &BTreeMap<String, String>,
@@ -101,7 +101,7 @@ pub(super) fn settle(
     let mut samples: Vec<_> =
         samples.filter_map(|record| places.get(&record.artifact.version).copied()).collect();
     samples.retain(|at| versions[*at].files.iter().any(|file| file.missing.is_some()));
-    for (tag, mut history) in histories(repository) {
+    for (tag, mut history) in tag_histories(repository) {
         // The files of the last import may only be out of sight, which must not roll it back.
         if lacks_member && history.first().is_some_and(|(_, is_imported)| *is_imported) {
             history.truncate(1);
@@ -112,7 +112,8 @@ pub(super) fn settle(
             .first()
             .filter(|_| !repository.is_own_model())
             .map_or(u64::MAX, |(target, _)| target.since_ms);
-        let pulled = sightings.since(tag, recorded_ms).filter_map(|version| places.get(version));
+        let pulled =
+            sightings.versions_since(tag, recorded_ms).filter_map(|version| places.get(version));
         let whole = pulled
             .chain(&named)
             .copied()

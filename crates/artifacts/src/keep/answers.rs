@@ -17,7 +17,7 @@ impl Keeps {
     }
 
     /// Returns the IDs of all reachable members, including this node.
-    pub(super) fn answering(&self) -> Vec<u64> {
+    pub(super) fn reachable_members(&self) -> Vec<u64> {
         let Some(cluster) = self.cluster() else { return vec![self.local_id()] };
         cluster.members().into_iter().filter(|member| cluster.answers(*member)).collect()
     }
@@ -58,14 +58,14 @@ impl Keeps {
                 MemberAnswer::Losses(members.losses.local.borrow().clone().unwrap_or_default())
             }
             MemberCall::Tagged { tag, cursor } => {
-                members.local_tagged(&tag, cursor).await.map_err(failed)?
+                members.local_tagged_keys(&tag, cursor).await.map_err(failed)?
             }
             MemberCall::Offer(secrets) => {
                 self.storage().responses.add_secrets(secrets).await;
                 MemberAnswer::Offer(self.replicator()?.offer())
             }
             MemberCall::Pass { number, names, leaving } => {
-                let report = self.replicator()?.poll(number, names, leaving).await;
+                let report = self.replicator()?.poll_pass(number, names, leaving).await;
                 MemberAnswer::Pass(report.map_err(failed)?)
             }
             MemberCall::Flush => MemberAnswer::Flush(self.storage().responses.flush().await),
@@ -81,7 +81,7 @@ impl Keeps {
                 MemberAnswer::Object(ReplicaObjectStream(object))
             }
             MemberCall::ReadBack { stem, from } => {
-                let report = self.scrubber.read_all(&stem, from).await;
+                let report = self.scrubber.verify_stem(&stem, from).await;
                 MemberAnswer::ReadBack(report.map_err(|error| failed(error.into()))?)
             }
             MemberCall::LastChecks(stems) => {
@@ -98,7 +98,7 @@ impl Keeps {
             }
             MemberCall::Fingerprint(wanted) => {
                 MemberAnswer::Fingerprint(match self.storage().open_to_verify(&wanted).await {
-                    Some((_, bytes)) => PartHasher::default().read(bytes).await,
+                    Some((_, bytes)) => PartHasher::default().hash_part(bytes).await,
                     None => None,
                 })
             }

@@ -36,17 +36,17 @@ impl Keeps {
                 let lease =
                     self.begin_lease(requester, LeasePhase::Storing, files.collect()).await?;
                 lease
-                    .during(Box::pin(self.clear_leftovers(&lease, IncompleteBodies::Move)))
+                    .renew_during(Box::pin(self.clear_leftovers(&lease, IncompleteBodies::Move)))
                     .await?;
-                return Ok(LeaseAnswer { lease: lease.handed_over().id.0 });
+                return Ok(LeaseAnswer { lease: lease.hand_to_client().id.0 });
             };
             // A renewal that is cut off must not end it.
-            let lease = self.resume_lease(requester, id).handed_over();
+            let lease = self.resume_lease(requester, id).hand_to_client();
             let renewed = self
                 .extend_lease(
                     &lease,
                     LeasePhase::Storing,
-                    lease.lacking(files.collect::<Vec<_>>().iter()),
+                    lease.uncovered_files(files.collect::<Vec<_>>().iter()),
                 )
                 .await;
 

@@ -14,7 +14,7 @@ pub(super) struct PartHasher {
 
 impl PartHasher {
     /// Hashes the next part of the body, and returns that part's fingerprint. Returns `None` if the node is shutting down.
-    pub(super) async fn read(
+    pub(super) async fn hash_part(
         &mut self,
         mut bytes: impl Stream<Item = Bytes> + Unpin,
     ) -> Option<Fingerprint> {

@@ -81,7 +81,7 @@ impl LocalLeases {
 
 impl CommandLease {
     /// Hands the lease over to an API client, which must renew or end it. Dropping the returned value no longer ends the lease.
-    pub(super) fn handed_over(mut self) -> Self {
+    pub(super) fn hand_to_client(mut self) -> Self {
         self.is_over = true;
         self
     }
@@ -91,7 +91,7 @@ impl CommandLease {
     }
 
     /// Returns the `files` that the lease does not cover yet.
-    pub(super) fn lacking<'a>(&self, files: impl Iterator<Item = &'a File>) -> Vec<File> {
+    pub(super) fn uncovered_files<'a>(&self, files: impl Iterator<Item = &'a File>) -> Vec<File> {
         let ledger = self.leases.ledger.read();
         let lease = ledger.leases().get(&self.id);
         files.filter(|file| !lease.is_some_and(|lease| lease.has(file))).cloned().collect()
@@ -107,7 +107,7 @@ impl CommandLease {
 
     /// Runs `work`, and renews the lease periodically meanwhile. Renewal errors are ignored, because the commit fails if the lease has
     /// expired.
-    pub(crate) async fn during<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(crate) async fn renew_during<T>(&self, work: impl Future<Output = T>) -> T {
         let renewing = async {
             loop {
                 sleep(RENEWAL_INTERVAL).await;
@@ -136,12 +136,12 @@ impl CommandLease {
     /// Ends the lease, unless it was already committed or handed to a client. If the ledger write fails, a background task later ends the
     /// lease as [abandoned](LocalLeases::abandoned).
     pub(crate) async fn end(mut self) {
-        if let Some(ending) = self.begin_end() {
+        if let Some(ending) = self.spawn_end() {
             drop(timeout(END_TIMEOUT, ending).await);
         }
     }
 
-    fn begin_end(&mut self) -> Option<tokio::task::JoinHandle<()>> {
+    fn spawn_end(&mut self) -> Option<tokio::task::JoinHandle<()>> {
         if std::mem::replace(&mut self.is_over, true) {
             return None;
         }
@@ -167,6 +167,6 @@ impl CommandLease {
 
 impl Drop for CommandLease {
     fn drop(&mut self) {
-        self.begin_end();
+        self.spawn_end();
     }
 }

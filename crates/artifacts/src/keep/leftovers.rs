@@ -8,11 +8,11 @@ use straightway_ledger::{File, LeasePhase};
 use straightway_proxy::keep::Replica;
 
 use super::lease::CommandLease;
-use super::members::batches;
+use super::members::split_into_batches;
 use super::replicas::{StemCensus, is_whole, lease_name};
 use super::service::Keeps;
 use crate::error::KeepError;
-use crate::placement::{Placement, at_offset};
+use crate::placement::{Placement, extent_at};
 
 /// How to treat a partly stored body that an earlier import or download has left behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,15 +36,15 @@ impl Keeps {
     ) -> Result<(), KeepError> {
         self.drop_leased_strays(lease).await;
         let Some(replicas) = &self.replicas else { return Ok(()) };
-        let stems = self.newly_placed(lease, &replicas.placement());
+        let stems = self.stems_to_move(lease, &replicas.placement());
         let members = self.cluster().map_or(0, |cluster| cluster.members().len());
-        let mut others = replicas.others();
+        let mut others = replicas.other_members();
         let mut must_move = false;
-        for stems in batches(&stems) {
-            let before = self.change_with_one_lease();
-            for census in replicas.census(&mut others, stems).await {
+        for stems in split_into_batches(&stems) {
+            let before = self.last_change_if_sole_lease();
+            for census in replicas.take_census(&mut others, stems).await {
                 // An absent member or another command may have the missing slices, and that command may have ended since the census.
-                let is_undisturbed = before.is_some() && before == self.change_with_one_lease();
+                let is_undisturbed = before.is_some() && before == self.last_change_if_sole_lease();
                 if incomplete == IncompleteBodies::Drop
                     && census.0.len() == members
                     && is_undisturbed
@@ -56,21 +56,21 @@ impl Keeps {
         }
         if must_move {
             self.extend_lease(lease, LeasePhase::Copying, Vec::new()).await?;
-            replicas.rounds(Some(&[lease_name(lease.id)]), None).await;
+            replicas.run_rounds(Some(&[lease_name(lease.id)]), None).await;
         }
         Ok(())
     }
 
     /// Returns the sequence number of the last ledger change, or `None` unless exactly one lease (the caller's) exists. Two equal numbers
     /// show that no other command ran in between.
-    fn change_with_one_lease(&self) -> Option<u64> {
+    fn last_change_if_sole_lease(&self) -> Option<u64> {
         let ledger = self.ledger.read();
         (ledger.leases().len() == 1).then(|| ledger.number())
     }
 
     /// Returns the key prefixes of the files in `lease` that may have to move to their assigned members. Excludes files that background
     /// replication already handles, and files that `placement` does not consider worth moving.
-    fn newly_placed(&self, lease: &CommandLease, placement: &Placement) -> Vec<String> {
+    fn stems_to_move(&self, lease: &CommandLease, placement: &Placement) -> Vec<String> {
         let ledger = self.ledger.read();
         let Some(lease) = ledger.leases().get(&lease.id) else { return Vec::new() };
         let bodies = lease.files().flat_map(File::keys).filter(|(stem, _)| {
@@ -95,7 +95,7 @@ fn has_misplaced_parts(census: &StemCensus) -> bool {
     census.0.values().any(|holding| {
         holding.replicas.iter().filter(|replica| replica.len > 0).any(|replica| {
             held_parts(replica)
-                .any(|part| at_offset(&holding.duties, replica.place_of(part)) == Some(false))
+                .any(|part| extent_at(&holding.duties, replica.place_of(part)) == Some(false))
         })
     })
 }

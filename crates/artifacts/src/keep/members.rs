@@ -27,15 +27,15 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a command waits for a member to either respond or be marked unreachable.
 const ABSENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between pings to a member that has not responded and is not yet marked unreachable.
-const ABSENCE_CHECK: Duration = Duration::from_millis(250);
+const PING_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Maximum total size of the keys in one request to a member, which is limited to 64 KiB. Also the page size for listing tagged keys.
-const KEYS_BYTES: usize = 24 << 10;
+const MAX_KEY_BYTES_PER_CALL: usize = 24 << 10;
 /// Maximum number of stems (key prefixes) in one request to a member.
-const STEMS_AT_ONCE: usize = 100;
+const MAX_STEMS_PER_CALL: usize = 100;
 /// Concurrency limit for looking up stored responses. Lookups run concurrently because each may wait for the disk.
-pub(super) const READS_AT_ONCE: usize = 16;
+pub(super) const MAX_CONCURRENT_READS: usize = 16;
 /// The name and key prefix of a dummy keep, which is submitted to the cache only to test whether there is room.
-const PROBE: &str = "\u{1}room";
+const PROBE_KEEP_NAME: &str = "\u{1}room";
 
 /// Gives commands access to the caches of this node and of the other members.
 #[derive(Debug)]
@@ -69,23 +69,26 @@ impl KeepMembers {
 
     /// Waits until each other member has either responded or been marked unreachable, so that a command does not rely on a member that has
     /// just failed.
-    pub(super) async fn notice_absences(&self) {
+    pub(super) async fn detect_unreachable(&self) {
         let Some(cluster) = self.ledger.cluster().map(Arc::as_ref) else { return };
         let until_known = |member| async move {
             let ping =
                 || cluster.call(member, MemberCall::Content { stems: Vec::new() }, SETTLE_TIMEOUT);
             while cluster.answers(member) && ping().await.is_err() {
-                sleep(ABSENCE_CHECK).await;
+                sleep(PING_RETRY_DELAY).await;
             }
         };
-        drop(timeout(ABSENCE_TIMEOUT, join_all(self.others().into_iter().map(until_known))).await);
+        drop(
+            timeout(ABSENCE_TIMEOUT, join_all(self.other_members().into_iter().map(until_known)))
+                .await,
+        );
     }
 
     /// Returns a summary of the stored responses under each stem (key prefix), merged over all members. For a body spread over several
     /// members, the summary does not show which slices exist.
     pub(super) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
         let mut all = Vec::new();
-        for stems in batches(stems) {
+        for stems in split_into_batches(stems) {
             let call = || MemberCall::Content { stems: stems.to_vec() };
             let (mut merged, answers) =
                 tokio::join!(self.local_contents(stems), self.ask_others(call));
@@ -103,7 +106,7 @@ impl KeepMembers {
     pub(super) async fn local_contents(&self, stems: &[String]) -> Vec<StemContent> {
         let responses = &self.storage.responses;
         let mut contents = Vec::new();
-        for stems in stems.chunks(READS_AT_ONCE) {
+        for stems in stems.chunks(MAX_CONCURRENT_READS) {
             let found = join_all(stems.iter().map(|stem| responses.content_of(stem))).await;
             contents.extend(
                 found.into_iter().map(|content| content.unwrap_or_else(|_| StemContent::unknown())),
@@ -123,25 +126,30 @@ impl KeepMembers {
     }
 
     /// Collects the kept keys that carry the purge tag `tag` from all reachable members.
-    pub(super) async fn tagged(&self, tag: &str) -> Vec<String> {
+    pub(super) async fn tagged_keys(&self, tag: &str) -> Vec<String> {
         let of_member = |member| async move {
             let mut all = Vec::new();
             let mut next = Some(0);
             while let Some(cursor) = next
                 && let Some(MemberAnswer::Tagged { keys, cursor }) =
-                    self.tagged_at(member, tag, cursor).await
+                    self.tagged_keys_at(member, tag, cursor).await
             {
                 all.extend(keys);
                 next = cursor;
             }
             all
         };
-        let members = self.others().into_iter().map(Some).chain([None]);
+        let members = self.other_members().into_iter().map(Some).chain([None]);
         join_all(members.map(of_member)).await.concat()
     }
 
     /// Requests one page of the kept keys that carry the purge tag `tag` from `member`, or from this node if `member` is `None`.
-    async fn tagged_at(&self, member: Option<u64>, tag: &str, cursor: u64) -> Option<MemberAnswer> {
+    async fn tagged_keys_at(
+        &self,
+        member: Option<u64>,
+        tag: &str,
+        cursor: u64,
+    ) -> Option<MemberAnswer> {
         match self.ledger.cluster().map(Arc::as_ref).zip(member) {
             Some((cluster, member)) => {
                 ask(cluster, member, MemberCall::Tagged { tag: tag.to_owned(), cursor }).await
@@ -150,13 +158,13 @@ impl KeepMembers {
                 let note = |error: &KeepError| {
                     tracing::warn!(%error, "the kept files with a tag cannot be listed; check the disk, and repeat the purge");
                 };
-                self.local_tagged(tag, cursor).await.inspect_err(note).ok()
+                self.local_tagged_keys(tag, cursor).await.inspect_err(note).ok()
             }
         }
     }
 
     /// Lists one page of this node's kept keys that carry the purge tag `tag`, starting at `cursor`.
-    pub(super) async fn local_tagged(
+    pub(super) async fn local_tagged_keys(
         &self,
         tag: &str,
         cursor: u64,
@@ -170,7 +178,7 @@ impl KeepMembers {
                 key_bytes += meta.key.len();
                 keys.push(meta.key);
             }
-            if key_bytes > KEYS_BYTES {
+            if key_bytes > MAX_KEY_BYTES_PER_CALL {
                 return Ok(MemberAnswer::Tagged { keys, cursor: Some(walk.cursor()) });
             }
             tokio::task::consume_budget().await;
@@ -179,7 +187,7 @@ impl KeepMembers {
     }
 
     /// Returns an error message for the operator if `error` means that the cache has no room for a keep, and `None` otherwise.
-    pub(super) fn refusal(&self, error: &CacheError) -> Option<String> {
+    pub(super) fn no_room_message(&self, error: &CacheError) -> Option<String> {
         let member = self.ledger.cluster().and_then(|cluster| cluster.member(cluster.id()));
         let cache =
             member.map_or("the cache".to_owned(), |member| format!("the cache of {}", member.name));
@@ -200,24 +208,25 @@ impl KeepMembers {
         }
     }
 
-    /// Converts a cache capacity error into [`KeepError::NoRoom`] with advice from [`Self::refusal`]. Returns other errors unchanged.
-    pub(super) fn explained(&self, error: KeepError) -> KeepError {
+    /// Converts a cache capacity error into [`KeepError::NoRoom`] with advice from [`Self::no_room_message`]. Returns other errors
+    /// unchanged.
+    pub(super) fn explain_no_room(&self, error: KeepError) -> KeepError {
         let KeepError::Cache(cause) = &error else { return error };
-        self.refusal(cause).map_or(error, KeepError::NoRoom)
+        self.no_room_message(cause).map_or(error, KeepError::NoRoom)
     }
 
     /// Returns an error message if this node has no room for `bytes` of ledger records from an import without `--keep`. Such records may
     /// exceed the limit for kept bytes by one eighth, so that a site at its limit can still import.
-    pub(super) async fn lack_of_room_for_records(&self, bytes: u64) -> Option<String> {
+    pub(super) async fn records_capacity_error(&self, bytes: u64) -> Option<String> {
         let disks = &self.storage.disks;
         if disks.kept_bytes().saturating_add(bytes) <= disks.keep_limit() + disks.keep_limit() / 8 {
             return None;
         }
-        Some(format!("the records of the bundle do not fit: {}", self.lack_of_room(bytes).await?))
+        Some(format!("the records of the bundle do not fit: {}", self.capacity_error(bytes).await?))
     }
 
     /// Returns an error message if this node has no room to keep `bytes` more, or `None` if they fit.
-    pub(super) async fn lack_of_room(&self, bytes: u64) -> Option<String> {
+    pub(super) async fn capacity_error(&self, bytes: u64) -> Option<String> {
         let storage = &self.storage;
         if bytes == 0
             || storage.disks.kept_bytes().saturating_add(bytes) <= storage.disks.keep_limit()
@@ -225,13 +234,17 @@ impl KeepMembers {
             return None;
         }
         // Only the cache knows which size would do, and says so when it refuses.
-        let stems = vec![KeepStem { stem: PROBE.to_owned(), bytes }];
-        let probe =
-            Keep { name: PROBE.to_owned(), until_ms: now_ms() + 1000, stems, note: Bytes::new() };
-        self.refusal(&storage.keep(probe).await.err()?)
+        let stems = vec![KeepStem { stem: PROBE_KEEP_NAME.to_owned(), bytes }];
+        let probe = Keep {
+            name: PROBE_KEEP_NAME.to_owned(),
+            until_ms: now_ms() + 1000,
+            stems,
+            note: Bytes::new(),
+        };
+        self.no_room_message(&storage.keep(probe).await.err()?)
     }
 
-    fn others(&self) -> Vec<u64> {
+    fn other_members(&self) -> Vec<u64> {
         let Some(cluster) = self.ledger.cluster() else { return Vec::new() };
         cluster.members().into_iter().filter(|member| *member != cluster.id()).collect()
     }
@@ -240,13 +253,13 @@ impl KeepMembers {
     async fn ask_others(&self, call: impl Fn() -> MemberCall) -> Vec<MemberAnswer> {
         let Some(cluster) = self.ledger.cluster().map(Arc::as_ref) else { return Vec::new() };
         let asked: Vec<_> =
-            self.others().into_iter().map(|member| ask(cluster, member, call())).collect();
+            self.other_members().into_iter().map(|member| ask(cluster, member, call())).collect();
         join_all(asked).await.into_iter().flatten().collect()
     }
 }
 
 /// Splits `keys` into chunks that each fit into one request to a member.
-pub(super) fn batches(keys: &[String]) -> Vec<&[String]> {
+pub(super) fn split_into_batches(keys: &[String]) -> Vec<&[String]> {
     let longest = keys.iter().map(String::len).max().unwrap_or_default();
-    keys.chunks((KEYS_BYTES / longest.max(1)).clamp(1, STEMS_AT_ONCE)).collect()
+    keys.chunks((MAX_KEY_BYTES_PER_CALL / longest.max(1)).clamp(1, MAX_STEMS_PER_CALL)).collect()
 }

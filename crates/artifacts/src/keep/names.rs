@@ -25,7 +25,11 @@ pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>)
 /// If `lock` is given, selects that lock file's holds. Otherwise, an exact version selects all its holds, and a branch or tag selects the
 /// holds created for it. Matching holds with an unknown owner are always included. If a branch or tag selects nothing this way, the holds
 /// that imports or lock files created under that name are selected.
-pub(super) fn released_by(ledger: &Ledger, name: &str, lock: Option<&str>) -> Vec<HoldSelector> {
+pub(super) fn holds_released_by(
+    ledger: &Ledger,
+    name: &str,
+    lock: Option<&str>,
+) -> Vec<HoldSelector> {
     let parsed = name.parse::<ArtifactName>().ok();
     let is_typed = |hold: &Hold| hold.typed_names.iter().any(|typed| is_same_name(typed, name));
     let is_named = |hold: &&Hold| is_same_name(&hold.name, name) || is_typed(hold);
@@ -91,15 +95,22 @@ pub(crate) fn add_removed(
                     .any(|other| is_same_name(other, &text))
             };
             removal.items.extend(item.holds().any(is_named).then(|| id.clone()));
-        } else if let Some(artifact) = going.iter().find(|artifact| stands_for(&kept, artifact)) {
-            removal.holds.extend(holds_of_row(id, item, artifact, name.version == kept.version));
+        } else if let Some(artifact) =
+            going.iter().find(|artifact| matches_artifact(&kept, artifact))
+        {
+            removal.holds.extend(holds_of_artifact(
+                id,
+                item,
+                artifact,
+                name.version == kept.version,
+            ));
         }
     }
 }
 
 /// Selects the holds (the ledger entries that keep a version) to release when `artifact` is removed. Removing one tag of an image leaves
 /// the holds of its other tags.
-fn holds_of_row(
+fn holds_of_artifact(
     id: &ItemId,
     item: &Item,
     artifact: &Artifact,
@@ -118,7 +129,7 @@ fn holds_of_row(
     ending.map(|hold| HoldSelector::One(id.clone(), hold.owner.clone())).collect()
 }
 
-pub(super) fn stands_for(name: &ArtifactName, artifact: &Artifact) -> bool {
+pub(super) fn matches_artifact(name: &ArtifactName, artifact: &Artifact) -> bool {
     is_same_repository(name, &artifact.name)
         && artifact.has_version(name.version.as_deref().or(name.kind.default_version()))
 }

@@ -11,13 +11,13 @@ use super::views::RepositoryItems;
 use crate::ledger::SiteLedger;
 
 /// Memory limit in bytes for the cache of parsed ledger records.
-const RECENT_BYTES: u64 = 64 << 20;
+const MAX_CACHED_BYTES: u64 = 64 << 20;
 /// Estimated memory use in bytes of one parsed version record, excluding its files and embedded JSON.
 const VERSION_BYTES: usize = 1024;
 /// Estimated memory use in bytes of each file in a parsed record.
 const FILE_BYTES: usize = 400;
 /// Estimated memory use of parsed JSON, in bytes per byte of JSON text.
-const VALUE_BYTES: usize = 10;
+const MEMORY_PER_JSON_BYTE: usize = 10;
 
 #[derive(Debug)]
 pub(crate) struct RecentRecords {
@@ -37,13 +37,13 @@ impl<K, V> Weighter<K, (V, u64)> for ByBytes {
 impl RecentRecords {
     pub(super) fn new(ledger: Arc<SiteLedger>) -> Self {
         // So few items make one shard, which a single large repository may fill.
-        Self { ledger, by_name: Cache::with_weighter(32, RECENT_BYTES, ByBytes) }
+        Self { ledger, by_name: Cache::with_weighter(32, MAX_CACHED_BYTES, ByBytes) }
     }
 
     /// Returns a repository's parsed records, and caches them for later client requests. Returns `None` if the repository has no records,
     /// or this member's ledger is out of date.
     pub(crate) async fn get(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
-        if !self.ledger.await_changes().await {
+        if !self.ledger.wait_for_catch_up().await {
             return None;
         }
         let key = format!("{}:{}", name.kind.about().name, name.repository);
@@ -57,7 +57,7 @@ impl RecentRecords {
         let parsing = self.ledger.runtime.spawn_blocking(move || {
             let records = parse(&items, generation);
             let bytes = records.versions.iter().map(weight).sum::<usize>() as u64;
-            (records, bytes.clamp(1, RECENT_BYTES / 2))
+            (records, bytes.clamp(1, MAX_CACHED_BYTES / 2))
         });
         let (records, bytes) = parsing.await.ok()?;
         self.by_name.insert(key, (records.clone(), bytes));
@@ -66,13 +66,13 @@ impl RecentRecords {
 
     /// Parses a repository's ledger records on the calling thread, or returns `None` if it has none. Bypasses the in-memory cache, so that
     /// a scan of all repositories does not evict the records that clients use.
-    pub(crate) fn read(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
+    pub(crate) fn read_uncached(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
         let generation = self.ledger.copy.revision.count();
         Some(parse(&self.items(name)?, generation))
     }
 
     fn items(&self, name: &ArtifactName) -> Option<Vec<RepositoryItems>> {
-        Some(RepositoryItems::all(&self.ledger.read(), name)).filter(|items| !items.is_empty())
+        Some(RepositoryItems::load_all(&self.ledger.read(), name)).filter(|items| !items.is_empty())
     }
 }
 
@@ -87,6 +87,6 @@ fn weight(StoredRecord { artifact, .. }: &StoredRecord) -> usize {
     let values = serde_json::to_vec(&artifact.referrers).map_or(0, |json| json.len());
     VERSION_BYTES
         + artifact.files.len() * FILE_BYTES
-        + values * VALUE_BYTES
+        + values * MEMORY_PER_JSON_BYTE
         + artifact.entry_bytes()
 }

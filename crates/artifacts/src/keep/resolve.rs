@@ -11,10 +11,10 @@ use super::messages::WantedFile;
 use super::service::Keeps;
 use super::stored::parts_under_key;
 use crate::ledger::role_of;
-use crate::placement::MAX_WHOLE_BYTES;
+use crate::placement::MAX_UNSPLIT_BYTES;
 
 /// Maximum recursion depth when discovering additional URL paths to keep, such as the next page of a file list. Each page adds one level.
-const MAX_STEPS: usize = 1024;
+const MAX_DEPTH: usize = 1024;
 
 /// The URL paths that a command wants to keep under one name.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ pub(crate) async fn resolve(
         .enumerate()
         .flat_map(|(at, paths)| paths.files.iter().map(move |file| (at, file.clone())))
         .collect();
-    for step in 0..MAX_STEPS {
+    for step in 0..MAX_DEPTH {
         let mut found = BTreeMap::new();
         for (at, file) in pending.drain(..) {
             let Some(place) = wanted[at].locate(routes, &file.path) else { continue };
@@ -72,9 +72,9 @@ pub(crate) async fn resolve(
         if found.is_empty() {
             break;
         }
-        contents.learn(found.keys().map(|(_, stem)| stem.as_str()).collect()).await;
+        contents.load(found.keys().map(|(_, stem)| stem.as_str()).collect()).await;
         for ((at, stem), (place, given)) in found {
-            let content = if given.is_tag { StemContent::default() } else { contents.of(&stem) };
+            let content = if given.is_tag { StemContent::default() } else { contents.get(&stem) };
             // Of the companions, only the pages of a list lead on.
             if step == 0 || content.link.is_some() {
                 pending.extend(
@@ -84,7 +84,7 @@ pub(crate) async fn resolve(
                         .map(|path| (at, WantedFile { path, ..WantedFile::default() })),
                 );
             }
-            let file = wanted[at].file(&stem, &place, &given, &content);
+            let file = wanted[at].ledger_file(&stem, &place, &given, &content);
             resolved[at].with_bodies.extend(given.bytes.map(|_| file.key.clone()));
             resolved[at].places.extend((step == 0).then_some(place));
             resolved[at].files.insert(file.key.clone(), file);
@@ -92,7 +92,7 @@ pub(crate) async fn resolve(
         }
     }
     contents
-        .learn(
+        .load(
             resolved
                 .iter()
                 .flat_map(|paths| paths.files.values())
@@ -101,7 +101,7 @@ pub(crate) async fn resolve(
         )
         .await;
     for file in resolved.iter_mut().flat_map(|paths| paths.files.values_mut()) {
-        let Some(content) = file.blob.as_ref().map(|blob| contents.of(blob)) else { continue };
+        let Some(content) = file.blob.as_ref().map(|blob| contents.get(blob)) else { continue };
         file.is_indivisible |= is_indivisible(&content);
         file.stored.blob = content.part == StoredPart::Body;
         file.bytes = file.bytes.max(content.bytes);
@@ -117,7 +117,7 @@ impl WantedPaths {
         }
     }
 
-    fn file(
+    fn ledger_file(
         &self,
         stem: &str,
         place: &KeepablePath,
@@ -162,7 +162,7 @@ impl ResolvedPaths {
 }
 
 impl Contents<'_> {
-    async fn learn(&mut self, stems: BTreeSet<&str>) {
+    async fn load(&mut self, stems: BTreeSet<&str>) {
         let Some(keeps) = self.keeps else { return };
         let unknown: Vec<_> = stems
             .into_iter()
@@ -173,11 +173,11 @@ impl Contents<'_> {
         self.known.extend(unknown.into_iter().zip(contents));
     }
 
-    fn of(&self, stem: &str) -> StemContent {
+    fn get(&self, stem: &str) -> StemContent {
         self.known.get(stem).cloned().unwrap_or_default()
     }
 }
 
 fn is_indivisible(content: &StemContent) -> bool {
-    content.is_indivisible && content.bytes > MAX_WHOLE_BYTES
+    content.is_indivisible && content.bytes > MAX_UNSPLIT_BYTES
 }

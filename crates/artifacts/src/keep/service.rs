@@ -18,26 +18,26 @@ use super::lease::{CommandLease, LocalLeases};
 use super::losses::KnownLosses;
 use super::members::KeepMembers;
 use super::messages::{KeepList, KeepLoss, KeepSummary, ReplicaShortage};
-use super::names::released_by;
+use super::names::holds_released_by;
 use super::records::RecentRecords;
 use super::replicas::{Replicator, StemShortages};
 use super::scrub::Scrubber;
 use super::stored::{StoredStem, stored_parts};
 use super::versions::KeptVersions;
-use super::views::{HeldItem, held_named, summaries, summary};
+use super::views::{HeldItem, items_kept_as, summaries, summary};
 use crate::cluster::{ClusterLink, KeeperChoice, Standing};
 use crate::error::KeepError;
 use crate::ledger::{ItemSelection, Requester, SiteLedger};
 use crate::storage::KeepStorage;
 
 /// Estimated ledger growth in bytes for one command, excluding the entries for its files.
-const COMMAND_BYTES: u64 = 32 << 10;
+const LEDGER_BYTES_PER_COMMAND: u64 = 32 << 10;
 /// Estimated ledger growth in bytes for each file that a command adds.
-const FILE_BYTES: u64 = 1536;
+const LEDGER_BYTES_PER_FILE: u64 = 1536;
 /// How long startup waits for the first scan for lost files.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
+const FIRST_SCAN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum ledger size at which startup waits for the initial scan for lost files. With a larger ledger, the wait would only time out.
-const MAX_AWAITED_SIZE: usize = 50_000;
+const MAX_AWAITED_LEDGER_SIZE: usize = 50_000;
 
 /// The service that manages the kept (eviction-protected) files of a node or its cluster.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl Keeps {
     /// Returns a report for each keep (a named set of files protected from eviction) that has lost files.
     pub fn losses(&self) -> Vec<KeepLoss> {
         let mut losses = self.members.losses.all();
-        losses.retain(|loss| self.has(&loss.name));
+        losses.retain(|loss| self.contains(&loss.name));
         losses
     }
 
@@ -87,7 +87,7 @@ impl Keeps {
         let shortages = self.all_shortages();
         shortages
             .iter()
-            .filter(|(name, _)| self.has(name))
+            .filter(|(name, _)| self.contains(name))
             .map(|(name, shortage)| (name.clone(), *shortage))
             .collect()
     }
@@ -128,9 +128,9 @@ impl Keeps {
 
     /// Waits briefly for the first scan for lost files, so that a starting node does not report a wrong health status.
     pub async fn first_survey(&self) {
-        if self.ledger.protects_any() && self.ledger.read().size() <= MAX_AWAITED_SIZE {
+        if self.ledger.protects_any() && self.ledger.read().size() <= MAX_AWAITED_LEDGER_SIZE {
             let mut losses = self.members.losses.local.subscribe();
-            drop(timeout(SURVEY_TIMEOUT, losses.wait_for(Option::is_some)).await);
+            drop(timeout(FIRST_SCAN_TIMEOUT, losses.wait_for(Option::is_some)).await);
         }
     }
 
@@ -152,7 +152,7 @@ impl Keeps {
     /// Returns a summary of the keep with exactly this name. The `shortage` field is not filled in.
     pub(crate) fn find(&self, name: &str) -> Option<KeepSummary> {
         let ledger = self.ledger.read();
-        Some(held_named(&ledger, name))
+        Some(items_kept_as(&ledger, name))
             .filter(|items| !items.is_empty())
             .map(|items| summary(name, &items))
     }
@@ -173,7 +173,7 @@ impl Keeps {
             self.ledger.require_current().await?;
             let (selectors, keeps) = {
                 let ledger = self.ledger.read();
-                let selectors = released_by(&ledger, &redacted(name), lock);
+                let selectors = holds_released_by(&ledger, &redacted(name), lock);
                 let ids: BTreeSet<_> = selectors
                     .iter()
                     .map(|(HoldSelector::Item(id) | HoldSelector::One(id, _))| id)
@@ -213,10 +213,10 @@ impl Keeps {
             .leases
             .begin(requester, phase, files)
             .await
-            .map_err(|error| self.members.explained(error))?;
+            .map_err(|error| self.members.explain_no_room(error))?;
         drop(leasing);
         if let Some(replicas) = self.replicas.as_ref().filter(|_| needs_room) {
-            lease.during(replicas.make_room()).await;
+            lease.renew_during(replicas.make_room()).await;
         }
         Ok(lease)
     }
@@ -245,13 +245,13 @@ impl Keeps {
     ///
     /// # Errors
     /// Fails if a file listed in `with_bodies` is no longer stored, or if too few members have confirmed a file.
-    pub(crate) async fn secure(
+    pub(crate) async fn lease_and_replicate(
         &self,
         lease: &CommandLease,
         files: &[&File],
         with_bodies: &BTreeSet<&Text>,
     ) -> Result<StemShortages, KeepError> {
-        let lacking = lease.lacking(files.iter().copied());
+        let lacking = lease.uncovered_files(files.iter().copied());
         let required: Vec<_> =
             files.iter().copied().filter(|file| with_bodies.contains(&file.key)).collect();
         let phase = lease.phase()?;
@@ -284,15 +284,15 @@ impl Keeps {
     }
 
     /// Recomputes which keeps have too few replicas. Call this after a ledger commit, so that the result includes newly kept artifacts.
-    pub(crate) async fn note_commit(&self) {
+    pub(crate) async fn update_shortages(&self) {
         if let Some(replicas) = &self.replicas {
-            replicas.sum_shortages().await;
+            replicas.update_shortages().await;
         }
     }
 
     /// Waits until each other member has responded or been marked unreachable. Times out after some seconds.
-    pub(crate) async fn notice_absences(&self) {
-        self.members.notice_absences().await;
+    pub(crate) async fn detect_unreachable(&self) {
+        self.members.detect_unreachable().await;
     }
 
     /// Waits, with a short timeout, until the responses that clients have received are stored.
@@ -309,33 +309,33 @@ impl Keeps {
         let needs_room = phase == LeasePhase::Storing && !files.is_empty();
         let leasing = self.leasing.lock().await;
         self.check_room(phase, &files).await?;
-        lease.renew(phase, files).await.map_err(|error| self.members.explained(error))?;
+        lease.renew(phase, files).await.map_err(|error| self.members.explain_no_room(error))?;
         drop(leasing);
         if let Some(replicas) = self.replicas.as_ref().filter(|_| needs_room) {
-            lease.during(replicas.make_room()).await;
+            lease.renew_during(replicas.make_room()).await;
         }
         Ok(())
     }
 
     /// Checks that there is room for `files`. Checks them together, so that the error message can suggest a cache size that fits them all.
     async fn check_room(&self, phase: LeasePhase, files: &[File]) -> Result<(), KeepError> {
-        let ledger_bytes = COMMAND_BYTES + files.len() as u64 * FILE_BYTES;
+        let ledger_bytes = LEDGER_BYTES_PER_COMMAND + files.len() as u64 * LEDGER_BYTES_PER_FILE;
         let refusal = match &self.replicas {
             _ if files.is_empty() => None,
             _ if phase == LeasePhase::Unprotected => {
-                self.members.lack_of_room_for_records(ledger_bytes).await
+                self.members.records_capacity_error(ledger_bytes).await
             }
             Some(replicas) => return replicas.check_room(files).await,
-            None => match self.further_claim(files) {
+            None => match self.extra_claim_bytes(files) {
                 0 => None,
-                further => self.members.lack_of_room(further.saturating_add(ledger_bytes)).await,
+                further => self.members.capacity_error(further.saturating_add(ledger_bytes)).await,
             },
         };
         refusal.map_or(Ok(()), |why| Err(KeepError::NoRoom(why)))
     }
 
     /// Returns how many more bytes the cache must reserve to keep `files`, beyond the existing reservations.
-    fn further_claim(&self, files: &[File]) -> u64 {
+    fn extra_claim_bytes(&self, files: &[File]) -> u64 {
         let mut stems = BTreeMap::<_, u64>::new();
         for (stem, bytes) in files.iter().flat_map(File::keys) {
             let largest = stems.entry(stem).or_default();
@@ -354,9 +354,9 @@ impl Keeps {
 /// Access to the node and its cluster.
 impl Keeps {
     /// Sets the proxy, once the node has routes.
-    pub(crate) fn use_proxy(&self, proxy: &Arc<Proxy>) {
+    pub(crate) fn set_proxy(&self, proxy: &Arc<Proxy>) {
         self.members.proxy.get_or_init(|| proxy.clone());
-        self.ledger.use_proxy(proxy);
+        self.ledger.set_proxy(proxy);
     }
 
     /// Returns the node's proxy, or `None` if the node has no routes.
@@ -401,13 +401,13 @@ impl Keeps {
             .contents(&stems.iter().map(|stored| stored.stem.to_string()).collect::<Vec<_>>())
             .await
             .into_iter();
-        stems.retain(|stored| contents.next().is_none_or(|content| !stored.is_in(&content)));
+        stems.retain(|stored| contents.next().is_none_or(|content| !stored.is_stored_in(&content)));
         stems
     }
 
     /// Collects the kept keys that carry the purge tag `tag` from all reachable members.
-    pub(crate) async fn tagged(&self, tag: &str) -> Vec<String> {
-        self.members.tagged(tag).await
+    pub(crate) async fn tagged_keys(&self, tag: &str) -> Vec<String> {
+        self.members.tagged_keys(tag).await
     }
 
     /// Whether hashing assigns `stem`, a file's key or a background task's name, to this member. The assigned member monitors and repairs
@@ -419,7 +419,7 @@ impl Keeps {
 
     /// Whether this node should run the background task `chore` now: the task is assigned to this node, and the node's ledger is up to
     /// date.
-    pub(crate) fn has_chore(&self, chore: &str) -> bool {
+    pub(crate) fn should_run_chore(&self, chore: &str) -> bool {
         self.owns(chore)
             && self.ledger.standing() == Standing::Current
             && self.cluster().is_none_or(|cluster| {
@@ -428,24 +428,24 @@ impl Keeps {
     }
 
     /// Returns the next kept ledger item in `items` after the ID `earlier`, or the first if `earlier` is `None`.
-    pub(super) fn held_after(
+    pub(super) fn next_held_item(
         &self,
         items: &ItemSelection,
         earlier: Option<&ItemId>,
     ) -> Option<HeldItem> {
-        HeldItem::after(&self.ledger.read(), items, earlier)
+        HeldItem::next_after(&self.ledger.read(), items, earlier)
     }
 
     /// Iterates over the stems (key prefixes) of all kept files, locking the ledger for one item at a time. May yield duplicates.
     pub(super) fn held_stems(&self) -> impl Iterator<Item = Text> {
         let all = ItemSelection::All;
-        let first = self.held_after(&all, None);
-        let items = successors(first, move |item| self.held_after(&all, Some(&item.id)));
+        let first = self.next_held_item(&all, None);
+        let items = successors(first, move |item| self.next_held_item(&all, Some(&item.id)));
         items.flat_map(|item| item.files).flat_map(|file| [file.blob, Some(file.key)]).flatten()
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
-        !held_named(&self.ledger.read(), name).is_empty()
+    pub(super) fn contains(&self, name: &str) -> bool {
+        !items_kept_as(&self.ledger.read(), name).is_empty()
     }
 
     fn all_shortages(&self) -> Arc<BTreeMap<String, ReplicaShortage>> {

@@ -15,7 +15,7 @@ pub(super) struct StoredStem<'a> {
 
 impl StoredStem<'_> {
     /// Returns which parts of the file (URL mapping, body) must be stored under this key prefix.
-    pub(super) fn needed(&self) -> FileParts {
+    pub(super) fn needed_parts(&self) -> FileParts {
         if self.is_blob {
             FileParts { body: true, ..FileParts::default() }
         } else {
@@ -23,18 +23,18 @@ impl StoredStem<'_> {
         }
     }
 
-    pub(super) fn is_in(&self, content: &StemContent) -> bool {
-        self.needed().without(parts_under_key(content)).is_empty()
+    pub(super) fn is_stored_in(&self, content: &StemContent) -> bool {
+        self.needed_parts().without(parts_under_key(content)).is_empty()
     }
 
     /// Returns what must be refetched if this entry is lost: the body, or only the bodiless entry that maps the URL to the body.
-    pub(super) fn part(&self) -> StoredPart {
-        if self.needed().body { StoredPart::Body } else { StoredPart::Name }
+    pub(super) fn part_to_refetch(&self) -> StoredPart {
+        if self.needed_parts().body { StoredPart::Body } else { StoredPart::Name }
     }
 }
 
 /// Finds the route and path at which clients request `file`. Returns `None` if no route maps to the file's key any more.
-pub(super) fn place_of(routes: &Routes, file: &File) -> Option<KeepablePath> {
+pub(super) fn locate_file(routes: &Routes, file: &File) -> Option<KeepablePath> {
     let (host, path) = file.host_and_path();
     let at = |host, path| {
         KeepablePath::new(routes, host, path).filter(|place| place.stem() == *file.key)

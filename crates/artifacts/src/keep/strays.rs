@@ -9,7 +9,7 @@ use straightway_ledger::File;
 use straightway_proxy::keep::StraySlices;
 
 use super::lease::CommandLease;
-use super::members::batches;
+use super::members::split_into_batches;
 use super::replicas::StemCensus;
 use super::service::Keeps;
 use crate::cluster::{ANSWER_TIMEOUT, MemberCall};
@@ -36,10 +36,14 @@ impl Keeps {
             let sliced = lease.files().flat_map(File::keys).filter(|(_, bytes)| *bytes > slice_len);
             sliced.map(|(stem, _)| stem.to_string()).collect()
         };
-        for stems in batches(&stems) {
+        for stems in split_into_batches(&stems) {
             let ask =
                 |member| self.call(member, MemberCall::DropStrays(stems.to_vec()), ANSWER_TIMEOUT);
-            if join_all(self.answering().into_iter().map(ask)).await.iter().any(Result::is_err) {
+            if join_all(self.reachable_members().into_iter().map(ask))
+                .await
+                .iter()
+                .any(Result::is_err)
+            {
                 return;
             }
         }
@@ -65,7 +69,7 @@ impl Keeps {
         if strays.is_empty() {
             return;
         }
-        let census = self.census(stem).await;
+        let census = self.take_census(stem).await;
         let members =
             self.cluster().map_or_else(|| vec![self.local_id()], |cluster| cluster.members());
         for slices in &strays {

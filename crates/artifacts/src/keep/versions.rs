@@ -6,7 +6,7 @@ use straightway_ledger::{File, Item, ItemId, Ledger};
 use straightway_mirrors::ArtifactName;
 
 use super::messages::{HoldSummary, ReplicaShortage};
-use super::names::{is_same_repository, stands_for};
+use super::names::{is_same_repository, matches_artifact};
 use super::views::{end_ms, hold_summary, keep_name, versions_of};
 use crate::inventory::{Artifact, KeptResponse, KeptVersion};
 use crate::ledger::SiteLedger;
@@ -47,7 +47,7 @@ impl KeptVersions {
     /// Returns the time until which `artifact` is kept, in milliseconds since the Unix epoch. `u64::MAX` means forever, and `None` means
     /// that the artifact is not kept.
     pub fn until_ms(&self, artifact: &Artifact) -> Option<u64> {
-        self.of(&self.ledger.read(), artifact)
+        self.items_for(&self.ledger.read(), artifact)
             .into_iter()
             .filter_map(Item::held_until)
             .max()
@@ -66,7 +66,7 @@ impl KeptVersions {
     pub fn shortage(&self, artifact: &Artifact) -> Option<ReplicaShortage> {
         self.shortages.first_key_value()?;
         let ledger = self.ledger.read();
-        self.of(&ledger, artifact)
+        self.items_for(&ledger, artifact)
             .into_iter()
             .filter_map(|item| self.shortages.get(&**keep_name(item)?))
             .min()
@@ -76,7 +76,7 @@ impl KeptVersions {
     /// Lists for which owners (such as tags or lock files) `artifact` is kept, and until when. Sorted by owner.
     pub fn hold_summaries(&self, artifact: &Artifact) -> Vec<HoldSummary> {
         let ledger = self.ledger.read();
-        let items = self.of(&ledger, artifact);
+        let items = self.items_for(&ledger, artifact);
         let mut holds: Vec<_> = items.into_iter().flat_map(Item::holds).map(hold_summary).collect();
         holds.sort_unstable();
         holds.dedup();
@@ -88,11 +88,11 @@ impl KeptVersions {
         let ledger = self.ledger.read();
         let keep =
             |item: &Item| Some((keep_name(item)?.to_string(), item.files().cloned().collect()));
-        self.of(&ledger, artifact).into_iter().filter_map(keep).collect()
+        self.items_for(&ledger, artifact).into_iter().filter_map(keep).collect()
     }
 
     /// Returns the kept versions that may match `name`. The result can include non-matching versions, which the inventory filters out.
-    pub(crate) fn near(&self, name: &ArtifactName) -> Vec<KeptVersion> {
+    pub(crate) fn candidates_for(&self, name: &ArtifactName) -> Vec<KeptVersion> {
         let ledger = self.ledger.read();
         let response = |file: &File| KeptResponse {
             stem: file.key.to_string(),
@@ -118,7 +118,7 @@ impl KeptVersions {
         versions_of(&ledger, name).chain(paths).filter_map(version).collect()
     }
 
-    fn of<'a>(&self, ledger: &'a Ledger, artifact: &'a Artifact) -> Vec<&'a Item> {
+    fn items_for<'a>(&self, ledger: &'a Ledger, artifact: &'a Artifact) -> Vec<&'a Item> {
         let ArtifactName { kind, repository, .. } = &artifact.name;
         let spellings = [repository.as_str()].into_iter().chain(kind.short_name(repository));
         let paths = spellings
@@ -130,7 +130,9 @@ impl KeptVersions {
             .map(|(_, item)| item);
         let items = versions.chain(paths.filter_map(|id| ledger.item(id)));
         items
-            .filter(|item| artifact_name(item).is_some_and(|name| stands_for(&name, artifact)))
+            .filter(|item| {
+                artifact_name(item).is_some_and(|name| matches_artifact(&name, artifact))
+            })
             .collect()
     }
 }

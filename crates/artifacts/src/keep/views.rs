@@ -28,24 +28,24 @@ pub(super) struct RepositoryItems {
 
 impl HeldItem {
     /// Returns the next kept ledger item in `items` after the ID `earlier`, or the first if `earlier` is `None`.
-    pub(super) fn after(
+    pub(super) fn next_after(
         ledger: &Ledger,
         items: &ItemSelection,
         earlier: Option<&ItemId>,
     ) -> Option<Self> {
         match items {
             ItemSelection::All => {
-                ledger.items_after(earlier).find_map(|(id, item)| Self::of(id, item))
+                ledger.items_after(earlier).find_map(|(id, item)| Self::from_item(id, item))
             }
             ItemSelection::Only(ids) => {
                 let mut later = ids
                     .range((earlier.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
-                later.find_map(|id| Self::of(id, ledger.item(id)?))
+                later.find_map(|id| Self::from_item(id, ledger.item(id)?))
             }
         }
     }
 
-    fn of(id: &ItemId, item: &Item) -> Option<Self> {
+    fn from_item(id: &ItemId, item: &Item) -> Option<Self> {
         let name = keep_name(item)?.clone();
         Some(Self { id: id.clone(), name, files: item.files().cloned().collect() })
     }
@@ -134,7 +134,7 @@ pub(crate) fn versions_of<'a>(
 }
 
 /// Returns the ledger items that are kept under exactly this name.
-pub(super) fn held_named<'a>(ledger: &'a Ledger, name: &str) -> Vec<&'a Item> {
+pub(super) fn items_kept_as<'a>(ledger: &'a Ledger, name: &str) -> Vec<&'a Item> {
     let mut ids = vec![ItemId::Paths(name.into())];
     if let Ok(parsed) = name.parse::<ArtifactName>()
         && let Some(version) = &parsed.version
@@ -164,16 +164,16 @@ fn mirrors_of<'a>(
 
 impl RepositoryItems {
     /// Collects the recorded versions of the repository `name`, with one entry for each mirror that has any.
-    pub(super) fn all(ledger: &Ledger, name: &ArtifactName) -> Vec<Self> {
+    pub(super) fn load_all(ledger: &Ledger, name: &ArtifactName) -> Vec<Self> {
         let repositories = mirrors_of(ledger, name)
             .map(|mirror| RepositoryId::new(mirror.clone(), &name.repository));
         repositories
-            .map(|repository| Self::of(ledger, &repository))
+            .map(|repository| Self::load(ledger, &repository))
             .filter(|items| !items.versions.is_empty())
             .collect()
     }
 
-    fn of(ledger: &Ledger, repository: &RepositoryId) -> Self {
+    fn load(ledger: &Ledger, repository: &RepositoryId) -> Self {
         let recorded = ledger.versions(repository).filter(|(_, item)| item.is_recorded());
         let mut versions: BTreeMap<_, _> =
             recorded.map(|(id, item)| (id.clone(), (item.clone(), BTreeMap::new()))).collect();

@@ -10,11 +10,11 @@ use futures_util::future::join_all;
 use straightway_ledger::{Action, Change, Command, Ledger, Stamp};
 use straightway_proxy::clock::now_ms;
 
-use super::copy::{LedgerCopy, WriteTurn, blocking, json_line, note_failure};
+use super::copy::{LedgerCopy, WriteTurn, json_line, log_write_failure, run_blocking};
 use super::entry;
 use super::follower::{FoundingAttempt, LogFollower};
 use super::found::is_salvaged;
-use super::ids::blank;
+use super::ids::blank_ledger;
 use super::legacy::{LegacyRecords, migrate};
 use super::spared;
 use crate::cluster::{
@@ -99,7 +99,7 @@ pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus 
     let ledger = copy.read();
 
     let rank = match ledger.number() {
-        _ if follower.is_at_stake() => 0,
+        _ if follower.is_ledger_missing() => 0,
         0 => 1,
         _ if is_salvaged(&ledger) => 2,
         number => 2 + number,
@@ -122,18 +122,18 @@ impl MemberLedger<'_> {
         if self.follower.standing() == Standing::Current {
             legacy.clear();
         }
-        self.sort_out(Standing::Current).await
+        self.resolve_doubt(Standing::Current).await
     }
 
     /// If the cache may have missed purges, drops all responses that the ledger does not list, and resumes serving. Does nothing unless the
     /// member's sync state equals `standing`. The caller must pass a state in which the ledger reflects every purge.
-    async fn sort_out(self, standing: Standing) -> Result<(), KeepError> {
+    async fn resolve_doubt(self, standing: Standing) -> Result<(), KeepError> {
         let responses = &self.copy.storage.responses;
         // A member falls behind before its responses fall into doubt, so the doubt is read first.
         let Some(seen) = responses.doubt() else { return Ok(()) };
         let _state = self.follower.state.lock().await;
         if self.follower.standing() == standing {
-            let spared = spared::all_of(&self.copy.read());
+            let spared = spared::all_files_of(&self.copy.read());
             responses.sort_out(spared).await?;
             responses.end_doubt(seen).await;
         }
@@ -141,7 +141,7 @@ impl MemberLedger<'_> {
     }
 
     /// Takes a ledger snapshot for [`MemberCall::LedgerCopy`]. Returns `None` if this member's copy is not up to date.
-    pub(super) async fn transfer(self) -> Option<LedgerTransfer> {
+    pub(super) async fn snapshot_for_transfer(self) -> Option<LedgerTransfer> {
         let applied = self.cluster.applied();
         let state = self.follower.state.lock().await;
         (self.follower.standing() == Standing::Current).then(|| LedgerTransfer {
@@ -150,7 +150,7 @@ impl MemberLedger<'_> {
         })
     }
 
-    pub(super) async fn peers(self) -> Vec<(u64, PeerStanding)> {
+    pub(super) async fn peer_standings(self) -> Vec<(u64, PeerStanding)> {
         let mut others = self.cluster.members();
         others.retain(|member| *member != self.cluster.id());
         let ask = |member| async move {
@@ -175,7 +175,7 @@ impl MemberLedger<'_> {
     ) -> Result<u64, KeepError> {
         /// Maximum number of log entries appended concurrently.
         const AT_ONCE: usize = 8;
-        let (parts, last) = entry::of_change(number, json);
+        let (parts, last) = entry::encode_change(number, json);
         for some in parts.chunks(AT_ONCE) {
             let appending: Vec<_> =
                 some.iter().map(|part| self.cluster.append(part, None)).collect();
@@ -188,8 +188,8 @@ impl MemberLedger<'_> {
         // The doubt begins before a snapshot is installed, so it is read before the wait for the log.
         let doubt = self.copy.storage.responses.doubt();
         self.await_log().await?;
-        if legacy.are_of_other_cluster(self.cluster.cluster_id().as_deref()) {
-            let mut turn = self.copy.turn().await;
+        if legacy.is_from_other_cluster(self.cluster.cluster_id().as_deref()) {
+            let mut turn = self.copy.write_turn().await;
             if turn.is_provisional() {
                 turn.store(None).await?;
             }
@@ -198,12 +198,12 @@ impl MemberLedger<'_> {
         let age = self.follower.state.lock().await.age;
         let was_current = self
             .copy
-            .turn()
+            .write_turn()
             .await
-            .stored_place()
+            .stored_log_position()
             .is_some_and(|place| place.folder == age.place.folder);
         let status = status(self.copy, self.follower);
-        match next_step(self.cluster.id(), status, was_current, &self.peers().await) {
+        match next_step(self.cluster.id(), status, was_current, &self.peer_standings().await) {
             Step::TakeCopyOf(member) => self.take_copy_of(member).await,
             Step::Found => {
                 let records = self.cluster.records();
@@ -213,7 +213,7 @@ impl MemberLedger<'_> {
                 let number = getrandom::u64().unwrap_or_default();
                 self.follower.state.lock().await.founding =
                     Some(FoundingAttempt { number, records });
-                Ok(self.cluster.append(&entry::founding(number), None).await.map(drop)?)
+                Ok(self.cluster.append(&entry::encode_founding(number), None).await.map(drop)?)
             }
             Step::ServeUnswitched => {
                 self.follow_legacy(legacy, doubt).await?;
@@ -229,15 +229,19 @@ impl MemberLedger<'_> {
 
     async fn take_copy_of(self, member: u64) -> Result<(), KeepError> {
         let mut theirs = self.fetch(member).await?;
-        let contribution =
-            self.follower.state.lock().await.contribution(&self.copy.turn().await, self.copy);
+        let contribution = self
+            .follower
+            .state
+            .lock()
+            .await
+            .content_to_merge(&self.copy.write_turn().await, self.copy);
         if let Some(content) =
             contribution.filter(|content| !theirs.1.position().covers(content.position()))
         {
             let action = Action::Commit(None, Command::Merge(Box::new(content)));
             theirs.1.check(&action)?;
             let change = Change { stamp: Stamp { time_ms: now_ms(), ..Stamp::default() }, action };
-            let json = blocking(move || json_line(&change)).await?;
+            let json = run_blocking(move || json_line(&change)).await?;
             self.propose(getrandom::u64().unwrap_or_default(), &json, None).await?;
             theirs = self.fetch(member).await?;
         }
@@ -245,9 +249,9 @@ impl MemberLedger<'_> {
         // This member must have met each change that the copy has, so that its responses are in doubt if one of them removes any.
         self.await_log().await?;
         let mut state = self.follower.state.lock().await;
-        let mut turn = self.copy.turn().await;
+        let mut turn = self.copy.write_turn().await;
         let lacks_own = state
-            .contribution(&turn, self.copy)
+            .content_to_merge(&turn, self.copy)
             .is_some_and(|content| !ledger.position().covers(content.position()));
         if index < state.gap || lacks_own || self.follower.standing() == Standing::Current {
             return Ok(());
@@ -267,26 +271,26 @@ impl MemberLedger<'_> {
         legacy: &mut LegacyRecords,
         doubt: Option<u64>,
     ) -> Result<(), KeepError> {
-        let has_changed = legacy.follow(&**self.cluster).await?;
+        let has_changed = legacy.reload(&**self.cluster).await?;
         if !has_changed && (doubt.is_none() || legacy.is_empty()) {
-            return self.sort_out(Standing::Unswitched).await;
+            return self.resolve_doubt(Standing::Unswitched).await;
         }
         let mut state = self.follower.state.lock().await;
-        let mut turn = self.copy.turn().await;
+        let mut turn = self.copy.write_turn().await;
         if self.follower.standing() == Standing::Current {
             return Ok(());
         }
         if !turn.is_provisional() {
             state.own_ledger = Some(self.copy.read().clone());
         }
-        let mut ledger = state.own_ledger.clone().unwrap_or_else(blank);
+        let mut ledger = state.own_ledger.clone().unwrap_or_else(blank_ledger);
         let records = legacy.records();
-        let ledger = blocking(move || {
+        let ledger = run_blocking(move || {
             migrate(&mut ledger, records.iter().map(Arc::as_ref));
             ledger
         });
         self.replace(&mut turn, ledger.await?, doubt, true).await?;
-        turn.protect_provisionally().await.unwrap_or_else(|error| note_failure(&error));
+        turn.protect_provisionally().await.unwrap_or_else(|error| log_write_failure(&error));
         if let Some(seen) = doubt {
             self.copy.storage.responses.end_doubt(seen).await;
         }
@@ -303,7 +307,7 @@ impl MemberLedger<'_> {
         is_provisional: bool,
     ) -> Result<(), KeepError> {
         if doubt.is_some() {
-            let spared = spared::between(&self.copy.read(), &ledger);
+            let spared = spared::unpurged_between(&self.copy.read(), &ledger);
             self.copy.storage.responses.sort_out(spared).await?;
         }
         turn.replace(ledger, is_provisional);
@@ -314,7 +318,7 @@ impl MemberLedger<'_> {
     async fn fetch(self, member: u64) -> Result<(u64, Ledger), KeepError> {
         match self.cluster.call(member, MemberCall::LedgerCopy, COPY_TIMEOUT).await {
             Ok(MemberAnswer::LedgerCopy(transfer)) => {
-                blocking(move || (transfer.index, Ledger::restore(transfer.snapshot))).await
+                run_blocking(move || (transfer.index, Ledger::restore(transfer.snapshot))).await
             }
             Ok(_) => Err(KeepError::MemberAway(format!("member {member} has not sent its ledger"))),
             Err(reason) => Err(KeepError::MemberAway(format!(

@@ -27,7 +27,7 @@ use crate::storage::KeepStorage;
 
 /// Maximum number of legacy keeps deleted per acquisition of the write lock. Each deletion needs a disk flush, and blocks ledger changes
 /// meanwhile.
-const RELEASES_IN_A_TURN: usize = 16;
+const MAX_RELEASES_PER_TURN: usize = 16;
 /// Maximum number of purges whose history entries wait for another attempt after a failed write. Later ones are dropped.
 const MAX_UNRECORDED_PURGES: usize = 1024;
 
@@ -72,7 +72,7 @@ struct Writer {
     /// Whether the ledger is a temporary substitute for the cluster's ledger or for a damaged ledger. A provisional ledger is not
     /// persisted.
     is_provisional: bool,
-    /// Whether this process has already given the ledger a new ID with [`WriteTurn::branch`].
+    /// Whether this process has already given the ledger a new ID with [`WriteTurn::fork`].
     has_branched: bool,
 }
 
@@ -119,7 +119,7 @@ impl LedgerCopy {
             writer: tokio::sync::RwLock::new(writer),
             summary: Summary::default(),
         };
-        let mut turn = copy.turn().await;
+        let mut turn = copy.write_turn().await;
         if source == LedgerSource::Salvage {
             tracing::error!(
                 "both copies of the ledger are damaged; the files that it has kept stay protected"
@@ -129,12 +129,16 @@ impl LedgerCopy {
                 keeps = legacy.names().len(),
                 "the keeps of an earlier release are moved into the ledger"
             );
-            turn.store(None).await.unwrap_or_else(|error| note_failure(&error));
+            turn.store(None).await.unwrap_or_else(|error| log_write_failure(&error));
         } else if source == LedgerSource::Store {
             // The node can serve without these writes, and repeats them.
-            turn.writer.store.mend(&records).await.unwrap_or_else(|error| note_failure(&error));
-            turn.finish(&unfinished).await;
-            turn.protect_all().await.unwrap_or_else(|error| note_failure(&error));
+            turn.writer
+                .store
+                .repair(&records)
+                .await
+                .unwrap_or_else(|error| log_write_failure(&error));
+            turn.finish_discards(&unfinished).await;
+            turn.protect_all().await.unwrap_or_else(|error| log_write_failure(&error));
         }
         turn.publish(true);
         drop(turn);
@@ -146,7 +150,7 @@ impl LedgerCopy {
         self.ledger.read()
     }
 
-    pub(crate) async fn turn(&self) -> WriteTurn<'_> {
+    pub(crate) async fn write_turn(&self) -> WriteTurn<'_> {
         WriteTurn { copy: self, writer: self.writer.write().await }
     }
 
@@ -179,7 +183,7 @@ impl LedgerCopy {
     }
 
     /// Waits until [`Self::protects_any`] returns `true`.
-    pub(crate) async fn until_protecting(&self) {
+    pub(crate) async fn wait_until_protecting(&self) {
         let mut changed = self.changed.subscribe();
         while !self.protects_any() {
             drop(changed.changed().await);
@@ -195,13 +199,13 @@ impl LedgerCopy {
 
     /// Writes the queued history entries of purges. If the write fails, they stay queued for the next call.
     pub(super) async fn write_unrecorded_purges(&self) -> Result<(), KeepError> {
-        let mut turn = self.turn().await;
+        let mut turn = self.write_turn().await;
         let changes = std::mem::take(&mut *self.unrecorded_purges.lock());
         if changes.is_empty() {
             return Ok(());
         }
         let lines: Vec<u8> = changes.iter().flat_map(json_line).collect();
-        let mut written = turn.branch().await;
+        let mut written = turn.fork().await;
         if written.is_ok() {
             written = turn.writer.store.append(&lines, None, true).await.map_err(KeepError::from);
         }
@@ -217,30 +221,30 @@ impl LedgerCopy {
 
     /// Replaces the persisted change log with a snapshot, if that saves enough space. Writing the snapshot does not block new changes.
     pub(super) async fn compact(&self) -> Result<(), KeepError> {
-        let mut turn = self.turn().await;
+        let mut turn = self.write_turn().await;
         let size = self.read().stored_size();
         let has_lease = !self.read().leases().is_empty();
-        if !turn.writer.store.is_wasteful(size, has_lease) {
+        if !turn.writer.store.should_compact(size, has_lease) {
             return Ok(());
         }
-        let cut = turn.writer.store.cut().await?;
+        let cut = turn.writer.store.begin_compaction().await?;
         let snapshot = self.read().snapshot().clone();
         drop(turn);
         let run =
-            PieceRun::write(&self.storage, &blocking(|| snapshot.into_stream()).await?).await?;
-        Ok(self.turn().await.writer.store.splice(run, size, cut).await?)
+            PieceRun::write(&self.storage, &run_blocking(|| snapshot.into_stream()).await?).await?;
+        Ok(self.write_turn().await.writer.store.finish_compaction(run, size, cut).await?)
     }
 }
 
 /// Methods that change the ledger.
 impl WriteTurn<'_> {
-    /// Persists and applies a change on a standalone node. The caller must then pass the returned `discards` to [`Self::finish`].
+    /// Persists and applies a change on a standalone node. The caller must then pass the returned `discards` to [`Self::finish_discards`].
     ///
     /// # Errors
     /// On error, the change is not applied in memory. It may still have reached the disk, and then takes effect if the node restarts before
     /// the next change.
     pub(crate) async fn write(&mut self, change: Change) -> Result<Effects, KeepError> {
-        self.branch().await?;
+        self.fork().await?;
         self.copy.read().check(&change.action)?;
         let raised = self.raise_claims(&change.action);
         let mut written = self.writer.protection.write(&self.copy.storage).await;
@@ -258,26 +262,27 @@ impl WriteTurn<'_> {
         }
         let effects = self.apply(change)?;
         self.update_claims(&raised);
-        self.protect().await.unwrap_or_else(|error| note_failure(&error));
+        self.protect().await.unwrap_or_else(|error| log_write_failure(&error));
         Ok(effects)
     }
 
     /// Deletes the cached responses that the last change has discarded, and records that this is done.
-    pub(crate) async fn finish(&mut self, discards: &BTreeSet<Discard>) {
+    pub(crate) async fn finish_discards(&mut self, discards: &BTreeSet<Discard>) {
         if !discards.is_empty() {
             self.discard(discards, 0).await;
-            self.note_finished().await;
+            self.mark_finished().await;
         }
     }
 
-    /// Records that the caller has already deleted the responses which the last change discarded. Call this instead of [`Self::finish`].
-    pub(crate) async fn note_finished(&mut self) {
-        self.writer.store.finish().await.unwrap_or_else(|error| note_failure(&error));
+    /// Records that the caller has already deleted the responses which the last change discarded. Call this instead of
+    /// [`Self::finish_discards`].
+    pub(crate) async fn mark_finished(&mut self) {
+        self.writer.store.mark_finished().await.unwrap_or_else(|error| log_write_failure(&error));
     }
 
     /// Applies a change from the Raft log. If this is the ledger's first change, the ledger gets the ID `id`. The change is persisted last,
     /// because the Raft log can replay it after a crash.
-    pub(super) async fn follow(
+    pub(super) async fn apply_from_log(
         &mut self,
         change: Change,
         id: LedgerId,
@@ -289,20 +294,20 @@ impl WriteTurn<'_> {
             // Protected keys without a store would look like a damaged ledger. The place is that of no change.
             self.store(Some(LogPlace { index: 0, ..place }))
                 .await
-                .unwrap_or_else(|error| note_failure(&error));
+                .unwrap_or_else(|error| log_write_failure(&error));
         }
         let json = json_line(&change);
         let raised = self.raise_claims(&change.action);
         let effects = self.apply(change)?;
         self.update_claims(&raised);
-        self.protect().await.unwrap_or_else(|error| note_failure(&error));
+        self.protect().await.unwrap_or_else(|error| log_write_failure(&error));
         self.discard(&effects.discards, place.index).await;
         if !self.writer.store.is_current() {
             return Ok(effects);
         }
         if let Err(error) = self.writer.store.append(&json, Some(place), true).await {
-            note_failure(&error);
-            self.writer.store.outdate();
+            log_write_failure(&error);
+            self.writer.store.mark_outdated();
         }
         Ok(effects)
     }
@@ -312,22 +317,22 @@ impl WriteTurn<'_> {
         let _replaced = std::mem::replace(&mut *self.copy.ledger.write(), ledger);
         self.copy.edited.lock().add(ItemSelection::All);
         self.writer.is_provisional = is_provisional;
-        self.writer.store.outdate();
+        self.writer.store.mark_outdated();
         self.publish(true);
     }
 
     /// Gives the ledger the new ID `id`. Retains its content, but ends all leases.
-    pub(super) async fn branch_to(&mut self, id: LedgerId) -> Result<(), KeepError> {
+    pub(super) async fn fork_with_id(&mut self, id: LedgerId) -> Result<(), KeepError> {
         let effects = self.apply(Change { stamp: Stamp::default(), action: Action::Branch(id) })?;
         self.writer.is_provisional = false;
-        self.writer.store.outdate();
+        self.writer.store.mark_outdated();
         self.discard(&effects.discards, 0).await;
         Ok(())
     }
 
     /// Gives the ledger a new random ID, once per process. A standalone node's cache file may be a copy or a backup, and copies that
     /// diverge must not share an ID.
-    pub(super) async fn branch(&mut self) -> Result<(), KeepError> {
+    pub(super) async fn fork(&mut self) -> Result<(), KeepError> {
         if self.writer.has_branched && self.writer.store.is_current() {
             return Ok(());
         }
@@ -338,8 +343,8 @@ impl WriteTurn<'_> {
         self.writer.store.append(&json_line(&change), None, false).await?;
         let effects = self.apply(change)?;
         self.writer.has_branched = true;
-        self.protect().await.unwrap_or_else(|error| note_failure(&error));
-        self.finish(&effects.discards).await;
+        self.protect().await.unwrap_or_else(|error| log_write_failure(&error));
+        self.finish_discards(&effects.discards).await;
         Ok(())
     }
 
@@ -408,7 +413,7 @@ impl WriteTurn<'_> {
 
     /// Returns the Raft log position of the persisted ledger. Returns `None` if that ledger is outdated, or was last changed outside a
     /// cluster.
-    pub(super) fn stored_place(&self) -> Option<LogPlace> {
+    pub(super) fn stored_log_position(&self) -> Option<LogPlace> {
         self.writer.store.head().place.filter(|_| self.is_stored())
     }
 
@@ -419,7 +424,7 @@ impl WriteTurn<'_> {
         let has_legacy_keeps = !self.writer.legacy_names.is_empty();
         self.writer
             .store
-            .replace(blocking(|| snapshot.into_stream()).await?, size, place, has_legacy_keeps)
+            .replace(run_blocking(|| snapshot.into_stream()).await?, size, place, has_legacy_keeps)
             .await?;
         self.writer.is_provisional = false;
         Ok(self.protect_all().await?)
@@ -450,7 +455,7 @@ impl WriteTurn<'_> {
         if !writer.store.is_current() {
             return Ok(());
         }
-        writer.store.mark(self.copy.may_have_own_names()).await?;
+        writer.store.mark_existing(self.copy.may_have_own_names()).await?;
         if writer.store.lacks_secrets() {
             writer.store.rewrite_head().await?;
         }
@@ -464,7 +469,7 @@ impl WriteTurn<'_> {
             return Ok(false);
         }
         self.protect().await?;
-        for _ in 0..RELEASES_IN_A_TURN {
+        for _ in 0..MAX_RELEASES_PER_TURN {
             let Some(name) = self.writer.legacy_names.last() else {
                 self.publish(false);
                 return self.writer.store.finish_migration().await.map(|()| false);
@@ -506,7 +511,7 @@ impl WriteTurn<'_> {
             let bytes = ledger.claim(stem).unwrap_or_default().max(bytes);
             self.writer.protection.set(stem, Some(claims.claim(stem, bytes)));
             if has_several_disks {
-                self.writer.protection.recharge(stem);
+                self.writer.protection.mark_for_rewrite(stem);
             }
             stems.push(stem.clone());
         }
@@ -532,7 +537,7 @@ async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), 
         storage.disks.keep_names().into_iter().partition(|name| StoredRecords::is_record(name));
     let replaying = async {
         let records = StoredRecords::read(storage, record_names).await?;
-        blocking(|| (replay(&records), records)).await
+        run_blocking(|| (replay(&records), records)).await
     };
     let reading = async {
         let mut found = FoundKeeps::default();
@@ -547,11 +552,11 @@ async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), 
     let (replayed, found) = tokio::join!(replaying, reading);
     let (stored, records) = replayed?;
     let found = FoundKeeps { records, ..found? };
-    let (ledger, found) = blocking(|| (found.ledger_from(stored), found)).await?;
+    let (ledger, found) = run_blocking(|| (found.ledger_from(stored), found)).await?;
     Ok((found, ledger.ok_or(KeepError::NewerLedger)?))
 }
 
-pub(super) fn note_failure(error: &impl std::fmt::Display) {
+pub(super) fn log_write_failure(error: &impl std::fmt::Display) {
     tracing::warn!(%error, "the cache has not followed the ledger yet; the node tries again");
 }
 
@@ -563,7 +568,7 @@ pub(super) fn json_line(value: &impl serde::Serialize) -> Vec<u8> {
 }
 
 /// Runs `work` on a blocking thread. Used for operations that are slow on a large ledger.
-pub(super) async fn blocking<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, KeepError> {
     spawn_blocking(work).await.map_err(|_| KeepError::STOPPING)

@@ -11,7 +11,7 @@ use super::by_name::{CoveredResponse, UnnamedBlobs, covered_responses};
 use crate::storage::KeepStorage;
 
 /// Concurrency limit for removals. Concurrent removals share disk flushes.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_REMOVALS: usize = 32;
 
 /// Deletes the cached responses that a ledger change has discarded. The ledger must not change meanwhile.
 pub(super) struct Discarder<'a> {
@@ -40,7 +40,7 @@ impl Discarder<'_> {
         }
         let work: Vec<_> =
             discards.iter().chain(&named).map(|discard| self.discard(discard)).collect();
-        stream::iter(work).for_each_concurrent(AT_ONCE, |work| work).await;
+        stream::iter(work).for_each_concurrent(MAX_CONCURRENT_REMOVALS, |work| work).await;
     }
 
     async fn resolve(&self, discard: &NamedDiscard) -> Vec<Discard> {
@@ -62,18 +62,23 @@ impl Discarder<'_> {
             Discard::Folder(folder)
                 if self.ledger.read().is_touched_by(&ledger::Purge::Prefix(folder.clone())) =>
             {
-                self.purge_below(folder, |key| !self.ledger.read().uses(key)).await;
+                self.purge_under_prefix(folder, |key| !self.ledger.read().uses(key)).await;
             }
             Discard::Login(revocation) => {
                 // No copy of a replica that has begun before may bring one back.
-                self.outdate(&[Purge::Key(revocation.prefix.to_string())]);
-                self.purge_below(&revocation.prefix, |key| revocation.covers(key)).await;
+                self.invalidate_in_flight(&[Purge::Key(revocation.prefix.to_string())]);
+                self.purge_under_prefix(&revocation.prefix, |key| revocation.covers(key)).await;
             }
             // No answer of a member that has yet to apply it may be used.
-            Discard::Named(named) => self.outdate(&[Purge::Key(named.repository.clone())]),
+            Discard::Named(named) => {
+                self.invalidate_in_flight(&[Purge::Key(named.repository.clone())])
+            }
             Discard::Stem(stem) => {
-                self.outdating(&cache_purges(discard), self.storage.responses.purge_stem(stem))
-                    .await;
+                self.with_invalidation(
+                    &cache_purges(discard),
+                    self.storage.responses.purge_stem(stem),
+                )
+                .await;
             }
             _ => {
                 for what in cache_purges(discard) {
@@ -83,7 +88,7 @@ impl Discarder<'_> {
         }
     }
 
-    async fn purge_below(&self, prefix: &str, is_covered: impl Fn(&str) -> bool) {
+    async fn purge_under_prefix(&self, prefix: &str, is_covered: impl Fn(&str) -> bool) {
         let mut walk = self.storage.disks.walk_prefix(prefix, 0).await;
         let mut keys = Vec::new();
         while let Some(found) = walk.next().await {
@@ -91,22 +96,25 @@ impl Discarder<'_> {
             let key = found.ok().map(|meta| meta.key);
             keys.extend(key.filter(|key| key.starts_with(prefix) && is_covered(key)));
         }
-        stream::iter(keys).for_each_concurrent(AT_ONCE, |key| self.purge(Purge::Key(key))).await;
+        stream::iter(keys)
+            .for_each_concurrent(MAX_CONCURRENT_REMOVALS, |key| self.purge(Purge::Key(key)))
+            .await;
     }
 
     async fn purge(&self, what: Purge) {
-        self.outdating(std::slice::from_ref(&what), self.storage.responses.purge(&what)).await;
+        self.with_invalidation(std::slice::from_ref(&what), self.storage.responses.purge(&what))
+            .await;
     }
 
     /// Awaits `purging`, and prevents in-flight responses that match `purges` from being cached. In-flight requests are invalidated both
     /// before and after, because a revalidation that starts during the purge could restore a purged response.
-    async fn outdating(&self, purges: &[Purge], purging: impl Future<Output = ()>) {
-        self.outdate(purges);
+    async fn with_invalidation(&self, purges: &[Purge], purging: impl Future<Output = ()>) {
+        self.invalidate_in_flight(purges);
         purging.await;
-        self.outdate(purges);
+        self.invalidate_in_flight(purges);
     }
 
-    fn outdate(&self, purges: &[Purge]) {
+    fn invalidate_in_flight(&self, purges: &[Purge]) {
         for (proxy, what) in
             self.proxy.iter().flat_map(|proxy| purges.iter().map(move |what| (proxy, what)))
         {

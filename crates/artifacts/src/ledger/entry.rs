@@ -11,9 +11,9 @@ use bytes::{Buf as _, Bytes};
 use straightway_ledger::Change;
 use thiserror::Error;
 
-const FOUNDING: u8 = b'F';
-const PART: u8 = b'P';
-const COMMIT: u8 = b'C';
+const KIND_FOUNDING: u8 = b'F';
+const KIND_PART: u8 = b'P';
+const KIND_COMMIT: u8 = b'C';
 /// Maximum payload of one log entry, which must fit into one request to the leader. Larger changes are split.
 const PART_BYTES: usize = 48 << 10;
 /// Maximum total size of the buffered fragments of incomplete changes. On overflow the oldest change is dropped. If that change is later
@@ -47,19 +47,19 @@ pub(super) enum EntryError {
     Json(String),
 }
 
-pub(super) fn founding(number: u64) -> Bytes {
-    encode(FOUNDING, number, 0, &[])
+pub(super) fn encode_founding(number: u64) -> Bytes {
+    encode(KIND_FOUNDING, number, 0, &[])
 }
 
 /// Splits a change into log entries. Returns the leading fragments, which may be committed in any order, and the final entry, which must be
 /// committed last.
-pub(super) fn of_change(number: u64, json: &[u8]) -> (Vec<Bytes>, Bytes) {
+pub(super) fn encode_change(number: u64, json: &[u8]) -> (Vec<Bytes>, Bytes) {
     let (staged, last) = json.split_at(json.len().saturating_sub(PART_BYTES));
     let parts = staged
         .chunks(PART_BYTES)
         .enumerate()
-        .map(|(at, part)| encode(PART, number, at * PART_BYTES, part));
-    (parts.collect(), encode(COMMIT, number, staged.len(), last))
+        .map(|(at, part)| encode(KIND_PART, number, at * PART_BYTES, part));
+    (parts.collect(), encode(KIND_COMMIT, number, staged.len(), last))
 }
 
 fn encode(kind: u8, number: u64, offset: usize, bytes: &[u8]) -> Bytes {
@@ -83,12 +83,12 @@ impl EntryReader {
             return Some(LogEntry::Unreadable(EntryError::Truncated));
         };
         Some(match kind {
-            FOUNDING => LogEntry::Founding(number),
-            PART => {
+            KIND_FOUNDING => LogEntry::Founding(number),
+            KIND_PART => {
                 self.stage(number, offset, bytes);
                 return None;
             }
-            COMMIT => self
+            KIND_COMMIT => self
                 .complete(number, offset, bytes)
                 .map_or_else(LogEntry::Unreadable, |change| LogEntry::Change(number, change)),
             _ => LogEntry::Unreadable(EntryError::UnknownKind(kind)),
@@ -96,14 +96,14 @@ impl EntryReader {
     }
 
     fn stage(&mut self, number: u64, offset: u64, part: &[u8]) {
-        let at = self.place_of(number).unwrap_or_else(|| {
+        let at = self.staged_index(number).unwrap_or_else(|| {
             self.staged.push((number, BTreeMap::new()));
             self.staged.len() - 1
         });
         let replaced = self.staged[at].1.insert(offset, part.to_vec());
         self.staged_bytes = self.staged_bytes + part.len() - replaced.map_or(0, |part| part.len());
         while self.staged.len() > MAX_STAGED_CHANGES || self.staged_bytes > MAX_STAGED_BYTES {
-            self.take(0);
+            self.take_staged(0);
         }
     }
 
@@ -113,7 +113,7 @@ impl EntryReader {
         offset: u64,
         last: &[u8],
     ) -> Result<Box<Change>, EntryError> {
-        let parts = self.place_of(number).map(|at| self.take(at)).unwrap_or_default();
+        let parts = self.staged_index(number).map(|at| self.take_staged(at)).unwrap_or_default();
         let mut json = Vec::new();
         for (offset, part) in
             parts.iter().map(|(offset, part)| (*offset, &part[..])).chain([(offset, last)])
@@ -126,11 +126,11 @@ impl EntryReader {
         serde_json::from_slice(&json).map_err(|error| EntryError::Json(error.to_string()))
     }
 
-    fn place_of(&self, number: u64) -> Option<usize> {
+    fn staged_index(&self, number: u64) -> Option<usize> {
         self.staged.iter().position(|(other, _)| *other == number)
     }
 
-    fn take(&mut self, at: usize) -> BTreeMap<u64, Vec<u8>> {
+    fn take_staged(&mut self, at: usize) -> BTreeMap<u64, Vec<u8>> {
         let (_, parts) = self.staged.remove(at);
         self.staged_bytes -= parts.values().map(Vec::len).sum::<usize>();
         parts
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn a_long_change_counts_from_its_last_entry_and_only_with_all_parts() {
         for key_bytes in [1, PART_BYTES, 3 * PART_BYTES] {
-            let (parts, last) = of_change(7, &serde_json::to_vec(&change(key_bytes)).unwrap());
+            let (parts, last) = encode_change(7, &serde_json::to_vec(&change(key_bytes)).unwrap());
             for skipped in 0..=parts.len() {
                 let mut reader = EntryReader::default();
                 for (_, part) in parts.iter().enumerate().rev().filter(|(at, _)| *at != skipped) {
@@ -178,7 +178,7 @@ mod tests {
             let mut reader = EntryReader::default();
             for (kind, number, offset, bytes) in entries {
                 reader.read(&bytes);
-                reader.read(&encode([PART, PART, COMMIT, 0][kind], number, offset, &bytes));
+                reader.read(&encode([KIND_PART, KIND_PART, KIND_COMMIT, 0][kind], number, offset, &bytes));
                 prop_assert!(reader.staged.len() <= MAX_STAGED_CHANGES);
             }
         }

@@ -15,7 +15,7 @@ use straightway_proxy::{ChangeCounter, MissedPurges};
 use tokio::sync::{oneshot, watch};
 
 use super::age::{AgeFile, CopyAge, MemberFolder};
-use super::copy::{LedgerCopy, WriteTurn, note_failure};
+use super::copy::{LedgerCopy, WriteTurn, log_write_failure};
 use super::entry::{EntryReader, LogEntry};
 use super::found::LedgerSource;
 use super::legacy::{LegacyNotes, LegacyRecords};
@@ -25,9 +25,9 @@ use crate::error::KeepError;
 
 /// Maximum number of changes buffered while this member waits to download the ledger from a peer. On overflow the buffer is cleared, so
 /// only a ledger that already includes the dropped changes is accepted.
-const MAX_SKIPPED: usize = 1024;
+const MAX_BUFFERED_CHANGES: usize = 1024;
 
-const UNSTORED: KeepError = KeepError::Busy(
+const WRITE_FAILED_ERROR: KeepError = KeepError::Busy(
     "this member cannot write the ledger to its cache, so the command may not last; check its disk, or repeat the command at another member",
 );
 
@@ -98,9 +98,9 @@ impl LogFollower {
         let known = file.read().await;
         let mut age = known.unwrap_or_else(CopyAge::unknown);
         let stored = copy
-            .turn()
+            .write_turn()
             .await
-            .stored_place()
+            .stored_log_position()
             .filter(|place| place.folder == age.place.folder && place.index >= age.place.index);
         let standing = match known {
             None => Standing::Unswitched,
@@ -154,7 +154,7 @@ impl LogFollower {
 
     /// Whether this member used to keep files, but its cache now has no ledger. The disk may just be unmounted, so this empty ledger must
     /// not become the cluster's.
-    pub(super) fn is_at_stake(&self) -> bool {
+    pub(super) fn is_ledger_missing(&self) -> bool {
         self.is_at_stake.load(Ordering::Acquire)
     }
 
@@ -185,13 +185,18 @@ impl LogFollower {
         };
         match entry {
             LogEntry::Change(number, change) if is_current => {
-                self.follow(&mut state, &mut copy.turn().await, copy, (index, number, change))
-                    .await;
+                self.apply_change(
+                    &mut state,
+                    &mut copy.write_turn().await,
+                    copy,
+                    (index, number, change),
+                )
+                .await;
                 false
             }
             LogEntry::Change(number, change) => {
                 let removes_responses = change.action.removes_responses();
-                if state.skipped.len() < MAX_SKIPPED {
+                if state.skipped.len() < MAX_BUFFERED_CHANGES {
                     state.skipped.push((index, number, change));
                 } else {
                     state.widen_gap(index);
@@ -202,11 +207,11 @@ impl LogFollower {
             LogEntry::Founding(number)
                 if state.founding.as_ref().is_some_and(|founding| is_this(founding, number)) =>
             {
-                let mut turn = copy.turn().await;
+                let mut turn = copy.write_turn().await;
                 if copy.read().number() > 0 {
-                    turn.branch_to(LedgerId(number))
+                    turn.fork_with_id(LedgerId(number))
                         .await
-                        .unwrap_or_else(|error| note_failure(&error));
+                        .unwrap_or_else(|error| log_write_failure(&error));
                 }
                 state.widen_gap(index);
                 self.become_current(&mut state, &mut turn, copy, index).await;
@@ -216,7 +221,7 @@ impl LogFollower {
                 state.widen_gap(index);
                 // Only a copy that was made from the same keeps knows all that the founder has.
                 let is_alike =
-                    self.standing() != Standing::Behind && copy.turn().await.is_provisional();
+                    self.standing() != Standing::Behind && copy.write_turn().await.is_provisional();
                 let standing = if is_alike { Standing::Switching } else { Standing::Behind };
                 self.fall_behind(&mut state, index, standing).await;
                 false
@@ -232,7 +237,7 @@ impl LogFollower {
 
     /// Marks the ledger copy as outdated, because a Raft snapshot has replaced the log entries up to `index`. Snapshots do not include the
     /// ledger.
-    pub(super) async fn skip(&self, index: u64) {
+    pub(super) async fn skip_entries(&self, index: u64) {
         let mut state = self.state.lock().await;
         state.widen_gap(index);
         self.fall_behind(&mut state, index, Standing::Behind).await;
@@ -254,14 +259,16 @@ impl LogFollower {
         state.age.is_blank =
             copy.read().number() == 0 && copy.storage.disks.keep_names().is_empty();
         if !state.age.is_blank {
-            turn.store(Some(state.age.place)).await.unwrap_or_else(|error| note_failure(&error));
+            turn.store(Some(state.age.place))
+                .await
+                .unwrap_or_else(|error| log_write_failure(&error));
         }
         state.age.has_holds = copy.protects_any();
         state.file.write(state.age).await;
         for skipped in
             std::mem::take(&mut state.skipped).into_iter().filter(|(later, ..)| *later > index)
         {
-            self.follow(state, turn, copy, skipped).await;
+            self.apply_change(state, turn, copy, skipped).await;
         }
         self.set_standing(Standing::Current);
     }
@@ -273,7 +280,7 @@ impl LogFollower {
         self.set_standing(Standing::Unswitched);
     }
 
-    async fn follow(
+    async fn apply_change(
         &self,
         state: &mut FollowerState,
         turn: &mut WriteTurn<'_>,
@@ -281,15 +288,15 @@ impl LogFollower {
         (index, number, change): (u64, u64, Box<Change>),
     ) {
         let place = LogPlace { index, ..state.age.place };
-        let outcome = turn.follow(*change, LedgerId(number), place).await;
+        let outcome = turn.apply_from_log(*change, LedgerId(number), place).await;
         if outcome.is_ok() {
             state.age = CopyAge { place, is_blank: false, has_holds: copy.protects_any() };
             state.file.write(state.age).await;
         }
         if let Some(command) = self.waiting.lock().remove(&number) {
-            drop(command.send(
-                outcome.and_then(|effects| turn.is_stored().then_some(effects).ok_or(UNSTORED)),
-            ));
+            drop(command.send(outcome.and_then(|effects| {
+                turn.is_stored().then_some(effects).ok_or(WRITE_FAILED_ERROR)
+            })));
         }
     }
 
@@ -312,7 +319,11 @@ impl LogFollower {
 impl FollowerState {
     /// Returns the local ledger content to merge into the cluster's ledger. While a provisional ledger is in use, returns the content of
     /// the ledger that it replaced, if any.
-    pub(super) fn contribution(&self, turn: &WriteTurn<'_>, copy: &LedgerCopy) -> Option<Content> {
+    pub(super) fn content_to_merge(
+        &self,
+        turn: &WriteTurn<'_>,
+        copy: &LedgerCopy,
+    ) -> Option<Content> {
         if turn.is_provisional() {
             return self.own_ledger.as_ref().map(|ledger| ledger.content().clone());
         }

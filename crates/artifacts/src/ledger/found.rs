@@ -7,7 +7,7 @@ use straightway_ledger::{
     Stamp, Text,
 };
 
-use super::ids::{blank, new_id};
+use super::ids::{blank_ledger, new_id};
 use super::legacy::{LegacyNotes, migrate};
 use super::protection::EvictionProtection;
 use super::store::{StoredRecords, UnreadableLedger};
@@ -54,13 +54,15 @@ pub(super) enum LedgerSource {
 
 impl FoundKeeps {
     pub(super) fn add(&mut self, keep: Keep) {
-        if let Some(keep) = self.records.take(keep).and_then(|keep| self.protection.take(keep)) {
+        if let Some(keep) =
+            self.records.try_consume(keep).and_then(|keep| self.protection.try_consume(keep))
+        {
             self.legacy.add(&keep);
         }
     }
 
     /// Rebuilds the ledger from the entries found in the cache. Returns `None` if a later release wrote the ledger.
-    pub(super) fn ledger(&self) -> Option<FoundLedger> {
+    pub(super) fn rebuild_ledger(&self) -> Option<FoundLedger> {
         self.ledger_from(replay(&self.records))
     }
 
@@ -74,7 +76,7 @@ impl FoundKeeps {
                     || self.records.is_provisional()
                     || !self.legacy.is_empty() =>
             {
-                (blank(), LedgerSource::Nothing, BTreeSet::new())
+                (blank_ledger(), LedgerSource::Nothing, BTreeSet::new())
             }
             Ok(None) | Err(UnreadableLedger::Damaged) => {
                 (self.salvage(), LedgerSource::Salvage, BTreeSet::new())
@@ -83,7 +85,7 @@ impl FoundKeeps {
         };
         if !self.legacy.is_empty() && !self.records.replaces_legacy_keeps() {
             migrate(&mut ledger, self.legacy.records());
-            source = if self.legacy.is_of_cluster() {
+            source = if self.legacy.is_from_cluster() {
                 LedgerSource::ClusterKeeps
             } else {
                 LedgerSource::OwnKeeps
@@ -125,13 +127,13 @@ impl FoundKeeps {
 
 /// Rebuilds the ledger from its persisted snapshot and changes. Can be slow for a large ledger.
 pub(super) fn replay(records: &StoredRecords) -> Replayed {
-    let Some((head, stream)) = records.stream()? else { return Ok(None) };
-    let json = simdutf8::basic::from_utf8(&stream).map_err(|error| note_damage(&error))?;
-    let (ledger, effects) = Ledger::replay(json).map_err(|error| note_damage(&error))?;
+    let Some((head, stream)) = records.reassemble()? else { return Ok(None) };
+    let json = simdutf8::basic::from_utf8(&stream).map_err(|error| report_damage(&error))?;
+    let (ledger, effects) = Ledger::replay(json).map_err(|error| report_damage(&error))?;
     Ok(Some((ledger, if head.is_finished { BTreeSet::new() } else { effects.discards })))
 }
 
-fn note_damage(error: &impl std::fmt::Display) -> UnreadableLedger {
+fn report_damage(error: &impl std::fmt::Display) -> UnreadableLedger {
     tracing::warn!(%error, "the stored ledger cannot be read");
     UnreadableLedger::Damaged
 }

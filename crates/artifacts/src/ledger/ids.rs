@@ -2,7 +2,7 @@
 use straightway_ledger::{Ledger, LedgerId};
 
 /// Creates an empty ledger with a placeholder ID. The ledger gets a real ID before its first change.
-pub(super) fn blank() -> Ledger {
+pub(super) fn blank_ledger() -> Ledger {
     Ledger::new(LedgerId(0))
 }
 

@@ -44,6 +44,6 @@ pub use found::DAMAGED_LEDGER;
 pub(crate) use history::{may_concern_mirror, purge_note};
 pub(crate) use mirrors::{address_changes, address_of, has_own_names_of, mirror_keys, mirror_of};
 pub(crate) use selection::ItemSelection;
-pub(crate) use service::detached;
+pub(crate) use service::run_detached;
 pub use service::{Requester, SiteLedger};
 pub use spared::on_disk as spared_on_disk;

@@ -16,7 +16,7 @@ use crate::storage::KeepStorage;
 
 /// The name prefix of the durable cache entries that list the keys protected from eviction. Each entry holds one segment of the list.
 const PREFIX: &str = "\u{1}protected/";
-const SEGMENT_STEMS: usize = 512;
+const STEMS_PER_SEGMENT: usize = 512;
 /// The disk-set identifier (`Disks::arrangement`) of a cache that has only ever had one disk. Any other value makes startup recompute the
 /// space reserved on each disk.
 const ONE_DISK: u64 = 1;
@@ -56,11 +56,11 @@ impl EvictionProtection {
     /// Preallocates the hash table for the segments listed in `names`, to avoid rehashing while they are loaded.
     pub(super) fn reserve_for(&mut self, names: &[String]) {
         let segments = names.iter().filter(|name| name.starts_with(PREFIX)).count();
-        self.stems.reserve(segments * SEGMENT_STEMS);
+        self.stems.reserve(segments * STEMS_PER_SEGMENT);
     }
 
     /// Consumes the durable cache entry `keep` if it holds part of the list of protected keys. Otherwise returns `keep` to the caller.
-    pub(super) fn take(&mut self, keep: Keep) -> Option<Keep> {
+    pub(super) fn try_consume(&mut self, keep: Keep) -> Option<Keep> {
         let Some(number) = keep.name.strip_prefix(PREFIX).and_then(|number| number.parse().ok())
         else {
             return Some(keep);
@@ -79,7 +79,7 @@ impl EvictionProtection {
                 self.unwritten.insert(number);
             }
         }
-        self.with_room.extend((segment.len() < SEGMENT_STEMS).then_some(number));
+        self.with_room.extend((segment.len() < STEMS_PER_SEGMENT).then_some(number));
         self.segments.insert(number, segment.into_iter().collect());
         None
     }
@@ -115,7 +115,7 @@ impl EvictionProtection {
             segment.remove(stem);
             self.stems.remove(stem);
         }
-        if segment.len() < SEGMENT_STEMS {
+        if segment.len() < STEMS_PER_SEGMENT {
             self.with_room.insert(number);
         } else {
             self.with_room.remove(&number);
@@ -145,7 +145,7 @@ impl EvictionProtection {
 
     /// Schedules the protection of the key prefix `stem` to be rewritten. The rewrite makes the cache redistribute the reserved space
     /// according to what each disk now stores.
-    pub(super) fn recharge(&mut self, stem: &Text) {
+    pub(super) fn mark_for_rewrite(&mut self, stem: &Text) {
         self.unwritten.extend(self.stems.get(stem).map(|protected| protected.segment));
     }
 

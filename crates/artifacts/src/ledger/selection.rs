@@ -28,7 +28,7 @@ impl ItemSelection {
         }
     }
 
-    pub(crate) fn has(&self, id: &ItemId) -> bool {
+    pub(crate) fn contains(&self, id: &ItemId) -> bool {
         match self {
             Self::Only(items) => items.contains(id),
             Self::All => true,

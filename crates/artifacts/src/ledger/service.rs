@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::age::MemberFolder;
 use super::catch_up::{self, MemberLedger, PeerStanding};
-use super::copy::{LedgerCopy, json_line, note_failure};
+use super::copy::{LedgerCopy, json_line, log_write_failure};
 use super::follower::LogFollower;
 use super::found::{LedgerSource, has_lost_own_names};
 use super::legacy;
@@ -29,9 +29,9 @@ use crate::error::KeepError;
 use crate::storage::KeepStorage;
 
 /// How often a member checks whether its ledger copy has to catch up.
-const TICK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The retry interval for catching up with the cluster's ledger at startup.
-const START_PAUSE: Duration = Duration::from_millis(100);
+const START_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long startup waits for the ledger to catch up with the cluster.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a command waits for the ledger to catch up with the cluster, or for a quorum.
@@ -41,13 +41,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The retry interval for failed ledger writes to the cache. Also the maximum pause between two attempts to catch up.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-const UNSWITCHED: KeepError = KeepError::Busy(
+const UNSWITCHED_ERROR: KeepError = KeepError::Busy(
     "keeps cannot change until all members run this release and answer; upgrade or start the others, or remove them from the cluster",
 );
-const BEHIND: KeepError = KeepError::Busy(
+const BEHIND_ERROR: KeepError = KeepError::Busy(
     "this member has missed changes of the ledger, and no other one has sent them yet; start the other members, or remove those that are gone for good",
 );
-const NO_MAJORITY: KeepError = KeepError::Busy(
+const NO_MAJORITY_ERROR: KeepError = KeepError::Busy(
     "this member cannot reach a majority of its cluster; ask another member, or start the others",
 );
 
@@ -105,12 +105,13 @@ impl SiteLedger {
             let (copy, source, legacy) = LedgerCopy::open(storage, folder.is_some()).await?;
             let has_files = matches!(source, LedgerSource::Store | LedgerSource::OwnKeeps)
                 && copy.read().size() > 0;
-            let has_brought_keeps = has_files && copy.turn().await.stored_place().is_none();
+            let has_brought_keeps =
+                has_files && copy.write_turn().await.stored_log_position().is_none();
             let mut follower = None;
             if let Some(folder) = folder {
                 follower = Some(LogFollower::open(&copy, source, folder, legacy).await);
             } else {
-                settle_alone(&copy).await?;
+                recover_standalone(&copy).await?;
             }
             Ok(Arc::new(Self {
                 copy,
@@ -146,18 +147,18 @@ impl SiteLedger {
                 Err(error) => tracing::debug!(%error, "the ledger has not caught up yet"),
                 Ok(()) => {}
             }
-            let is_at_stake = member.follower.is_at_stake();
+            let is_at_stake = member.follower.is_ledger_missing();
             let is_worth_waiting = is_at_stake
                 || self.is_behind()
                     && member.cluster.members().iter().all(|other| member.cluster.answers(*other));
             if !is_worth_waiting || began.elapsed() >= START_TIMEOUT {
                 return if is_at_stake { Err(KeepError::LedgerAtStake) } else { Ok(()) };
             }
-            sleep(START_PAUSE).await;
+            sleep(START_RETRY_DELAY).await;
         }
     }
 
-    pub(crate) fn use_proxy(&self, proxy: &Arc<Proxy>) {
+    pub(crate) fn set_proxy(&self, proxy: &Arc<Proxy>) {
         self.copy.proxy.get_or_init(|| Arc::downgrade(proxy));
     }
 
@@ -172,7 +173,7 @@ impl SiteLedger {
                 self.catch_up().await;
                 // With very many keeps, an attempt takes long.
                 let rested = Instant::now() + (began.elapsed() * 4).min(UPKEEP_INTERVAL);
-                drop(timeout_at(next_check(TICK).max(rested), standing.changed()).await);
+                drop(timeout_at(next_check(CHECK_INTERVAL).max(rested), standing.changed()).await);
             }
         };
         let storing = async {
@@ -180,14 +181,17 @@ impl SiteLedger {
             let mut arrangement = self.copy.storage.disks.arrangement();
             let mut last_upkeep = Instant::now();
             loop {
-                let has_changed = timeout_at(next_check(TICK), changed.changed()).await.is_ok();
+                let has_changed =
+                    timeout_at(next_check(CHECK_INTERVAL), changed.changed()).await.is_ok();
                 let earlier =
                     std::mem::replace(&mut arrangement, self.copy.storage.disks.arrangement());
                 if has_changed || earlier != arrangement || last_upkeep.elapsed() >= UPKEEP_INTERVAL
                 {
                     let ledger = self.clone();
-                    if let Err(error) = detached(async move { ledger.upkeep().await }).await {
-                        note_failure(&error);
+                    if let Err(error) =
+                        run_detached(async move { ledger.persist_and_compact().await }).await
+                    {
+                        log_write_failure(&error);
                         sleep(UPKEEP_INTERVAL).await;
                     }
                     last_upkeep = Instant::now();
@@ -202,17 +206,17 @@ impl SiteLedger {
         tokio::join!(following, storing, watching);
     }
 
-    async fn upkeep(&self) -> Result<(), KeepError> {
+    async fn persist_and_compact(&self) -> Result<(), KeepError> {
         if let Some(follower) = &self.follower {
             let state = follower.state.lock().await;
-            let mut turn = self.copy.turn().await;
+            let mut turn = self.copy.write_turn().await;
             if follower.standing() == Standing::Current && !state.age.is_blank && !turn.is_stored()
             {
                 turn.store(Some(state.age.place)).await?;
             }
         }
-        self.copy.turn().await.protect().await?;
-        while self.copy.turn().await.release_legacy_keeps().await? {}
+        self.copy.write_turn().await.protect().await?;
+        while self.copy.write_turn().await.release_legacy_keeps().await? {}
         self.copy.compact().await?;
         Box::pin(self.copy.write_unrecorded_purges()).await
     }
@@ -223,7 +227,7 @@ impl SiteLedger {
             return;
         }
         let ledger = self.clone();
-        let catching_up = detached(async move {
+        let catching_up = run_detached(async move {
             match ledger.member() {
                 Some(member) => member.catch_up().await,
                 None => Ok(()),
@@ -276,9 +280,9 @@ impl SiteLedger {
         let Some(member) = self.member() else {
             let ledger = self.clone();
             let writing = self.runtime.spawn(async move {
-                let mut turn = ledger.copy.turn().await;
+                let mut turn = ledger.copy.write_turn().await;
                 let effects = turn.write(change).await?;
-                turn.finish(&effects.discards).await;
+                turn.finish_discards(&effects.discards).await;
                 Ok(effects)
             });
             return writing.await.map_err(|_| KeepError::STOPPING)?;
@@ -317,10 +321,10 @@ impl SiteLedger {
 
     /// Whether all other reachable members have an up-to-date ledger. Background changes wait for this, because a member that is still
     /// downloading the ledger would miss them, and delay its clients until it has caught up.
-    pub(crate) async fn is_handed_out(&self) -> bool {
+    pub(crate) async fn are_peers_current(&self) -> bool {
         let Some(member) = self.member() else { return true };
         let is_waiting = |(_, peer): &(u64, PeerStanding)| matches!(peer, PeerStanding::Answering(status) if status.standing != Standing::Current);
-        !member.peers().await.iter().any(is_waiting)
+        !member.peer_standings().await.iter().any(is_waiting)
     }
 
     /// Removes the keeps of an earlier release from the log, once each voter has stored the ledger that replaces them.
@@ -337,7 +341,14 @@ impl SiteLedger {
             PeerStanding::Silent(is_lasting) => !is_lasting,
         };
         let here = PeerStanding::Answering(catch_up::status(&self.copy, member.follower));
-        if member.peers().await.into_iter().map(|(_, peer)| peer).chain([here]).all(has_stored) {
+        if member
+            .peer_standings()
+            .await
+            .into_iter()
+            .map(|(_, peer)| peer)
+            .chain([here])
+            .all(has_stored)
+        {
             legacy::remove_all(&**member.cluster).await?;
         }
         Ok(())
@@ -362,8 +373,8 @@ impl SiteLedger {
         }
         match self.standing() {
             Standing::Current => Ok(()),
-            Standing::Unswitched => Err(UNSWITCHED),
-            Standing::Switching | Standing::Behind => Err(BEHIND),
+            Standing::Unswitched => Err(UNSWITCHED_ERROR),
+            Standing::Switching | Standing::Behind => Err(BEHIND_ERROR),
         }
     }
 
@@ -378,15 +389,15 @@ impl SiteLedger {
         Some(self.standing())
             .filter(is_known)
             .map(|standing| standing == Standing::Current)
-            .ok_or(BEHIND)
+            .ok_or(BEHIND_ERROR)
     }
 
     /// Returns the wall-clock times of all reachable members in milliseconds, sorted. Callers use the median, so that one wrong clock does
     /// no harm.
-    pub(crate) async fn clocks(&self) -> Vec<u64> {
+    pub(crate) async fn member_clocks_ms(&self) -> Vec<u64> {
         let mut clocks = Vec::new();
         if let Some(member) = self.member() {
-            for (_, peer) in member.peers().await {
+            for (_, peer) in member.peer_standings().await {
                 clocks.extend(if let PeerStanding::Answering(status) = peer {
                     Some(status.time_ms)
                 } else {
@@ -428,7 +439,7 @@ impl SiteLedger {
     }
 
     pub(crate) fn require_majority(&self) -> Result<(), KeepError> {
-        if self.lacks_majority() { Err(NO_MAJORITY) } else { Ok(()) }
+        if self.lacks_majority() { Err(NO_MAJORITY_ERROR) } else { Ok(()) }
     }
 
     pub(crate) fn set_serve_without_majority(&self, is_allowed: bool) {
@@ -445,7 +456,7 @@ impl SiteLedger {
     }
 
     /// Waits briefly for this member's ledger to catch up, if it is behind. Returns `false` if the ledger is still behind.
-    pub(crate) async fn await_changes(&self) -> bool {
+    pub(crate) async fn wait_for_catch_up(&self) -> bool {
         if let Some(follower) = self.follower.as_ref().filter(|follower| follower.is_behind())
             && !self.lacks_majority()
         {
@@ -475,7 +486,7 @@ impl SiteLedger {
         repository: &str,
         counts: impl Fn(&Ledger, &MirrorId) -> bool,
     ) -> bool {
-        if !self.await_changes().await {
+        if !self.wait_for_catch_up().await {
             return true;
         }
         let ledger = self.copy.read();
@@ -503,7 +514,7 @@ impl SiteLedger {
     /// ledger.
     pub(crate) async fn skip_entries(&self, index: u64) {
         if let Some(follower) = &self.follower {
-            follower.skip(index).await;
+            follower.skip_entries(index).await;
         }
     }
 
@@ -513,7 +524,7 @@ impl SiteLedger {
     }
 
     pub(crate) async fn answer_copy(&self) -> Result<MemberAnswer, CallError> {
-        let transfer = self.member().ok_or("it is starting")?.transfer().await;
+        let transfer = self.member().ok_or("it is starting")?.snapshot_for_transfer().await;
         Ok(MemberAnswer::LedgerCopy(Box::new(transfer.ok_or("it lacks changes itself")?)))
     }
 
@@ -528,26 +539,26 @@ impl SiteLedger {
 
 /// Performs startup recovery on a standalone node: drops the responses that missed purges may have covered, and ends the previous process's
 /// leases.
-async fn settle_alone(copy: &LedgerCopy) -> Result<(), KeepError> {
+async fn recover_standalone(copy: &LedgerCopy) -> Result<(), KeepError> {
     let responses = &copy.storage.responses;
-    let mut turn = copy.turn().await;
+    let mut turn = copy.write_turn().await;
     if let Some(seen) = responses.doubt() {
-        let spared = spared::all_of(&copy.read());
+        let spared = spared::all_files_of(&copy.read());
         responses.sort_out(spared).await?;
         // A member that runs without its cluster has yet to learn what that has purged.
-        if turn.stored_place().is_none() && !turn.is_provisional() {
+        if turn.stored_log_position().is_none() && !turn.is_provisional() {
             responses.end_doubt(seen).await;
         }
     }
     if !copy.read().leases().is_empty() {
-        turn.branch().await.unwrap_or_else(|error| note_failure(&error));
+        turn.fork().await.unwrap_or_else(|error| log_write_failure(&error));
     }
     Ok(())
 }
 
 /// Runs `change` in a separate task, so that it completes even if the caller is cancelled. Cache writes continue after cancellation, so
 /// stopping halfway would leave the ledger and the cache inconsistent.
-pub(crate) async fn detached<T: Send + 'static>(
+pub(crate) async fn run_detached<T: Send + 'static>(
     change: impl Future<Output = Result<T, KeepError>> + Send + 'static,
 ) -> Result<T, KeepError> {
     tokio::spawn(change).await.map_err(|_| KeepError::Cache(CacheError::Closed))?

@@ -13,10 +13,10 @@ use super::legacy::UNTAGGED_GENERATION;
 
 /// Builds a predicate for the responses that a disk or member may retain after being offline. It accepts the files that were not purged
 /// between the `earlier` ledger and the `present` one.
-pub(super) fn between(earlier: &Ledger, present: &Ledger) -> SpareTest {
+pub(super) fn unpurged_between(earlier: &Ledger, present: &Ledger) -> SpareTest {
     // No generation tells what was purged then, and the cache may have the only copy.
     if is_salvaged(earlier) || is_salvaged(present) {
-        return all_of(present);
+        return all_files_of(present);
     }
     let generations: HashSet<_> = files(earlier).map(|file| (&file.key, file.generation)).collect();
     // By stem, the tags whose purges would have changed the ledger. `None`: it stays whatever its tags are.
@@ -44,7 +44,7 @@ pub(super) fn between(earlier: &Ledger, present: &Ledger) -> SpareTest {
 
 /// Builds a predicate that retains the responses of all files in `ledger`. Use it when the ledger reflects every purge that the cache may
 /// have missed.
-pub(super) fn all_of(ledger: &Ledger) -> SpareTest {
+pub(super) fn all_files_of(ledger: &Ledger) -> SpareTest {
     let stems: HashSet<Text> =
         files(ledger).flat_map(File::keys).map(|(stem, _)| stem.clone()).collect();
     Arc::new(move |key, _| Keep::stems_of(key).any(|stem| stems.contains(stem)))
@@ -59,10 +59,10 @@ pub fn on_disk(earlier: &[Keep], present: &[Keep]) -> SpareTest {
         found
     });
     // The node does not start with a ledger that it cannot read.
-    let Some((before, now)) = earlier.ledger().zip(present.ledger()) else {
+    let Some((before, now)) = earlier.rebuild_ledger().zip(present.rebuild_ledger()) else {
         return Arc::new(|_, _| true);
     };
-    let is_spared = between(&before.ledger, &now.ledger);
+    let is_spared = unpurged_between(&before.ledger, &now.ledger);
     if !present.records.is_provisional() {
         return is_spared;
     }
@@ -134,7 +134,7 @@ mod tests {
             ("another login revoked", vec![revoke("-other")], true, true),
             ("revoked again", vec![revoke("-guest")], false, true),
         ] {
-            let stays = between(&earlier, &after(earlier.clone(), missed));
+            let stays = unpurged_between(&earlier, &after(earlier.clone(), missed));
             let found = (stays("o/a#name-guest", &["known"]), stays("o/#sha256:1#slice", &[]));
             assert_eq!(found, (has_name, has_blob), "{what}");
             assert!(!stays("o/a", &["unknown"]) && !stays("o/ab", &[]), "{what}");

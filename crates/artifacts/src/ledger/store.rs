@@ -17,22 +17,22 @@ use crate::storage::KeepStorage;
 const FORMAT: u32 = 2;
 /// The name prefix of the durable cache entries that store the ledger. Operators cannot create such names.
 const PREFIX: &str = "\u{1}ledger/";
-const HEAD: &str = "head";
+const HEAD_RECORD: &str = "head";
 /// The name of a marker record that shows that a ledger existed, even if the ledger itself is lost. Ordinary changes do not rewrite it. Its
 /// content says whether any models were imported from local folders.
-const MARK: &str = "mark";
+const MARKER_RECORD: &str = "mark";
 const HAS_OWN_NAMES: &[u8] = b"own names";
 /// The marker value which says that no ledger is stored because the cluster has not created one yet. It distinguishes that state from a
 /// lost ledger.
 const PROVISIONAL: &[u8] = b"provisional";
-const COPIES: [&str; 2] = ["/a", "/b"];
+const COPY_SUFFIXES: [&str; 2] = ["/a", "/b"];
 /// Maximum size of the recent changes stored inline in the ledger's root record. Every change rewrites that record, so larger data is moved
 /// to separate records.
 const MAX_TAIL_BYTES: usize = 32 << 10;
 const PIECE_BYTES: usize = 4 << 20;
-/// Sets the compaction threshold: a new snapshot is written once `change_bytes > snapshot_bytes / CHANGES_PART + SLACK_BYTES`. Per byte,
-/// changes take several times longer to load at startup than a snapshot.
-const CHANGES_PART: u64 = 8;
+/// Sets the compaction threshold: a new snapshot is written once `change_bytes > snapshot_bytes / COMPACTION_DIVISOR + SLACK_BYTES`. Per
+/// byte, changes take several times longer to load at startup than a snapshot.
+const COMPACTION_DIVISOR: u64 = 8;
 const SLACK_BYTES: u64 = 64 << 10;
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(super) struct LedgerStore {
     head: LedgerHead,
     /// Whether the persisted ledger matches the in-memory ledger.
     is_current: bool,
-    /// The content of the marker record [`MARK`], if that record exists.
+    /// The content of the marker record [`MARKER_RECORD`], if that record exists.
     mark: Option<Bytes>,
 }
 
@@ -113,7 +113,7 @@ impl StoredRecords {
     }
 
     /// Consumes `keep` if it stores a part of the persisted ledger. Otherwise returns `keep` to the caller.
-    pub(super) fn take(&mut self, keep: Keep) -> Option<Keep> {
+    pub(super) fn try_consume(&mut self, keep: Keep) -> Option<Keep> {
         if !Self::is_record(&keep.name) {
             return Some(keep);
         }
@@ -124,7 +124,7 @@ impl StoredRecords {
     pub(super) async fn read(storage: &KeepStorage, names: Vec<String>) -> Result<Self, KeepError> {
         let mut records = Self::default();
         for name in names {
-            if !records.has_twin_of(&name)
+            if !records.has_other_copy_of(&name)
                 && let Some(keep) = storage.read_keep(&name).await?
             {
                 records.0.insert(name, keep.note);
@@ -135,15 +135,15 @@ impl StoredRecords {
 
     /// Whether `name` is the second copy of an already loaded record, and so need not be read. Always `false` for the root record, whose
     /// two copies may differ.
-    fn has_twin_of(&self, name: &str) -> bool {
-        let record = name.strip_prefix(PREFIX).and_then(|name| name.strip_suffix(COPIES[1]));
-        record.is_some_and(|record| record != HEAD && self.get(record).is_some())
+    fn has_other_copy_of(&self, name: &str) -> bool {
+        let record = name.strip_prefix(PREFIX).and_then(|name| name.strip_suffix(COPY_SUFFIXES[1]));
+        record.is_some_and(|record| record != HEAD_RECORD && self.get(record).is_some())
     }
 
     /// Returns the ledger's root record and its reassembled JSON. Returns `Ok(None)` if no ledger was ever stored.
-    pub(super) fn stream(&self) -> Result<Option<(LedgerHead, Vec<u8>)>, UnreadableLedger> {
+    pub(super) fn reassemble(&self) -> Result<Option<(LedgerHead, Vec<u8>)>, UnreadableLedger> {
         let Some(head) = self.head() else {
-            return if self.get(MARK).is_some() && !self.is_provisional() {
+            return if self.get(MARKER_RECORD).is_some() && !self.is_provisional() {
                 Err(UnreadableLedger::Damaged)
             } else {
                 Ok(None)
@@ -174,7 +174,7 @@ impl StoredRecords {
 
     /// Whether this member has stored no ledger because its cluster still uses an earlier release's keeps.
     pub(super) fn is_provisional(&self) -> bool {
-        self.get(MARK).is_some_and(|note| note == PROVISIONAL) && self.head().is_none()
+        self.get(MARKER_RECORD).is_some_and(|note| note == PROVISIONAL) && self.head().is_none()
     }
 
     /// Whether the persisted ledger already includes the legacy keeps that remain in the cache. Returns `false` if the ledger's root record
@@ -185,11 +185,11 @@ impl StoredRecords {
 
     /// Whether the unreadable ledger may have listed models imported from local folders, according to the marker record.
     pub(super) fn may_have_had_own_names(&self) -> bool {
-        self.get(MARK).is_none_or(|note| note == HAS_OWN_NAMES)
+        self.get(MARKER_RECORD).is_none_or(|note| note == HAS_OWN_NAMES)
     }
 
     fn head(&self) -> Option<LedgerHead> {
-        self.copies(HEAD)
+        self.copies(HEAD_RECORD)
             .filter_map(|note| LedgerHead::decode(note))
             .max_by_key(|head| head.sequence)
     }
@@ -210,7 +210,7 @@ impl LedgerStore {
             storage,
             head: records.head().unwrap_or_default(),
             is_current,
-            mark: records.get(MARK).cloned(),
+            mark: records.get(MARKER_RECORD).cloned(),
         }
     }
 
@@ -223,17 +223,21 @@ impl LedgerStore {
     }
 
     /// Marks the persisted ledger as outdated, after the in-memory ledger has changed without being written.
-    pub(super) fn outdate(&mut self) {
+    pub(super) fn mark_outdated(&mut self) {
         self.is_current = false;
     }
 
     /// Rewrites each damaged or outdated copy of a record, and deletes unreferenced records left by a crash.
-    pub(super) async fn mend(&mut self, records: &StoredRecords) -> Result<(), CacheError> {
+    pub(super) async fn repair(&mut self, records: &StoredRecords) -> Result<(), CacheError> {
         let mut present: BTreeSet<_> = self.storage.disks.keep_names().into_iter().collect();
-        let needed =
-            self.head.runs.iter().flat_map(PieceRun::names).chain([HEAD, MARK].map(str::to_owned));
+        let needed = self
+            .head
+            .runs
+            .iter()
+            .flat_map(PieceRun::names)
+            .chain([HEAD_RECORD, MARKER_RECORD].map(str::to_owned));
         for record in needed {
-            let note = if record == HEAD {
+            let note = if record == HEAD_RECORD {
                 Some(self.head.encode())
             } else {
                 records.get(&record).cloned()
@@ -265,7 +269,7 @@ impl LedgerStore {
         let mut head = LedgerHead { place, is_finished, ..self.head.clone() };
         head.tail.extend_from_slice(json);
         if head.tail.len() > MAX_TAIL_BYTES {
-            self.seal(&mut head).await?;
+            self.seal_tail(&mut head).await?;
         }
         self.write_head(head).await
     }
@@ -278,7 +282,7 @@ impl LedgerStore {
         place: Option<LogPlace>,
         replaces_legacy_keeps: bool,
     ) -> Result<(), CacheError> {
-        let unit_bytes = unit_bytes(snapshot.len() as u64, size);
+        let unit_bytes = snapshot_bytes_per_unit(snapshot.len() as u64, size);
         let mut head = LedgerHead {
             runs: Vec::new(),
             unit_bytes,
@@ -299,7 +303,7 @@ impl LedgerStore {
     }
 
     /// Records on disk that the responses which the last change discarded have been deleted.
-    pub(super) async fn finish(&mut self) -> Result<(), CacheError> {
+    pub(super) async fn mark_finished(&mut self) -> Result<(), CacheError> {
         self.write_head(LedgerHead { is_finished: true, ..self.head.clone() }).await
     }
 
@@ -317,7 +321,7 @@ impl LedgerStore {
         self.head.secrets.len() < self.storage.responses.shared_secrets().len()
     }
 
-    pub(super) async fn mark(&mut self, has_own_names: bool) -> Result<(), CacheError> {
+    pub(super) async fn mark_existing(&mut self, has_own_names: bool) -> Result<(), CacheError> {
         self.write_mark(if has_own_names { HAS_OWN_NAMES } else { b"" }).await
     }
 
@@ -330,7 +334,7 @@ impl LedgerStore {
     async fn write_mark(&mut self, note: &'static [u8]) -> Result<(), CacheError> {
         let note = Bytes::from_static(note);
         if self.mark.as_ref() != Some(&note) {
-            put_twice(&self.storage, MARK, &note).await?;
+            put_twice(&self.storage, MARKER_RECORD, &note).await?;
             self.mark = Some(note);
         }
         Ok(())
@@ -338,22 +342,23 @@ impl LedgerStore {
 
     /// Whether compaction would save enough space, given the ledger's current `size`. The threshold is higher with `has_lease`, because the
     /// running command would soon outdate the snapshot.
-    pub(super) fn is_wasteful(&self, size: usize, has_lease: bool) -> bool {
+    pub(super) fn should_compact(&self, size: usize, has_lease: bool) -> bool {
         let bytes = self.head.runs.iter().map(|run| run.bytes).sum::<u64>();
         let snapshot_bytes = |size: usize| self.head.unit_bytes * (size as u64 + 1);
         let most_bytes = if has_lease {
             2 * snapshot_bytes(size)
         } else {
-            snapshot_bytes(size.min(self.head.snapshot_size)) / CHANGES_PART * (CHANGES_PART + 1)
+            snapshot_bytes(size.min(self.head.snapshot_size)) / COMPACTION_DIVISOR
+                * (COMPACTION_DIVISOR + 1)
         };
         self.is_current && bytes > SLACK_BYTES + most_bytes
     }
 
     /// Begins a compaction: starts a new [`PieceRun`] for subsequent changes, and returns it. A snapshot of the current ledger can then
     /// replace all earlier runs.
-    pub(super) async fn cut(&mut self) -> Result<PieceRun, CacheError> {
+    pub(super) async fn begin_compaction(&mut self) -> Result<PieceRun, CacheError> {
         let mut head = self.head.clone();
-        self.seal(&mut head).await?;
+        self.seal_tail(&mut head).await?;
         let next = PieceRun::new();
         head.runs.push(next);
         self.write_head(head).await.map(|()| next)
@@ -361,7 +366,7 @@ impl LedgerStore {
 
     /// Finishes a compaction by replacing all records that precede the run `cut` with `snapshot`. If the whole ledger was rewritten in the
     /// meantime, deletes `snapshot` instead.
-    pub(super) async fn splice(
+    pub(super) async fn finish_compaction(
         &mut self,
         snapshot: PieceRun,
         size: usize,
@@ -371,7 +376,7 @@ impl LedgerStore {
             return PieceRun::release(&self.storage, &[snapshot]).await;
         };
         let mut head = LedgerHead {
-            unit_bytes: unit_bytes(snapshot.bytes, size),
+            unit_bytes: snapshot_bytes_per_unit(snapshot.bytes, size),
             snapshot_size: size,
             ..self.head.clone()
         };
@@ -381,7 +386,7 @@ impl LedgerStore {
     }
 
     /// Moves the inline data in `head.tail` into separate, immutable records.
-    async fn seal(&mut self, head: &mut LedgerHead) -> Result<(), CacheError> {
+    async fn seal_tail(&mut self, head: &mut LedgerHead) -> Result<(), CacheError> {
         let mut run = head.runs.pop().unwrap_or_else(PieceRun::new);
         run.extend(&self.storage, &std::mem::take(&mut head.tail)).await?;
         head.runs.push(run);
@@ -392,7 +397,7 @@ impl LedgerStore {
         self.head.sequence += 1;
         let secrets = self.storage.responses.shared_secrets();
         let head = LedgerHead { format: FORMAT, sequence: self.head.sequence, secrets, ..head };
-        let [first, second] = copy_names(HEAD);
+        let [first, second] = copy_names(HEAD_RECORD);
         let note = head.encode();
         if let Err(error) = put(&self.storage, first, note.clone()).await {
             // The write may still arrive, so the pieces that it lists must not be written again.
@@ -489,13 +494,13 @@ impl PieceRun {
 
 /// Returns the snapshot bytes per unit of ledger size, for estimating later snapshots. The result has a lower bound, because a nearly empty
 /// ledger would give too small an estimate.
-fn unit_bytes(snapshot_bytes: u64, size: usize) -> u64 {
+fn snapshot_bytes_per_unit(snapshot_bytes: u64, size: usize) -> u64 {
     const MIN_UNIT_BYTES: u64 = 256;
     (snapshot_bytes / (size as u64 + 1)).max(MIN_UNIT_BYTES)
 }
 
 fn copy_names(record: &str) -> [String; 2] {
-    COPIES.map(|copy| format!("{PREFIX}{record}{copy}"))
+    COPY_SUFFIXES.map(|copy| format!("{PREFIX}{record}{copy}"))
 }
 
 async fn put_twice(storage: &KeepStorage, record: &str, note: &Bytes) -> Result<(), CacheError> {
@@ -523,7 +528,7 @@ mod tests {
         let head =
             format!("{{\"runs\":[{{\"id\":7,\"pieces\":2,\"bytes\":{bytes}{fields}}}]}}\ntail");
         let notes = [
-            (HEAD, head.into_bytes()),
+            (HEAD_RECORD, head.into_bytes()),
             ("0000000000000007/0", encode(PIECES[0])),
             ("0000000000000007/1", encode(PIECES[1])),
         ];
@@ -544,7 +549,7 @@ mod tests {
     fn pieces_are_read_as_their_run_says() {
         const COMPRESSED: &str = r#","is_compressed":true"#;
         let stream = |records: StoredRecords| {
-            Ok::<_, UnreadableLedger>(records.stream()?.map(|(_, stream)| stream))
+            Ok::<_, UnreadableLedger>(records.reassemble()?.map(|(_, stream)| stream))
         };
         let whole = Ok(Some([PIECES[0], PIECES[1], b"tail"].concat()));
         assert_eq!(stream(records("", <[u8]>::to_vec)), whole, "format 1");

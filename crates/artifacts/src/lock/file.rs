@@ -3,7 +3,7 @@ use std::path::Path;
 
 use super::machine::Machine;
 use super::package::Lock;
-use super::text::{content_lines, with_line_feeds};
+use super::text::{content_lines, normalize_newlines};
 use super::{npm, pnpm, poetry, pylock, requirements, unread, uv, yarn};
 
 /// A kind of lock file.
@@ -34,14 +34,14 @@ impl LockFormat {
     pub fn of(text: &str) -> Option<Self> {
         let first = content_lines(text).next()?;
         let has = |key: &str, sign| {
-            text.contains(key) && content_lines(text).any(|line| sets(line, key, sign))
+            text.contains(key) && content_lines(text).any(|line| assigns_key(line, key, sign))
         };
         let has_before_tables = |key: &str| {
             let mut head = content_lines(text).take_while(|line| !line.starts_with('['));
-            text.contains(key) && head.any(|line| sets(line, key, '='))
+            text.contains(key) && head.any(|line| assigns_key(line, key, '='))
         };
         Some(if unread::is_json(text) {
-            if is_of_npm(text) { Self::Npm } else { Self::Unsupported }
+            if is_npm_lock(text) { Self::Npm } else { Self::Unsupported }
         } else if has_before_tables("lock-version") {
             Self::PyLock
         } else if has_before_tables("version") && has("requires-python", '=') {
@@ -59,9 +59,9 @@ impl LockFormat {
             && (has("version", '"') || text.contains("# yarn lockfile v1"))
         {
             Self::YarnClassic
-        } else if unread::other_format(text).is_some() {
+        } else if unread::detect_unsupported(text).is_some() {
             Self::Unsupported
-        } else if is_list(text) {
+        } else if is_name_list(text) {
             return None;
         } else {
             Self::Requirements
@@ -76,7 +76,7 @@ impl LockFormat {
         machines: &[Machine],
         load: &dyn Fn(&Path) -> Result<String, String>,
     ) -> Result<Lock, String> {
-        let text = &*with_line_feeds(text);
+        let text = &*normalize_newlines(text);
         let lock = match self {
             Self::Requirements => {
                 return requirements::read(path, text, machines, load).map(Lock::with_digest);
@@ -88,14 +88,14 @@ impl LockFormat {
             Self::Pnpm => pnpm::read(text, machines),
             Self::YarnClassic => yarn::read_classic(text, machines),
             Self::YarnBerry => yarn::read_berry(text, machines),
-            Self::Unsupported => Err(unread::refusal(text)),
+            Self::Unsupported => Err(unread::unsupported_message(text)),
         };
-        lock.map(Lock::with_digest).map_err(|why| unread::fault_in(path, text, why))
+        lock.map(Lock::with_digest).map_err(|why| unread::format_parse_error(path, text, why))
     }
 }
 
 /// Whether `line` assigns a value to `key` with the separator `sign`, as in `version = 1`. False for the requirement `version==1`.
-fn sets(line: &str, key: &str, sign: char) -> bool {
+fn assigns_key(line: &str, key: &str, sign: char) -> bool {
     let rest = line.trim_start_matches(['"', '\'']).strip_prefix(key);
     let value =
         rest.and_then(|rest| rest.trim_start_matches(['"', '\'']).trim_start().strip_prefix(sign));
@@ -104,7 +104,7 @@ fn sets(line: &str, key: &str, sign: char) -> bool {
 
 /// Whether `json` is an npm lock file. Bun and vlt also write `lockfileVersion`, so their files are excluded by the name of the first
 /// nested object.
-fn is_of_npm(json: &str) -> bool {
+fn is_npm_lock(json: &str) -> bool {
     let head = json.split('{').nth(1).unwrap_or_default();
     let first_table = head.rsplit('"').nth(1);
     json.contains("\"lockfileVersion\"")
@@ -113,7 +113,7 @@ fn is_of_npm(json: &str) -> bool {
 
 /// Whether `text` is a plain list of paths and artifact names rather than a pip requirements file. Absolute paths and URLs are valid in
 /// both, so the first line that is neither decides.
-fn is_list(text: &str) -> bool {
+fn is_name_list(text: &str) -> bool {
     for (at, line) in content_lines(text).enumerate() {
         let kind = line.split_once(':').filter(|(kind, _)| {
             *kind != "file" && kind.bytes().all(|byte| byte.is_ascii_alphabetic())

@@ -5,7 +5,7 @@ use super::machine::Machine;
 use super::package::LockedPackage;
 
 /// Maximum number of package names in each list of a warning.
-const MAX_NAMED: usize = 20;
+const MAX_NAMES_IN_WARNING: usize = 20;
 
 /// A Python package that has no compatible wheel for some target machines.
 pub(crate) struct WheelGap {
@@ -20,11 +20,12 @@ pub(crate) struct WheelGap {
 impl LockedPackage {
     /// Finds the target machines that have no compatible wheel among `files`. Returns `None` if all have a wheel, or if this is not a
     /// Python package.
-    pub(crate) fn gap(&self, files: &[&str]) -> Option<WheelGap> {
+    pub(crate) fn find_wheel_gap(&self, files: &[&str]) -> Option<WheelGap> {
         if !self.is_python() {
             return None;
         }
-        let lacks_wheel = |machine: &Machine| !files.iter().any(|name| machine.runs_wheel(name));
+        let lacks_wheel =
+            |machine: &Machine| !files.iter().any(|name| machine.supports_wheel(name));
         let mut lacking = Vec::new();
         for machine in &self.machines {
             if lacks_wheel(machine) {
@@ -62,14 +63,14 @@ impl WheelGap {
                 };
                 warnings.push(format!(
                     "{}; {advice}",
-                    clause(&[package.as_str()], *has_source, machines)
+                    describe_gap(&[package.as_str()], *has_source, machines)
                 ));
             }
         }
         let clauses: Vec<_> = on_musl
             .into_iter()
             .map(|((has_source, machines), packages)| {
-                clause(&Vec::from_iter(packages), has_source, machines)
+                describe_gap(&Vec::from_iter(packages), has_source, machines)
             })
             .collect();
         if !clauses.is_empty() {
@@ -83,14 +84,14 @@ impl WheelGap {
     }
 }
 
-fn clause(packages: &[&str], has_source: bool, machines: &str) -> String {
+fn describe_gap(packages: &[&str], has_source: bool, machines: &str) -> String {
     let verb = match (packages, has_source) {
         ([_], true) => "is built from source on",
         ([_], false) => "has no file for",
         (_, true) => "are built from source on",
         (_, false) => "have no file for",
     };
-    let (named, others) = packages.split_at(packages.len().min(MAX_NAMED));
+    let (named, others) = packages.split_at(packages.len().min(MAX_NAMES_IN_WARNING));
     let more = (!others.is_empty()).then(|| format!(" and {} more", others.len()));
     format!("{}{} {verb} {machines}", named.join(", "), more.unwrap_or_default())
 }

@@ -48,7 +48,7 @@ impl FromStr for PythonVersion {
 }
 
 impl PythonVersion {
-    fn runs(self, interpreter: &str, abi: &str) -> bool {
+    fn supports_tags(self, interpreter: &str, abi: &str) -> bool {
         let minor = |prefix| interpreter.strip_prefix(prefix)?.parse::<u8>().ok();
         let is_from = |prefix| minor(prefix).is_some_and(|least| least <= self.minor);
         let is_own = minor("cp3") == Some(self.minor);
@@ -107,7 +107,7 @@ impl Machine {
 
     /// Returns the value of a Python environment marker variable such as `sys_platform`. Returns `None` for version variables and for
     /// values that this machine description does not determine.
-    pub(super) fn variable(&self, name: &str) -> Option<&'static str> {
+    pub(super) fn marker_variable(&self, name: &str) -> Option<&'static str> {
         Some(match (name, &*self.os) {
             ("implementation_name", _) if self.python.is_some() => "cpython",
             ("platform_python_implementation", _) if self.python.is_some() => "CPython",
@@ -124,14 +124,14 @@ impl Machine {
                 ("windows", "amd64") => "AMD64",
                 ("darwin", "arm64") => "arm64",
                 ("windows" | "freebsd", _) | (_, "arm" | "386") => return None,
-                _ => self.names()?.1.first()?,
+                _ => self.architecture_names()?.1.first()?,
             },
             _ => return None,
         })
     }
 
     /// Whether `file` is the file name of a wheel that this machine can install.
-    pub(super) fn runs_wheel(&self, file: &str) -> bool {
+    pub(super) fn supports_wheel(&self, file: &str) -> bool {
         let mut tags = file.strip_suffix(".whl").unwrap_or_default().rsplit('-');
         let (Some(platforms), Some(abis), Some(interpreters)) =
             (tags.next(), tags.next(), tags.next())
@@ -139,23 +139,23 @@ impl Machine {
             return false;
         };
         let runs = |python: PythonVersion| {
-            interpreters
-                .split('.')
-                .any(|interpreter| abis.split('.').any(|abi| python.runs(interpreter, abi)))
+            interpreters.split('.').any(|interpreter| {
+                abis.split('.').any(|abi| python.supports_tags(interpreter, abi))
+            })
         };
         platforms.split('.').any(|tag| self.has_tag(tag)) && self.python.is_none_or(runs)
     }
 
     /// Whether npm would install a package with these `os`, `cpu` and `libc` fields on this machine. Each is a space-separated list in
     /// which `!` excludes a value.
-    pub(super) fn runs_npm(&self, os: &str, cpu: &str, libc: &str) -> bool {
+    pub(super) fn supports_npm_package(&self, os: &str, cpu: &str, libc: &str) -> bool {
         let allows = |list: &str, value: &str| {
             let words = || list.split_whitespace();
             !words().any(|word| word.strip_prefix('!') == Some(value))
                 && (words().any(|word| word == value || word == "any")
                     || words().all(|word| word.starts_with('!')))
         };
-        self.names().is_none_or(|(own_cpu, _)| {
+        self.architecture_names().is_none_or(|(own_cpu, _)| {
             allows(os, if self.os == "windows" { "win32" } else { &self.os })
                 && allows(cpu, own_cpu)
                 && self.libc.as_ref().is_none_or(|installed| allows(libc, installed))
@@ -163,7 +163,9 @@ impl Machine {
     }
 
     fn has_tag(&self, tag: &str) -> bool {
-        let Some((_, endings)) = self.names().filter(|_| tag != "any") else { return true };
+        let Some((_, endings)) = self.architecture_names().filter(|_| tag != "any") else {
+            return true;
+        };
         let beginnings: &[&str] = match (&*self.os, self.libc.as_deref()) {
             ("linux", None) => &["linux", "manylinux", "musllinux"],
             ("linux", Some("musl")) => &["linux", "musllinux"],
@@ -176,7 +178,7 @@ impl Machine {
             && endings.iter().any(|ending| tag.ends_with(ending))
     }
 
-    fn names(&self) -> Option<(&'static str, &'static [&'static str])> {
+    fn architecture_names(&self) -> Option<(&'static str, &'static [&'static str])> {
         let found = ARCHITECTURES.into_iter().find(|(name, ..)| *name == self.architecture);
         found.map(|(_, of_npm, of_wheels)| (of_npm, of_wheels))
     }

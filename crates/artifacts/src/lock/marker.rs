@@ -10,23 +10,23 @@ const MAX_DEPTH: usize = 32;
 const MAX_PATCH: u64 = 40;
 
 /// Returns the machines on which a Python environment marker may evaluate to true.
-pub(super) fn machines_of(
+pub(super) fn matching_machines(
     marker: Option<&str>,
     machines: &[Machine],
 ) -> Result<Vec<Machine>, String> {
     let mut chosen = Vec::new();
     for machine in machines {
-        if may_hold(marker, machine)? {
+        if may_match(marker, machine)? {
             chosen.push(machine.clone());
         }
     }
     Ok(chosen)
 }
 
-pub(super) fn may_hold(marker: Option<&str>, machine: &Machine) -> Result<bool, String> {
+pub(super) fn may_match(marker: Option<&str>, machine: &Machine) -> Result<bool, String> {
     let Some(marker) = marker else { return Ok(true) };
     let mut reader = MarkerReader { rest: marker, machine };
-    let result = reader.expression(0).filter(|_| reader.rest.trim().is_empty());
+    let result = reader.eval_expression(0).filter(|_| reader.rest.trim().is_empty());
     result.ok_or_else(|| {
         format!(
             "the marker `{:.200}` is malformed; write it like sys_platform == 'linux'",
@@ -47,32 +47,32 @@ enum Operand<'a> {
 }
 
 impl<'a> MarkerReader<'a> {
-    fn expression(&mut self, depth: usize) -> Option<bool> {
+    fn eval_expression(&mut self, depth: usize) -> Option<bool> {
         let mut any = false;
         let mut all = true;
         loop {
-            all &= if depth < MAX_DEPTH && self.take("(") {
-                self.expression(depth + 1).filter(|_| self.take(")"))?
+            all &= if depth < MAX_DEPTH && self.eat("(") {
+                self.eval_expression(depth + 1).filter(|_| self.eat(")"))?
             } else {
-                self.comparison()?
+                self.eval_comparison()?
             };
-            if self.take("or") {
+            if self.eat("or") {
                 any = any || all;
                 all = true;
-            } else if !self.take("and") {
+            } else if !self.eat("and") {
                 return Some(any || all);
             }
         }
     }
 
-    fn comparison(&mut self) -> Option<bool> {
-        let left = self.operand()?;
+    fn eval_comparison(&mut self) -> Option<bool> {
+        let left = self.parse_operand()?;
         let operators = ["===", "==", "!=", "<=", ">=", "~=", "<", ">", "in", "not"];
-        let operator = operators.into_iter().find(|operator| self.take(operator))?;
-        if operator == "not" && !self.take("in") {
+        let operator = operators.into_iter().find(|operator| self.eat(operator))?;
+        if operator == "not" && !self.eat("in") {
             return None;
         }
-        let right = self.operand()?;
+        let right = self.parse_operand()?;
         Some(self.compare(left, operator, right).unwrap_or(true))
     }
 
@@ -91,7 +91,7 @@ impl<'a> MarkerReader<'a> {
         }
         let value = |operand| match operand {
             Operand::Text(text) => Some(text),
-            Operand::Variable(name) => self.machine.variable(name),
+            Operand::Variable(name) => self.machine.marker_variable(name),
         };
         let left = value(left)?;
         let right = value(right)?;
@@ -104,8 +104,8 @@ impl<'a> MarkerReader<'a> {
         }
     }
 
-    fn operand(&mut self) -> Option<Operand<'a>> {
-        if let Some(quote) = ["'", "\""].into_iter().find(|quote| self.take(quote)) {
+    fn parse_operand(&mut self) -> Option<Operand<'a>> {
+        if let Some(quote) = ["'", "\""].into_iter().find(|quote| self.eat(quote)) {
             let (text, rest) = self.rest.split_once(quote)?;
             self.rest = rest;
             return Some(Operand::Text(text));
@@ -117,7 +117,7 @@ impl<'a> MarkerReader<'a> {
         all.strip_suffix(self.rest).filter(|name| !name.is_empty()).map(Operand::Variable)
     }
 
-    fn take(&mut self, token: &str) -> bool {
+    fn eat(&mut self, token: &str) -> bool {
         let rest = self.rest.trim_start().strip_prefix(token);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()

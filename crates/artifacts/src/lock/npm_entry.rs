@@ -2,7 +2,7 @@
 use data_encoding::{BASE64, HEXLOWER};
 
 use super::machine::Machine;
-use super::package::{Lock, LockedPackage, MAX_ENTRY_BYTES, bare_url};
+use super::package::{Lock, LockedPackage, MAX_ENTRY_BYTES, strip_url_secrets};
 
 /// Maximum number of hashes per package.
 const MAX_HASHES: usize = 16;
@@ -40,7 +40,7 @@ impl NpmEntry {
     }
 
     pub(super) fn runs_on(&self, machine: &Machine) -> bool {
-        machine.runs_npm(&self.os, &self.cpu, &self.libc)
+        machine.supports_npm_package(&self.os, &self.cpu, &self.libc)
     }
 
     /// Adds this package to `lock` for the `machines` that it supports. With `is_required`, adds it for all machines, because the package
@@ -74,8 +74,9 @@ impl NpmEntry {
         };
         let mut package = LockedPackage::new("npm", name, version, users)?;
         let stated = integrity.split_whitespace().take(MAX_HASHES);
-        let stated: Vec<_> = stated.map(|hash| as_hex(hash).unwrap_or_default()).collect();
-        package.hashes = lock.hashes(&package.name, &stated)?;
+        let stated: Vec<_> =
+            stated.map(|hash| integrity_to_hex(hash).unwrap_or_default()).collect();
+        package.hashes = lock.supported_hashes(&package.name, &stated)?;
         // npm checks only the strongest algorithm.
         let longest = package.hashes.iter().map(String::len).max();
         package.hashes.retain(|hash| Some(hash.len()) == longest);
@@ -93,12 +94,13 @@ pub(super) fn split_name<'a>(text: &'a str, signs: &[char]) -> (&'a str, &'a str
 
 /// Extracts the registry's base URL from the tarball URL `resolved`. Returns `None` if the URL has no known registry layout.
 fn registry_of(resolved: &str, name: &str) -> Option<String> {
-    let url = bare_url(resolved)?.replace("%2f", "/").replace("%2F", "/").replace("%40", "@");
+    let url =
+        strip_url_secrets(resolved)?.replace("%2f", "/").replace("%2F", "/").replace("%40", "@");
     let marks = [format!("/{name}/-/"), format!("/download/{name}/"), format!("/{name}/download/")];
     marks.iter().find_map(|mark| Some(format!("{}/", url.split_once(mark)?.0)))
 }
 
-fn as_hex(integrity: &str) -> Option<String> {
+fn integrity_to_hex(integrity: &str) -> Option<String> {
     let (algorithm, digest) = integrity.split('?').next()?.split_once('-')?;
     Some(format!("{algorithm}:{}", HEXLOWER.encode(&BASE64.decode(digest.as_bytes()).ok()?)))
 }

@@ -43,12 +43,13 @@ impl OptionalDependencies {
             let parent = &family[0].0;
             let entries: Vec<_> =
                 family.iter().filter_map(|(_, child)| self.path_of(parent, child)).collect();
-            let native: Vec<_> = entries.iter().filter_map(|path| self.runs(path)).collect();
+            let native: Vec<_> =
+                entries.iter().filter_map(|path| self.support_by_machine(path)).collect();
             if native.is_empty() || entries.len() == family.len() {
                 continue;
             }
             let lacking = machines.iter().enumerate().find(|(at, _)| {
-                self.runs(parent).is_none_or(|runs| runs[*at])
+                self.support_by_machine(parent).is_none_or(|runs| runs[*at])
                     && !native.iter().any(|runs| runs[*at])
             });
             if let Some((_, machine)) = lacking {
@@ -61,7 +62,7 @@ impl OptionalDependencies {
         Ok(())
     }
 
-    fn runs(&self, path: &str) -> Option<&[bool]> {
+    fn support_by_machine(&self, path: &str) -> Option<&[bool]> {
         self.platforms.get(path)?.as_deref()
     }
 

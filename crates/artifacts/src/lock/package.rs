@@ -29,7 +29,7 @@ pub struct Lock {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedPackage {
     /// The package's name, with its version.
-    #[serde(serialize_with = "write_name", deserialize_with = "read_name")]
+    #[serde(serialize_with = "serialize_name", deserialize_with = "deserialize_name")]
     pub name: ArtifactName,
     /// The machines that install the package.
     pub(super) machines: Vec<Machine>,
@@ -88,7 +88,7 @@ impl Lock {
     }
 
     /// Returns the hashes in `stated` (each `ALGORITHM:HEX`) that use a supported algorithm. Fails if such a hash is malformed.
-    pub(super) fn hashes(
+    pub(super) fn supported_hashes(
         &mut self,
         name: &ArtifactName,
         stated: &[String],
@@ -208,7 +208,7 @@ impl LockedPackage {
             .iter()
             .filter(|(name, _)| self.files.is_empty() || self.files.contains_key(*name));
         let (right, wrong): (Vec<OfferedFile<'_>>, Vec<_>) =
-            named.copied().partition(|file| self.may_be(*file));
+            named.copied().partition(|file| self.may_match(*file));
         let mut needed = Vec::new();
         for machine in &self.machines {
             let [usable, changed] = [&right, &wrong]
@@ -231,7 +231,7 @@ impl LockedPackage {
         let is_taken = |file: &OfferedFile<'_>| {
             needed.contains(&file.0)
                 && right.contains(file)
-                && (self.is_listed(*file) || !self.is_optional(file.0, &needed))
+                && (self.is_known_allowed(*file) || !self.is_optional(file.0, &needed))
         };
         Ok(offered.iter().map(is_taken).collect())
     }
@@ -240,18 +240,18 @@ impl LockedPackage {
     /// an archive is only a fallback, for example for musl when the wheels need glibc.
     pub(crate) fn is_optional(&self, file: &str, chosen: &[&str]) -> bool {
         let has_wheel = |machine: &Machine| {
-            !machine.is_any_platform() && chosen.iter().any(|name| machine.runs_wheel(name))
+            !machine.is_any_platform() && chosen.iter().any(|name| machine.supports_wheel(name))
         };
-        !self.is_built(file) && self.machines.iter().all(has_wheel)
+        !self.is_built_distribution(file) && self.machines.iter().all(has_wheel)
     }
 
-    fn is_built(&self, file: &str) -> bool {
+    fn is_built_distribution(&self, file: &str) -> bool {
         self.is_python() && matches!(file.rsplit('.').next(), Some("whl" | "egg"))
     }
 
     /// Whether the file is known to be allowed without downloading it: the requirement has no hashes, or they include the file's advertised
     /// digest.
-    fn is_listed(&self, (_, digest): OfferedFile<'_>) -> bool {
+    fn is_known_allowed(&self, (_, digest): OfferedFile<'_>) -> bool {
         self.hashes.is_empty()
             || digest.is_some_and(|digest| self.hashes.contains(&digest.to_string()))
     }
@@ -272,7 +272,7 @@ impl LockedPackage {
 
     /// Whether an offered file may match the lock file. Returns `false` only if the lock file has hashes in the algorithm of the file's
     /// digest, and none equals that digest.
-    fn may_be(&self, (name, digest): OfferedFile<'_>) -> bool {
+    fn may_match(&self, (name, digest): OfferedFile<'_>) -> bool {
         let (Some(digest), hashes) = (digest.map(ToString::to_string), self.hashes_of(name)) else {
             return true;
         };
@@ -287,9 +287,10 @@ impl LockedPackage {
         machine: &Machine,
         names: impl Iterator<Item = &'a str>,
     ) -> Vec<&'a str> {
-        let (mut chosen, sources): (Vec<_>, Vec<_>) = names.partition(|name| self.is_built(name));
-        chosen.retain(|name| !self.is_source_only && machine.runs_wheel(name));
-        let has_wheel = |machine: &Machine| chosen.iter().any(|name| machine.runs_wheel(name));
+        let (mut chosen, sources): (Vec<_>, Vec<_>) =
+            names.partition(|name| self.is_built_distribution(name));
+        chosen.retain(|name| !self.is_source_only && machine.supports_wheel(name));
+        let has_wheel = |machine: &Machine| chosen.iter().any(|name| machine.supports_wheel(name));
         let needs_source =
             machine.is_any_platform() || !machine.with_each_libc().iter().all(has_wheel);
         if needs_source && !self.is_wheel_only {
@@ -300,7 +301,7 @@ impl LockedPackage {
 }
 
 /// Strips the credentials and query, which may be secret, from an HTTP(S) URL. Returns `None` for other schemes.
-pub(super) fn bare_url(text: &str) -> Option<String> {
+pub(super) fn strip_url_secrets(text: &str) -> Option<String> {
     let (scheme, rest) =
         text.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https"))?;
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -318,7 +319,7 @@ pub(super) fn version_of(file: &str) -> Option<String> {
 }
 
 /// Normalizes a Python project name (PEP 503). An invalid name is returned unchanged.
-pub(super) fn normal_name(name: &str) -> String {
+pub(super) fn normalize_name(name: &str) -> String {
     named("pypi").and_then(|kind| kind.repository_named(name)).unwrap_or_else(|| name.to_owned())
 }
 
@@ -330,10 +331,10 @@ pub(super) fn check_count(packages: usize) -> Result<(), String> {
     Ok(())
 }
 
-fn write_name<S: Serializer>(name: &ArtifactName, to: S) -> Result<S::Ok, S::Error> {
+fn serialize_name<S: Serializer>(name: &ArtifactName, to: S) -> Result<S::Ok, S::Error> {
     to.collect_str(name)
 }
 
-fn read_name<'a, D: Deserializer<'a>>(from: D) -> Result<ArtifactName, D::Error> {
+fn deserialize_name<'a, D: Deserializer<'a>>(from: D) -> Result<ArtifactName, D::Error> {
     String::deserialize(from)?.parse().map_err(D::Error::custom)
 }

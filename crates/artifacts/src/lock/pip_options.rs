@@ -1,11 +1,11 @@
 //! The names of the options in requirements files, and pip's choice between wheels and source archives.
 use std::collections::HashSet;
 
-use super::package::{LockedPackage, check_count, normal_name};
+use super::package::{LockedPackage, check_count, normalize_name};
 
 const ALL: &str = ":all:";
 /// The long options allowed in a requirements file. pip also accepts unambiguous prefixes of them.
-const OPTIONS: [&str; 20] = [
+const LONG_OPTIONS: [&str; 20] = [
     "--all-releases",
     "--config-settings",
     "--constraint",
@@ -28,16 +28,16 @@ const OPTIONS: [&str; 20] = [
     "--use-feature",
 ];
 /// The options that are recognized only by an exact match: pip's short options, and its obsolete long options.
-const OTHER_OPTIONS: [&str; 8] =
+const EXACT_MATCH_OPTIONS: [&str; 8] =
     ["-c", "-C", "-e", "-f", "-i", "-r", "--global-option", "--install-option"];
 
 /// Expands a possibly abbreviated option to its full name, as pip does.
-pub(super) fn full_name(typed: &str) -> Result<&str, String> {
-    if OPTIONS.contains(&typed) || OTHER_OPTIONS.contains(&typed) {
+pub(super) fn expand_option(typed: &str) -> Result<&str, String> {
+    if LONG_OPTIONS.contains(&typed) || EXACT_MATCH_OPTIONS.contains(&typed) {
         return Ok(typed);
     }
     let mut meant =
-        OPTIONS.into_iter().filter(|option| typed.len() > 2 && option.starts_with(typed));
+        LONG_OPTIONS.into_iter().filter(|option| typed.len() > 2 && option.starts_with(typed));
     match (meant.next(), meant.next()) {
         (Some(option), None) => Ok(option),
         (Some(first), Some(second)) => {
@@ -77,7 +77,7 @@ fn move_names(
     from: &mut HashSet<String>,
     to: &mut HashSet<String>,
 ) -> Result<(), String> {
-    for name in names.split(',').map(normal_name) {
+    for name in names.split(',').map(normalize_name) {
         match &*name {
             ":none:" => to.clear(),
             ALL => {

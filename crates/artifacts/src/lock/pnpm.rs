@@ -32,7 +32,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
             }
             ("packages", [_, field]) => package.entry.set(field, value),
             ("packages", [_, table, field]) if table == "resolution" => {
-                package.resolve(field, value);
+                package.set_resolution_field(field, value);
             }
             ("packages", [key]) => {
                 lacks_snapshots = has_snapshots;
@@ -48,7 +48,9 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
             ("snapshots", []) => lacks_snapshots = false,
             ("snapshots", [key]) => {
                 let is_optional = take(&mut package).is_optional;
-                if !is_optional && let Some(entry) = for_other_platforms.remove(before(key, '(')) {
+                if !is_optional
+                    && let Some(entry) = for_other_platforms.remove(text_before(key, '('))
+                {
                     entry.add_to(&mut lock, machines, true)?;
                 }
             }
@@ -65,16 +67,17 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
 }
 
 fn major_version(version: &str) -> Result<u8, String> {
-    let major = before(version, '.').parse::<u8>().ok().filter(|major| (5..=9).contains(major));
+    let major =
+        text_before(version, '.').parse::<u8>().ok().filter(|major| (5..=9).contains(major));
     major.ok_or_else(|| format!("lockfileVersion {version:.20} of pnpm is not read, only 5 to 9; make the lock with pnpm 10"))
 }
 
-fn before(text: &str, sign: char) -> &str {
+fn text_before(text: &str, sign: char) -> &str {
     text.split(sign).next().unwrap_or_default()
 }
 
 impl Package {
-    fn resolve(&mut self, field: &str, value: &str) {
+    fn set_resolution_field(&mut self, field: &str, value: &str) {
         self.has_resolution = true;
         match field {
             "integrity" => self.entry.set(field, value),
@@ -102,8 +105,8 @@ impl Package {
         }
         if entry.version.is_empty() {
             // The name of a registry may come first, as in `work:1.0.0`.
-            let version = before(rest, '(').rsplit(':').next().unwrap_or_default();
-            entry.set("version", before(version, '_'));
+            let version = text_before(rest, '(').rsplit(':').next().unwrap_or_default();
+            entry.set("version", text_before(version, '_'));
         }
         Ok(Some(entry))
     }

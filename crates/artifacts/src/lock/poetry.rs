@@ -5,9 +5,11 @@ use pep440_rs::Version;
 use serde::Deserialize;
 
 use super::machine::Machine;
-use super::marker::may_hold;
-use super::package::{Lock, LockedPackage, bare_url, check_count, normal_name, version_of};
-use super::toml_parts::each_part;
+use super::marker::may_match;
+use super::package::{
+    Lock, LockedPackage, check_count, normalize_name, strip_url_secrets, version_of,
+};
+use super::toml_parts::for_each_part;
 
 #[derive(Deserialize)]
 struct Part {
@@ -58,7 +60,7 @@ struct Archive {
 pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     let mut packages = Vec::new();
     let mut metadata = Metadata::default();
-    each_part(text, |part: Part| {
+    for_each_part(text, |part: Part| {
         if let Some(found) = part.metadata {
             metadata = found;
         }
@@ -74,7 +76,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     // All versions of a name share one list.
     let mut listed = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
     for (name, files) in metadata.files {
-        let versions = listed.entry(normal_name(&name)).or_default();
+        let versions = listed.entry(normalize_name(&name)).or_default();
         for archive in files {
             let version = version_of(&archive.file).and_then(|text| text.parse::<Version>().ok());
             versions.entry(version).or_default().push(archive);
@@ -82,7 +84,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     }
     let mut lock = Lock::default();
     for mut package in packages {
-        if let Some(versions) = listed.get_mut(&normal_name(&package.name)) {
+        if let Some(versions) = listed.get_mut(&normalize_name(&package.name)) {
             let pinned = package.version.parse::<Version>().ok();
             package.files.extend(versions.remove(&pinned).unwrap_or_default());
         }
@@ -107,12 +109,14 @@ impl Package {
             return lock.leave_out(&format!("pypi:{:.200}", self.name), source);
         }
         let mut package = LockedPackage::new("pypi", &self.name, &self.version, users)?;
-        package.indexes.push(bare_url(&self.source.url).unwrap_or_default());
+        package.indexes.push(strip_url_secrets(&self.source.url).unwrap_or_default());
         // Poetry also lists files that it cannot install, such as installers for Windows.
         for Archive { file, hash } in
             self.files.iter().filter(|archive| version_of(&archive.file).is_some())
         {
-            package.files.insert(file.clone(), lock.hashes(&package.name, hash.as_slice())?);
+            package
+                .files
+                .insert(file.clone(), lock.supported_hashes(&package.name, hash.as_slice())?);
         }
         if package.files.is_empty() { lock.add(package) } else { lock.add_with_files(package) }
     }
@@ -121,7 +125,7 @@ impl Package {
         let holds = |marker: &str| match marker {
             "" | "*" => Ok(true),
             "<empty>" => Ok(false),
-            _ => may_hold(Some(marker), machine),
+            _ => may_match(Some(marker), machine),
         };
         match &self.markers {
             Some(Markers::ForAll(marker)) => holds(marker),

@@ -5,9 +5,9 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::machine::Machine;
-use super::marker::machines_of;
-use super::package::{Lock, LockedPackage, bare_url, file_name, version_of};
-use super::toml_parts::each_part;
+use super::marker::matching_machines;
+use super::package::{Lock, LockedPackage, file_name, strip_url_secrets, version_of};
+use super::toml_parts::for_each_part;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -39,7 +39,7 @@ struct Archive {
 
 pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     let mut lock = Lock::default();
-    each_part(text, |part: Part| {
+    for_each_part(text, |part: Part| {
         if let Some(version) = part.lock_version.filter(|text| text.split('.').next() != Some("1"))
         {
             return Err(format!(
@@ -53,12 +53,15 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
 
 impl Package {
     fn add_to(&self, lock: &mut Lock, machines: &[Machine]) -> Result<(), String> {
-        let users = machines_of(self.marker.as_deref(), machines)?;
+        let users = matching_machines(self.marker.as_deref(), machines)?;
         if users.is_empty() || self.directory.is_some() {
             return Ok(());
         }
         let archives = || {
-            self.wheels.iter().chain(&self.sdist).filter(|archive| bare_url(&archive.url).is_some())
+            self.wheels
+                .iter()
+                .chain(&self.sdist)
+                .filter(|archive| strip_url_secrets(&archive.url).is_some())
         };
         let Some(first) = archives().next() else {
             return lock.leave_out(&format!("pypi:{}", self.name), "a URL or a path");
@@ -66,7 +69,7 @@ impl Package {
         let version = self.version.clone().or_else(|| version_of(&first.file_name()));
         let mut package =
             LockedPackage::new("pypi", &self.name, &version.unwrap_or_default(), users)?;
-        package.indexes.push(self.index.as_deref().and_then(bare_url).unwrap_or_default());
+        package.indexes.push(self.index.as_deref().and_then(strip_url_secrets).unwrap_or_default());
         for archive in archives() {
             let stated: Vec<_> = archive
                 .hashes
@@ -74,7 +77,7 @@ impl Package {
                 .map(|(algorithm, hex)| format!("{algorithm}:{hex}"))
                 .collect();
             // The strongest algorithm is the last one by name.
-            let strongest = lock.hashes(&package.name, &stated)?.pop();
+            let strongest = lock.supported_hashes(&package.name, &stated)?.pop();
             package.files.insert(archive.file_name(), Vec::from_iter(strongest));
         }
         lock.add_with_files(package)

@@ -2,11 +2,11 @@
 use std::path::{Path, PathBuf};
 
 use super::machine::Machine;
-use super::marker::machines_of;
-use super::package::{Lock, LockedPackage, MAX_ENTRY_BYTES, bare_url};
-use super::pip_options::{FormatControl, full_name};
-use super::text::{MAX_FILE_BYTES, with_line_feeds};
-use super::unread::fault_in;
+use super::marker::matching_machines;
+use super::package::{Lock, LockedPackage, MAX_ENTRY_BYTES, strip_url_secrets};
+use super::pip_options::{FormatControl, expand_option};
+use super::text::{MAX_FILE_BYTES, normalize_newlines};
+use super::unread::format_parse_error;
 
 /// Maximum number of requirements files, counting those included with `-r`.
 const MAX_FILES: usize = 100;
@@ -23,7 +23,7 @@ pub(super) fn read(
         files: vec![path.to_owned()],
         ..RequirementsReader::default()
     };
-    reader.file(path, text, load)?;
+    reader.read_file(path, text, load)?;
     // An option holds for all files, wherever it stands.
     let RequirementsReader { mut lock, index, mut extra_indexes, formats, .. } = reader;
     extra_indexes.push(index);
@@ -54,7 +54,7 @@ struct RequirementsReader<'a> {
 }
 
 impl RequirementsReader<'_> {
-    fn file(
+    fn read_file(
         &mut self,
         path: &Path,
         text: &str,
@@ -71,25 +71,25 @@ impl RequirementsReader<'_> {
         for (number, line) in logical_lines(text) {
             let place = format!("{}: line {number}", path.display());
             let known = self.files.len();
-            self.line(path, &place, &line)
-                .map_err(|why| fault_in(path, text, format!("line {number}: {why}")))?;
+            self.read_line(path, &place, &line)
+                .map_err(|why| format_parse_error(path, text, format!("line {number}: {why}")))?;
             // An included file is read in its place, because the order of options matters.
             let included = self.files[known..].to_vec();
             for path in included {
-                self.file(&path, &with_line_feeds(&load(&path)?), load)?;
+                self.read_file(&path, &normalize_newlines(&load(&path)?), load)?;
             }
         }
         Ok(())
     }
 
-    fn line(&mut self, path: &Path, place: &str, line: &str) -> Result<(), String> {
+    fn read_line(&mut self, path: &Path, place: &str, line: &str) -> Result<(), String> {
         if line.len() > MAX_ENTRY_BYTES {
             return Err("the entry that begins here is too large; make the lock again".into());
         }
         let (requirement, rest) = split_at_word(line, '-');
         let mut hashes = Vec::new();
-        for (option, value) in options(rest) {
-            match full_name(option)? {
+        for (option, value) in parse_options(rest) {
+            match expand_option(option)? {
                 "--hash" if requirement.trim().is_empty() => {
                     return Err(
                         "--hash belongs to no package; end the line before it with a backslash"
@@ -98,16 +98,16 @@ impl RequirementsReader<'_> {
                 }
                 "--hash" => hashes.push(value.to_owned()),
                 "-r" | "--requirement" => self.include(path, value)?,
-                "-e" | "--editable" => self.direct(place, value)?,
+                "-e" | "--editable" => self.skip_direct_reference(place, value)?,
                 "-i" | "--index-url" | "--pypi-url" => {
-                    self.index = bare_url(value).unwrap_or_default();
+                    self.index = strip_url_secrets(value).unwrap_or_default();
                 }
                 "--extra-index-url" if self.extra_indexes.len() >= MAX_INDEXES => {
                     return Err(format!(
                         "there are more than {MAX_INDEXES} indexes; split the file"
                     ));
                 }
-                "--extra-index-url" => self.extra_indexes.extend(bare_url(value)),
+                "--extra-index-url" => self.extra_indexes.extend(strip_url_secrets(value)),
                 "--no-binary" => self.formats.no_binary(value)?,
                 "--only-binary" => self.formats.only_binary(value)?,
                 "-f" | "--find-links" => self.lock.warn(format!(
@@ -117,10 +117,15 @@ impl RequirementsReader<'_> {
                 _ => {}
             }
         }
-        self.requirement(place, requirement.trim(), &hashes)
+        self.add_requirement(place, requirement.trim(), &hashes)
     }
 
-    fn requirement(&mut self, place: &str, text: &str, hashes: &[String]) -> Result<(), String> {
+    fn add_requirement(
+        &mut self,
+        place: &str,
+        text: &str,
+        hashes: &[String],
+    ) -> Result<(), String> {
         let (pin, marker) =
             text.split_once(';').map_or((text, None), |(pin, marker)| (pin.trim(), Some(marker)));
         let end = pin.find(|character: char| {
@@ -134,20 +139,24 @@ impl RequirementsReader<'_> {
         if let Some(source) =
             rest.strip_prefix('@').filter(|source| source.contains(['/', ':', '\\']))
         {
-            self.direct(&format!("pypi:{name}"), source.trim())?;
+            self.skip_direct_reference(&format!("pypi:{name}"), source.trim())?;
         } else if pin.starts_with(['.', '/'])
             || pin.starts_with("file:")
             || pin.contains("://")
             || is_archive
         {
-            self.direct(place, pin)?;
+            self.skip_direct_reference(place, pin)?;
         } else if !text.is_empty() {
             let version = exact_version(rest).ok_or_else(|| format!(
                 "`{name:.200}` has no exact version; write NAME==VERSION, or make a lock with `uv pip compile`, `pip-compile` or `pip freeze`. In a list of names, each line begins with / or a kind such as pypi:"
             ))?;
-            let mut package =
-                LockedPackage::new("pypi", name, version, machines_of(marker, self.machines)?)?;
-            package.hashes = self.lock.hashes(&package.name, hashes)?;
+            let mut package = LockedPackage::new(
+                "pypi",
+                name,
+                version,
+                matching_machines(marker, self.machines)?,
+            )?;
+            package.hashes = self.lock.supported_hashes(&package.name, hashes)?;
             if !package.machines.is_empty() {
                 self.lock.add(package)?;
             }
@@ -157,7 +166,7 @@ impl RequirementsReader<'_> {
 
     /// Handles a requirement given as a URL or path, which is skipped with a warning. A path inside the project needs no warning, because
     /// it ships with the project.
-    fn direct(&mut self, what: &str, source: &str) -> Result<(), String> {
+    fn skip_direct_reference(&mut self, what: &str, source: &str) -> Result<(), String> {
         if source.starts_with(['/', '\\'])
             || source.starts_with("..")
             || source.starts_with("file:/")
@@ -214,7 +223,7 @@ fn split_at_word(text: &str, sign: char) -> (&str, &str) {
 }
 
 /// Parses `rest`, which must start with an option, into `(option, value)` pairs.
-fn options(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
+fn parse_options(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
     std::iter::from_fn(move || {
         let end = if rest.strip_prefix('-')?.starts_with('-') {
             rest.find(|character: char| character == '=' || character.is_whitespace())

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 /// Maximum total size in bytes of a lock file and the files it includes.
 pub const MAX_FILE_BYTES: usize = 64 << 20;
 
-pub(super) fn with_line_feeds(text: &str) -> Cow<'_, str> {
+pub(super) fn normalize_newlines(text: &str) -> Cow<'_, str> {
     let text = text.trim_start_matches('\u{feff}');
     if text.contains('\r') {
         text.replace("\r\n", "\n").replace('\r', "\n").into()

@@ -13,7 +13,7 @@ const MAX_PART_TOKENS: usize = 500_000;
 const MAX_TOKENS: usize = 6_000_000;
 
 /// Parses a TOML lock file section by section. Calls `take` for the preamble, and then once for each package.
-pub(super) fn each_part<T: DeserializeOwned>(
+pub(super) fn for_each_part<T: DeserializeOwned>(
     text: &str,
     mut take: impl FnMut(T) -> Result<(), String>,
 ) -> Result<(), String> {
@@ -30,7 +30,7 @@ pub(super) fn each_part<T: DeserializeOwned>(
         part_tokens += 1;
         tokens += usize::from(!matches!(token.kind(), TokenKind::Whitespace | TokenKind::Newline));
         if part_tokens > MAX_PART_TOKENS || at - start > MAX_ENTRY_BYTES {
-            return Err(fault(text, start, "the entry that begins here is too large"));
+            return Err(format_error_at(text, start, "the entry that begins here is too large"));
         } else if tokens > MAX_TOKENS {
             return Err("it has too many values; convert it to requirements".into());
         }
@@ -45,12 +45,12 @@ fn is_package(rest: &str) -> bool {
 fn parse<T: DeserializeOwned>(text: &str, part: Range<usize>) -> Result<T, String> {
     let start = part.start;
     toml::from_str(text.get(part).unwrap_or_default()).map_err(|error| {
-        fault(text, start + error.span().map_or(0, |span| span.start), error.message())
+        format_error_at(text, start + error.span().map_or(0, |span| span.start), error.message())
     })
 }
 
 /// Formats the message for an error at the byte offset `at`. Gives the line number but not the line's text, which may contain a password.
-fn fault(text: &str, at: usize, what: &str) -> String {
+fn format_error_at(text: &str, at: usize, what: &str) -> String {
     let line = text.get(..at).unwrap_or_default().split('\n').count();
     format!("line {line}: {what:.200}; make the lock again")
 }

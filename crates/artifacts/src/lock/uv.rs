@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use serde::Deserialize;
 
 use super::machine::Machine;
-use super::marker::may_hold;
-use super::package::{Lock, LockedPackage, bare_url, check_count, file_name};
-use super::toml_parts::each_part;
+use super::marker::may_match;
+use super::package::{Lock, LockedPackage, check_count, file_name, strip_url_secrets};
+use super::toml_parts::for_each_part;
 
 /// Where a package comes from, such as `registry = URL` or `editable = PATH`.
 type Source = BTreeMap<String, String>;
@@ -62,7 +62,7 @@ struct Archive {
 
 pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     let mut file = UvLock::default();
-    each_part(text, |part: UvLock| {
+    for_each_part(text, |part: UvLock| {
         if let Some(version) = part.version.filter(|version| *version != 1) {
             return Err(format!(
                 "version {version} of uv.lock is not read; convert it with `uv export`"
@@ -74,15 +74,18 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
         check_count(file.package.len())
     })?;
     let mut lock = Lock::default();
-    let reached =
-        machines.iter().map(|machine| file.reached_by(machine)).collect::<Result<Vec<_>, _>>()?;
+    let reached = machines
+        .iter()
+        .map(|machine| file.packages_needed_by(machine))
+        .collect::<Result<Vec<_>, _>>()?;
     for (at, entry) in file.package.iter().enumerate() {
         let users = machines.iter().zip(&reached).filter(|(_, reached)| reached.contains(&at));
         let users: Vec<_> = users.map(|(machine, _)| machine.clone()).collect();
-        if users.is_empty() || entry.is_of_project() {
+        if users.is_empty() || entry.is_project_member() {
             continue;
         }
-        let Some(index) = entry.source.get("registry").and_then(|url| bare_url(url)) else {
+        let Some(index) = entry.source.get("registry").and_then(|url| strip_url_secrets(url))
+        else {
             let is_remote = entry.source.values().any(|place| place.contains("://"));
             lock.leave_out(
                 &format!("pypi:{}", entry.name),
@@ -93,7 +96,9 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
         let mut package = LockedPackage::new("pypi", &entry.name, &entry.version, users)?;
         package.indexes.push(index);
         for Archive { url, hash } in entry.wheels.iter().chain(&entry.sdist) {
-            package.files.insert(file_name(url), lock.hashes(&package.name, hash.as_slice())?);
+            package
+                .files
+                .insert(file_name(url), lock.supported_hashes(&package.name, hash.as_slice())?);
         }
         lock.add_with_files(package)?;
     }
@@ -102,23 +107,24 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
 
 impl UvLock {
     /// Returns the indices of the packages that `machine` needs when all extras and dependency groups are enabled.
-    fn reached_by(&self, machine: &Machine) -> Result<HashSet<usize>, String> {
+    fn packages_needed_by(&self, machine: &Machine) -> Result<HashSet<usize>, String> {
         let Manifest { requirements, dependency_groups } = &self.manifest;
         let mut pending: Vec<_> =
             requirements.iter().chain(dependency_groups.values().flatten()).collect();
-        let all = self.package.iter().flat_map(Package::needs).chain(pending.iter().copied());
+        let all =
+            self.package.iter().flat_map(Package::all_dependencies).chain(pending.iter().copied());
         let needed: HashSet<_> = all.map(|need| &need.name).collect();
         let mut reached = HashSet::new();
         let mut by_name = HashMap::<_, Vec<_>>::new();
         for (at, package) in self.package.iter().enumerate() {
             by_name.entry(&package.name).or_default().push((at, package));
-            if package.is_of_project() || !needed.contains(&package.name) {
+            if package.is_project_member() || !needed.contains(&package.name) {
                 reached.insert(at);
-                pending.extend(package.needs());
+                pending.extend(package.all_dependencies());
             }
         }
         while let Some(Dependency { name, version, source, marker }) = pending.pop() {
-            if !may_hold(marker.as_deref(), machine)? {
+            if !may_match(marker.as_deref(), machine)? {
                 continue;
             }
             for (at, package) in by_name.get(name).into_iter().flatten() {
@@ -126,7 +132,7 @@ impl UvLock {
                     && source.as_ref().is_none_or(|source| *source == package.source)
                     && reached.insert(*at)
                 {
-                    pending.extend(package.needs());
+                    pending.extend(package.all_dependencies());
                 }
             }
         }
@@ -135,11 +141,11 @@ impl UvLock {
 }
 
 impl Package {
-    fn is_of_project(&self) -> bool {
+    fn is_project_member(&self) -> bool {
         self.source.contains_key("editable") || self.source.contains_key("virtual")
     }
 
-    fn needs(&self) -> impl Iterator<Item = &Dependency> {
+    fn all_dependencies(&self) -> impl Iterator<Item = &Dependency> {
         let groups = self.optional_dependencies.values().chain(self.dev_dependencies.values());
         self.dependencies.iter().chain(groups.flatten())
     }

@@ -24,7 +24,7 @@ pub(super) fn read_classic(text: &str, machines: &[Machine]) -> Result<Lock, Str
             if Some(indent(line)) == field_indent
                 && let Some((field, value)) = line.trim().split_once(char::is_whitespace)
             {
-                entry.set(unquoted(field.trim_end_matches(':')), unquoted(value));
+                entry.set(unquote(field.trim_end_matches(':')), unquote(value));
             }
         }
         if let Some(entry) = classic_entry(patterns, entry) {
@@ -38,7 +38,7 @@ pub(super) fn read_classic(text: &str, machines: &[Machine]) -> Result<Lock, Str
 
 /// Completes a Yarn 1 entry from `patterns`, the entry's header line. Returns `None` for a local directory.
 fn classic_entry(patterns: &str, mut entry: NpmEntry) -> Option<NpmEntry> {
-    let patterns = patterns.split(',').map(|pattern| split_name(unquoted(pattern), &['@']));
+    let patterns = patterns.split(',').map(|pattern| split_name(unquote(pattern), &['@']));
     // Only a pattern with `npm:` is sure to have the package's real name.
     let (name, range) = patterns.min_by_key(|(_, range)| !range.starts_with("npm:"))?;
     let is_path =
@@ -57,7 +57,7 @@ fn classic_entry(patterns: &str, mut entry: NpmEntry) -> Option<NpmEntry> {
     Some(entry)
 }
 
-fn unquoted(text: &str) -> &str {
+fn unquote(text: &str) -> &str {
     text.trim().trim_matches('"')
 }
 

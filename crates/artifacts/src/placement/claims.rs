@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use straightway_ledger::Text;
 
-use super::plan::{Placement, SMALL_BYTES};
+use super::plan::{MAX_SMALL_BYTES, Placement};
 
 /// Whether this node's cache protects a kept stem (key prefix) from eviction, and how much space it reserves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,8 +59,8 @@ impl MemberClaims {
         for (stem, _) in self.placement.stems.iter().filter(|(_, placed)| placed.is_replicated) {
             if let Some(share) = self
                 .placement
-                .share(stem, member)
-                .filter(|share| Some(*share) > next.share(stem, member))
+                .assigned_bytes(stem, member)
+                .filter(|share| Some(*share) > next.assigned_bytes(stem, member))
             {
                 let retained = self.retained.entry(stem.clone()).or_default();
                 *retained = share.max(*retained);
@@ -68,17 +68,19 @@ impl MemberClaims {
         }
         let is_replicated =
             |stem: &Text| next.stems.get(stem).is_some_and(|placed| placed.is_replicated);
-        self.retained
-            .retain(|stem, bytes| is_replicated(stem) && Some(*bytes) > next.share(stem, member));
-        self.released.retain(|stem| is_replicated(stem) && next.share(stem, member).is_none());
+        self.retained.retain(|stem, bytes| {
+            is_replicated(stem) && Some(*bytes) > next.assigned_bytes(stem, member)
+        });
+        self.released
+            .retain(|stem| is_replicated(stem) && next.assigned_bytes(stem, member).is_none());
         self.placement = next;
         self.member = Some(member);
     }
 
     /// Records how many bytes under the key prefix `stem` the member must still protect, or `None` if its copies are surplus. Returns
     /// whether the reservation has changed.
-    pub(crate) fn note_needed(&mut self, stem: &str, member: u64, bytes: Option<u64>) -> bool {
-        let share = self.placement.share(stem, member);
+    pub(crate) fn set_needed_bytes(&mut self, stem: &str, member: u64, bytes: Option<u64>) -> bool {
+        let share = self.placement.assigned_bytes(stem, member);
         let retained = bytes.filter(|_| bytes > share);
         let is_released = bytes.or(share).is_none();
         let before = (self.retained.remove(stem), self.released.remove(stem));
@@ -94,10 +96,11 @@ impl MemberClaims {
         // The member that a client asks judges a withdrawal by its own copies of documents and names.
         let is_document =
             || self.placement.stems.get(stem).is_some_and(|placed| placed.is_document);
-        if bytes > SMALL_BYTES && self.released.contains(stem) && !is_document() {
+        if bytes > MAX_SMALL_BYTES && self.released.contains(stem) && !is_document() {
             return StemClaim::Elsewhere;
         }
-        let share = self.placement.share(stem, member).max(self.retained.get(stem).copied());
+        let share =
+            self.placement.assigned_bytes(stem, member).max(self.retained.get(stem).copied());
         StemClaim::Here(share.unwrap_or(0).min(bytes))
     }
 }

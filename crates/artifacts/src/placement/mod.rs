@@ -3,4 +3,4 @@ mod claims;
 mod plan;
 
 pub(crate) use claims::{MemberClaims, StemClaim};
-pub(crate) use plan::{MAX_WHOLE_BYTES, Placement, Voter, VoterPresence, WantedStems, at_offset};
+pub(crate) use plan::{MAX_UNSPLIT_BYTES, Placement, Voter, VoterPresence, WantedStems, extent_at};

@@ -15,16 +15,16 @@ use crate::cluster::KeepCapacity;
 /// The size of the extents in which large files are distributed over voters. Equal to the usual slice length.
 const EXTENT_BYTES: u64 = 8 << 20;
 /// Maximum size of a file that is assigned to voters whole, instead of being split into extents.
-pub(crate) const MAX_WHOLE_BYTES: u64 = 4 * EXTENT_BYTES;
+pub(crate) const MAX_UNSPLIT_BYTES: u64 = 4 * EXTENT_BYTES;
 /// The size limit for small responses. They get all their replicas before larger files get a second one, and every member protects its
 /// copies of them from eviction.
-pub(super) const SMALL_BYTES: u64 = 16 << 10;
+pub(super) const MAX_SMALL_BYTES: u64 = 16 << 10;
 /// The fixed number of bytes reserved for the ledger on every member, in addition to the bytes per kept file.
-const LEDGER_BYTES: u64 = 64 << 10;
+const LEDGER_BASE_BYTES: u64 = 64 << 10;
 /// The bytes reserved for the ledger on every member, per kept key prefix.
-const STEM_BYTES: u64 = 3 << 10;
-/// Replicas beyond the first must leave `capacity / RESERVE_PART` bytes free on a member, as headroom for files that are being moved.
-const RESERVE_PART: u64 = 16;
+const LEDGER_BYTES_PER_STEM: u64 = 3 << 10;
+/// Replicas beyond the first must leave `capacity / RESERVE_DIVISOR` bytes free on a member, as headroom for files that are being moved.
+const RESERVE_DIVISOR: u64 = 16;
 
 /// A member that may hold replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub(crate) struct WantedStems {
 
 impl WantedStems {
     /// Collects the stems (key prefixes) of all files that the ledger protects, whether kept or leased.
-    pub(crate) fn of(ledger: &Ledger) -> Self {
+    pub(crate) fn from_ledger(ledger: &Ledger) -> Self {
         let mut wanted = Self::default();
         for (_, item) in ledger.items().filter(|(_, item)| item.is_held()) {
             wanted.add(item.all_files(), true);
@@ -125,17 +125,19 @@ impl Placement {
         // A request may state any length.
         let mut divisible = total.saturating_mul(4);
         for (_, placed) in &mut stems {
-            let is_spread =
-                !placed.is_indivisible && (MAX_WHOLE_BYTES + 1..=divisible).contains(&placed.bytes);
+            let is_spread = !placed.is_indivisible
+                && (MAX_UNSPLIT_BYTES + 1..=divisible).contains(&placed.bytes);
             divisible -= if is_spread { placed.bytes } else { 0 };
             placed.extents = (0..if is_spread { placed.bytes.div_ceil(EXTENT_BYTES) } else { 1 })
                 .map(|_| 0)
                 .collect();
         }
-        let overhead = LEDGER_BYTES + stems.len() as u64 * STEM_BYTES;
+        let overhead = LEDGER_BASE_BYTES + stems.len() as u64 * LEDGER_BYTES_PER_STEM;
         let mut load = VoterLoad { voters: &voters, used: vec![overhead; voters.len()] };
-        let mut rounds =
-            vec![(u64::MAX, 1, VoterPresence::Lost), (SMALL_BYTES, copies, VoterPresence::Lost)];
+        let mut rounds = vec![
+            (u64::MAX, 1, VoterPresence::Lost),
+            (MAX_SMALL_BYTES, copies, VoterPresence::Lost),
+        ];
         rounds.extend((2..=copies).map(|count| (u64::MAX, count, VoterPresence::Lost)));
         rounds.extend([
             (u64::MAX, copies / 2 + 1, VoterPresence::Answering),
@@ -143,11 +145,11 @@ impl Placement {
         ]);
         for (longest, count, worst) in rounds {
             for (stem, placed) in stems.iter_mut().filter(|(_, placed)| placed.bytes <= longest) {
-                load.fill(stem, placed, count, worst);
+                load.assign_replicas(stem, placed, count, worst);
             }
         }
         for (_, placed) in &mut stems {
-            placed.owners = load.owners(placed);
+            placed.owners = load.owner_mask(placed);
         }
         let unplaced = stems.iter().map(|(_, placed)| placed.bytes_where(|holders| holders == 0));
         let unplaced_bytes = unplaced.fold(0, u64::saturating_add);
@@ -157,7 +159,7 @@ impl Placement {
     /// Returns the voters assigned to store the byte at `offset` of the file with the key prefix `stem`.
     pub(crate) fn holders(&self, stem: &str, offset: u64) -> impl Iterator<Item = &Voter> {
         let bits =
-            self.stems.get(stem).and_then(|placed| at_offset(&placed.extents, offset)).unwrap_or(0);
+            self.stems.get(stem).and_then(|placed| extent_at(&placed.extents, offset)).unwrap_or(0);
         self.voters_in(bits)
     }
 
@@ -171,11 +173,11 @@ impl Placement {
 
     /// Returns the IDs of the voters assigned to store the whole range `bytes` of a file. Returns `None` if the key prefix `stem` is not in
     /// this placement.
-    pub(crate) fn holders_of_all(&self, stem: &str, bytes: &Range<u64>) -> Option<Vec<u64>> {
+    pub(crate) fn holders_of_range(&self, stem: &str, bytes: &Range<u64>) -> Option<Vec<u64>> {
         let extents = &self.stems.get(stem)?.extents;
         let indices =
             (bytes.start / EXTENT_BYTES..bytes.end.div_ceil(EXTENT_BYTES)).take(extents.len());
-        let holder_sets = indices.filter_map(|index| at_offset(extents, index * EXTENT_BYTES));
+        let holder_sets = indices.filter_map(|index| extent_at(extents, index * EXTENT_BYTES));
         let bits = holder_sets.fold(u64::MAX, |all, holders| all & holders);
         let ids = self.voters.iter().map(|voter| voter.id);
         Some(ids.filter(|id| bits & self.bit_of(*id) != 0).collect())
@@ -194,21 +196,21 @@ impl Placement {
         let stem = slice.map_or(owner_key, |(stem, _)| stem);
         let body = self.stems.get(stem).filter(|placed| placed.bytes > 0);
         let bits = body.and_then(|placed| match slice {
-            Some((_, index)) => at_offset(&placed.extents, index.saturating_mul(slice_len)),
+            Some((_, index)) => extent_at(&placed.extents, index.saturating_mul(slice_len)),
             None => Some(placed.owners),
         });
         self.voters_in(bits.unwrap_or(0)).map(|voter| voter.id)
     }
 
     /// Returns, for each extent (byte range) of the file with the key prefix `stem`, whether it is assigned to `member`.
-    pub(crate) fn duties(&self, stem: &str, member: u64) -> Vec<bool> {
+    pub(crate) fn assigned_extents(&self, stem: &str, member: u64) -> Vec<bool> {
         let bit = self.bit_of(member);
         let extents = self.stems.get(stem).into_iter().flat_map(|placed| &placed.extents);
         extents.map(|holders| holders & bit != 0).collect()
     }
 
     /// Returns how many bytes of the file with the key prefix `stem` are assigned to `member`, or `None` if no part is.
-    pub(crate) fn share(&self, stem: &str, member: u64) -> Option<u64> {
+    pub(crate) fn assigned_bytes(&self, stem: &str, member: u64) -> Option<u64> {
         let bit = self.bit_of(member);
         let placed = self.stems.get(stem)?;
         placed
@@ -221,7 +223,9 @@ impl Placement {
     /// Whether a member can free space by handing the file with the key prefix `stem` over to its assigned voters. False for small
     /// responses and metadata documents, whose copies every member protects from eviction anyway.
     pub(crate) fn is_worth_moving(&self, stem: &str) -> bool {
-        self.stems.get(stem).is_some_and(|placed| placed.bytes > SMALL_BYTES && !placed.is_document)
+        self.stems
+            .get(stem)
+            .is_some_and(|placed| placed.bytes > MAX_SMALL_BYTES && !placed.is_document)
     }
 
     /// Whether some part of the file with the key prefix `stem` is assigned to fewer than `copies` voters, for lack of space.
@@ -242,12 +246,12 @@ impl Placement {
 
 /// Returns the element of the per-extent list `extents` that covers the byte `offset`. Offsets past the end map to the last extent, in case
 /// the file has grown.
-pub(crate) fn at_offset<T: Copy>(extents: &[T], offset: u64) -> Option<T> {
+pub(crate) fn extent_at<T: Copy>(extents: &[T], offset: u64) -> Option<T> {
     extents.get(usize::try_from(offset / EXTENT_BYTES).ok()?).or(extents.last()).copied()
 }
 
 impl PlacedStem {
-    fn len_of(&self, index: usize) -> u64 {
+    fn extent_len(&self, index: usize) -> u64 {
         if index + 1 == self.extents.len() {
             self.bytes - index as u64 * EXTENT_BYTES
         } else {
@@ -258,7 +262,7 @@ impl PlacedStem {
     fn bytes_where(&self, counts: impl Fn(u64) -> bool) -> u64 {
         (0..self.extents.len())
             .filter(|at| counts(self.extents[*at]))
-            .map(|at| self.len_of(at))
+            .map(|at| self.extent_len(at))
             .sum()
     }
 }
@@ -273,7 +277,7 @@ impl VoterLoad<'_> {
     /// Returns a bitmask of the voters that may fetch a body from the origin. A body stored whole is fetched by its assigned voters. A body
     /// split across voters may be fetched by any voter with room for the entire body. If no voter has that much room, half the room of the
     /// emptiest voter suffices.
-    fn owners(&self, placed: &PlacedStem) -> u64 {
+    fn owner_mask(&self, placed: &PlacedStem) -> u64 {
         if let [holders] = placed.extents[..] {
             return holders;
         }
@@ -290,7 +294,13 @@ impl VoterLoad<'_> {
 
     /// Assigns voters to each extent (byte range) of a file until the extent has `count` replicas, as far as space allows. Ignores voters
     /// whose reachability is worse than `worst`.
-    fn fill(&mut self, stem: &str, placed: &mut PlacedStem, count: usize, worst: VoterPresence) {
+    fn assign_replicas(
+        &mut self,
+        stem: &str,
+        placed: &mut PlacedStem,
+        count: usize,
+        worst: VoterPresence,
+    ) {
         let voters = self.voters;
         let eligible = || (0..voters.len()).filter(|at| voters[*at].presence <= worst);
         let mut shares: Vec<_> = (0..voters.len())
@@ -299,7 +309,7 @@ impl VoterLoad<'_> {
         for index in 0..placed.extents.len() {
             for _ in eligible().filter(|at| placed.extents[index] >> at & 1 == 1).count()..count {
                 let holders = placed.extents[index];
-                let len = placed.len_of(index);
+                let len = placed.extent_len(index);
                 // The keys by which requests find the owners, so that an owner is a holder.
                 let key = if placed.extents.len() == 1 {
                     stem.to_owned()
@@ -315,10 +325,10 @@ impl VoterLoad<'_> {
                     let [before, after] =
                         [shares[at], shares[at] + len].map(|len| Disks::claim_of(region_size, len));
                     let used = (self.used[at] + after).saturating_sub(before);
-                    let reserve = if holders == 0 || placed.bytes <= SMALL_BYTES {
+                    let reserve = if holders == 0 || placed.bytes <= MAX_SMALL_BYTES {
                         0
                     } else {
-                        bytes / RESERVE_PART
+                        bytes / RESERVE_DIVISOR
                     };
                     (used <= bytes - reserve || len == 0 && bytes > 0)
                         .then(|| (weighted_rank(&key, id, 1), at, used))
@@ -377,7 +387,7 @@ mod tests {
                 "{mib}"
             );
             for voter in &placement.voters {
-                assert!(placement.share("0", voter.id) <= Some(voter.capacity.bytes));
+                assert!(placement.assigned_bytes("0", voter.id) <= Some(voter.capacity.bytes));
             }
         }
     }

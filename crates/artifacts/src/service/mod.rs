@@ -32,7 +32,7 @@ pub use member::LocalMember;
 
 /// Concurrency limit for inventory scans, applied separately to operators and to clients. Each scan uses one core, and memory for the keys
 /// that it selects.
-const RUNS_AT_ONCE: usize = 2;
+const MAX_CONCURRENT_SCANS: usize = 2;
 /// Timeout for an operator's inventory scan, including the wait for earlier scans.
 const OPERATOR_TIMEOUT: Duration = Duration::from_mins(2);
 /// Timeout for an inventory scan that a client request needs.
@@ -78,8 +78,8 @@ impl Artifacts {
             }
             Ok(Arc::new(Self {
                 keeps: Keeps::open(ledger.clone()).await,
-                operator_runs: Arc::new(Semaphore::new(RUNS_AT_ONCE)),
-                client_runs: Arc::new(Semaphore::new(RUNS_AT_ONCE)),
+                operator_runs: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
+                client_runs: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
                 health_runs: Arc::new(Semaphore::new(1)),
                 revocations: RevocationRecorder::new(ledger),
             }))
@@ -103,7 +103,7 @@ impl Artifacts {
 
     /// Connects the artifacts and the proxy. Call it before the proxy gets its routes.
     pub fn use_proxy(self: &Arc<Self>, proxy: &Arc<Proxy>) {
-        self.keeps.use_proxy(proxy);
+        self.keeps.set_proxy(proxy);
         proxy.use_records(Arc::<Self>::downgrade(self));
     }
 
@@ -119,14 +119,14 @@ impl Artifacts {
         work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
     ) -> Result<(T, Vec<MissingMember>), InventoryError> {
         let late = "reading the stored lists takes too long; give a longer name, or check the disk";
-        timeout(OPERATOR_TIMEOUT, self.run(&self.operator_runs, true, work))
+        timeout(OPERATOR_TIMEOUT, self.run_inventory(&self.operator_runs, true, work))
             .await
             .map_err(|_| InventoryError::Refused(late.into()))?
     }
 
     /// Filters `versions` to those confirmed to be [complete](crate::inventory::Artifact::is_complete). Versions left unchecked because of
     /// an error or a limit are omitted.
-    pub(crate) async fn complete_among(&self, versions: Vec<ItemId>) -> BTreeSet<ItemId> {
+    pub(crate) async fn filter_complete(&self, versions: Vec<ItemId>) -> BTreeSet<ItemId> {
         let work = |inventory: Inventory<'_>| {
             // The verdicts so far must arrive before the timeout.
             let deadline = Instant::now() + OPERATOR_TIMEOUT / 2;
@@ -141,19 +141,19 @@ impl Artifacts {
             }
             Ok(complete)
         };
-        match timeout(OPERATOR_TIMEOUT, self.run(&self.health_runs, true, work)).await {
+        match timeout(OPERATOR_TIMEOUT, self.run_inventory(&self.health_runs, true, work)).await {
             Ok(Ok((complete, _))) => complete,
             _ => BTreeSet::new(),
         }
     }
 
-    async fn run<T: Send + 'static>(
+    async fn run_inventory<T: Send + 'static>(
         &self,
         turns: &Arc<Semaphore>,
         finds_losses: bool,
         work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
     ) -> Result<(T, Vec<MissingMember>), InventoryError> {
-        self.keeps.ledger.await_changes().await;
+        self.keeps.ledger.wait_for_catch_up().await;
         let proxy = self
             .keeps
             .proxy()
@@ -165,7 +165,7 @@ impl Artifacts {
             let _turn = turn;
             let caches = SiteCaches::new(local_cache, keeps.cluster().cloned());
             let holdings = NodeHoldings { kept: finds_losses.then(|| keeps.versions()), keeps };
-            Ok((work(Inventory::new(&caches, &holdings))?, caches.missing()))
+            Ok((work(Inventory::new(&caches, &holdings))?, caches.missing_members()))
         });
         done.await.unwrap_or(Err(InventoryError::Unreadable))
     }
@@ -173,7 +173,7 @@ impl Artifacts {
 
 impl Holdings for NodeHoldings {
     fn keeps(&self, name: &ArtifactName) -> Vec<KeptVersion> {
-        self.kept.as_ref().map(|kept| kept.near(name)).unwrap_or_default()
+        self.kept.as_ref().map(|kept| kept.candidates_for(name)).unwrap_or_default()
     }
 
     fn recorded(&self, name: &ArtifactName) -> Vec<String> {
@@ -187,7 +187,7 @@ impl Holdings for NodeHoldings {
     }
 
     fn records(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
-        self.keeps.records.read(name)
+        self.keeps.records.read_uncached(name)
     }
 }
 
@@ -265,7 +265,8 @@ impl RecordSource for Artifacts {
             Ok(tags)
         };
         Box::pin(async move {
-            match timeout(CLIENT_TIMEOUT, self.run(&self.client_runs, false, work)).await {
+            match timeout(CLIENT_TIMEOUT, self.run_inventory(&self.client_runs, false, work)).await
+            {
                 Ok(Ok((tags, _))) => Some(tags),
                 Ok(Err(error)) => {
                     tracing::debug!(%error, "the stored tags of an image cannot be listed");

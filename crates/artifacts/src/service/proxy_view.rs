@@ -13,7 +13,7 @@ use crate::cluster::{ClusterLink, KeeperChoice, MemberAnswer, MemberCall, Standi
 use crate::ledger::SiteLedger;
 
 /// How often a waiting request checks whether the cache has recovered from possibly missed purges.
-const DOUBT_CHECK: Duration = Duration::from_millis(20);
+const DOUBT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Adapts a [`ClusterLink`] to the proxy's [`Membership`] trait. Reports the member as unable to serve while its cache may have missed a
 /// purge.
@@ -31,7 +31,7 @@ impl ProxyView {
 
     /// Chooses the voter that fetches and stores the kept body or slice at `key`. Picks `preferred` if it has room, and otherwise the
     /// highest-ranked reachable voter with room. Returns `None` if ordinary hashing should decide.
-    fn receiver(&self, key: &str, preferred: u64) -> Option<u64> {
+    fn choose_receiver(&self, key: &str, preferred: u64) -> Option<u64> {
         // Members of the previous release would choose another one.
         if self.ledger.standing() == Standing::Unswitched {
             return None;
@@ -63,7 +63,7 @@ impl Membership for ProxyView {
         }
         let sorted_out = async {
             while self.responses.doubt().is_some() {
-                tokio::time::sleep(DOUBT_CHECK).await;
+                tokio::time::sleep(DOUBT_POLL_INTERVAL).await;
             }
         };
         let sorted_out = tokio::time::timeout(timeout, sorted_out);
@@ -77,7 +77,7 @@ impl Membership for ProxyView {
     fn keeper(&self, key: &str) -> Option<PeerMember> {
         let keeper = self.cluster.keeper(key, KeeperChoice::AnyMember);
         let keeper_id = keeper.as_ref().map_or(self.cluster.id(), |member| member.id);
-        if let Some(receiver) = self.receiver(key, keeper_id).filter(|id| *id != keeper_id) {
+        if let Some(receiver) = self.choose_receiver(key, keeper_id).filter(|id| *id != keeper_id) {
             return self.cluster.member(receiver).filter(|_| receiver != self.cluster.id());
         }
         if !self.is_lasting(keeper_id) && self.responses.is_kept_anywhere(key) {
@@ -91,7 +91,7 @@ impl Membership for ProxyView {
     }
 
     fn has_room_for_slices(&self, stem: &str) -> bool {
-        self.receiver(&format!("{stem}#0"), self.cluster.id()).is_some()
+        self.choose_receiver(&format!("{stem}#0"), self.cluster.id()).is_some()
     }
 
     fn is_in_ledger(&self, key: &str) -> bool {

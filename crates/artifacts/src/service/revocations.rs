@@ -34,7 +34,7 @@ impl RevocationRecorder {
         Revocation { prefixes, ends }: &Revocation,
     ) -> impl Future<Output = bool> + use<'_> {
         let mut revocations = Vec::new();
-        for prefix in prefixes.iter().filter(|prefix| self.may_return(prefix)) {
+        for prefix in prefixes.iter().filter(|prefix| self.may_reappear(prefix)) {
             let revocation = |end: &String| ledger::Revocation {
                 prefix: prefix.as_str().into(),
                 suffix: end.as_str().into(),
@@ -46,7 +46,7 @@ impl RevocationRecorder {
 
     /// Whether responses deleted under `prefix` could reappear later. Always true in a cluster. On a standalone node, only responses listed
     /// in the ledger can reappear, when a disk is reconnected.
-    fn may_return(&self, prefix: &str) -> bool {
+    fn may_reappear(&self, prefix: &str) -> bool {
         let copy = &self.ledger.copy;
         self.ledger.cluster().is_some()
             || !copy.storage.disks.has_been_alone()

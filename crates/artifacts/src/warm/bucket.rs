@@ -37,7 +37,9 @@ pub(super) async fn list(
             break;
         } else if next.is_none() {
             let chosen = selection.choose(folder, objects, |(name, _)| name)?;
-            return Ok(Some(chosen.into_iter().map(|(_, object)| wanted(object)).collect()));
+            return Ok(Some(
+                chosen.into_iter().map(|(_, object)| to_wanted_response(object)).collect(),
+            ));
         }
     }
     let why = format!(
@@ -46,6 +48,6 @@ pub(super) async fn list(
     Err(WarmError::unusable(folder, why))
 }
 
-fn wanted(object: BucketObject) -> WantedResponse {
+fn to_wanted_response(object: BucketObject) -> WantedResponse {
     WantedResponse::file(ClientRequest::get(object.path, None), Some(object.bytes))
 }

@@ -11,8 +11,8 @@ use straightway_mirrors::{ArtifactName, ImageManifest};
 
 use super::error::WarmError;
 use super::listing::{FetchedDocument, TargetLister, WantedResponse};
-use super::platform::{Platform, choose};
-use super::requests::{next_link, text};
+use super::platform::{Platform, choose_manifests};
+use super::requests::{header_str, next_link};
 
 /// Maximum number of manifests per image.
 const MAX_MANIFESTS: usize = 1024;
@@ -24,12 +24,12 @@ pub(super) async fn list(
     name: &mut ArtifactName,
 ) -> Result<String, WarmError> {
     let reference = name.version.clone().unwrap_or_else(|| "latest".into());
-    let first = first_manifest(lister, name, &reference).await?;
+    let first = fetch_top_manifest(lister, name, &reference).await?;
     let repository = format!("{}{}", lister.mirror, name.repository);
     let options = lister.options;
-    let native = [Platform::of_this_machine()];
+    let native = [Platform::host()];
     let platforms = if options.platforms.is_empty() { &native } else { &options.platforms[..] };
-    let stated = text(&first.headers, "docker-content-digest");
+    let stated = header_str(&first.headers, "docker-content-digest");
     let named = Some(&*reference).filter(|reference| is_digest(reference)).or(stated);
     let version = named.map_or_else(|| sha256(&first.bytes), str::to_owned);
     // Clients ask for the manifest of a tag again by its digest. Ollama does not, and its registry names none and knows only tags.
@@ -56,7 +56,8 @@ pub(super) async fn list(
             return Err(WarmError::unusable(&repository, why));
         }
         // A registry that knows manifests only by tag answers each attempt with 500.
-        let by_digest = lister.receive(lister.get(path.clone()), by_tag.is_none()).await;
+        let by_digest =
+            lister.fetch_document_with(lister.build_get(path.clone()), by_tag.is_none()).await;
         let manifest: ImageManifest = match (by_digest, by_tag.take()) {
             (Err(_), Some(document)) => document.json()?,
             (by_digest, _) => by_digest?.json()?,
@@ -69,18 +70,19 @@ pub(super) async fn list(
                 attached.extend(listed.iter().map(|part| part.digest.clone()));
                 Ok(listed.iter().map(|part| part.digest.clone()).collect())
             } else {
-                choose(listed, platforms)
+                choose_manifests(listed, platforms)
             };
             others.extend(listed.iter().map(|part| part.digest.clone()));
             pending.extend(chosen.map_err(|why| WarmError::unusable(&path, why))?);
         }
         for blob in manifest.blobs() {
-            let file = WantedResponse::file(lister.get(at("blobs", &blob.digest)?), blob.size);
+            let file =
+                WantedResponse::file(lister.build_get(at("blobs", &blob.digest)?), blob.size);
             let digest = Some(blob.digest.clone()).filter(|digest| digest.starts_with("sha256:"));
             lister.wanted.push(WantedResponse { digest, ..file });
         }
         if has_digests && !signatures.contains(&digest) {
-            let (referrers, tagged) = attachments(lister, &repository, &digest).await?;
+            let (referrers, tagged) = find_attachments(lister, &repository, &digest).await?;
             signatures.extend(tagged.clone());
             attached.extend(referrers.iter().chain(&tagged).cloned());
             pending.extend(referrers.into_iter().chain(tagged));
@@ -89,19 +91,22 @@ pub(super) async fn list(
     // containerd reads the manifests and configurations of all platforms.
     others.retain(|digest| seen.len() < MAX_MANIFESTS && seen.insert(digest.clone()));
     for digest in others {
-        let manifest =
-            lister.optional::<ImageManifest>(lister.get(at("manifests", &digest)?)).await?;
+        let manifest = lister
+            .fetch_optional::<ImageManifest>(lister.build_get(at("manifests", &digest)?))
+            .await?;
         if let Some(config) = manifest.and_then(|(manifest, _)| manifest.config)
             && lister.wanted.iter().all(|wanted| wanted.digest.as_ref() != Some(&config.digest))
         {
-            lister.optional::<IgnoredAny>(lister.get(at("blobs", &config.digest)?)).await?;
+            lister
+                .fetch_optional::<IgnoredAny>(lister.build_get(at("blobs", &config.digest)?))
+                .await?;
         }
     }
     Ok(version)
 }
 
 /// Finds the manifests attached to the manifest `digest`. Returns their digests as `(OCI referrers, manifests found by signature tags)`.
-async fn attachments(
+async fn find_attachments(
     lister: &mut TargetLister<'_>,
     repository: &str,
     digest: &str,
@@ -112,17 +117,18 @@ async fn attachments(
     let mut next = Some(format!("{repository}/referrers/{digest}"));
     let mut listed = 0;
     while let Some(path) = next.take().filter(|_| listed <= MAX_MANIFESTS)
-        && let Some((list, page)) = lister.optional::<ImageManifest>(lister.get(path)).await?
+        && let Some((list, page)) =
+            lister.fetch_optional::<ImageManifest>(lister.build_get(path)).await?
     {
         let parts = list.manifests.unwrap_or_default();
         listed += parts.len();
         next = next_link(&page.headers)
             .filter(|_| !parts.is_empty())
-            .and_then(|link| lister.linked(&page, link).ok());
+            .and_then(|link| lister.resolve_link(&page, link).ok());
         // A registry may go on listing a referrer that was deleted.
         for part in parts.into_iter().filter(|part| is_digest(&part.digest)).take(MAX_MANIFESTS) {
-            let request = lister.get(format!("{repository}/manifests/{}", part.digest));
-            let found = lister.optional::<ImageManifest>(request).await?;
+            let request = lister.build_get(format!("{repository}/manifests/{}", part.digest));
+            let found = lister.fetch_optional::<ImageManifest>(request).await?;
             referrers
                 .extend(found.filter(|(manifest, _)| manifest.is_known()).map(|_| part.digest));
         }
@@ -130,8 +136,8 @@ async fn attachments(
     }
     for ending in SIGNATURE_ENDINGS.into_iter().chain((!has_api).then_some("")) {
         let request =
-            lister.get(format!("{repository}/manifests/{}{ending}", referrers_tag(digest)));
-        let found = lister.optional::<ImageManifest>(request).await?;
+            lister.build_get(format!("{repository}/manifests/{}{ending}", referrers_tag(digest)));
+        let found = lister.fetch_optional::<ImageManifest>(request).await?;
         tagged.extend(
             found
                 .filter(|(manifest, _)| manifest.is_known())
@@ -143,18 +149,18 @@ async fn attachments(
 
 /// Fetches the top-level manifest for the tag or digest `reference`. If a `name` without a slash is not found, prefixes it with `library/`
 /// and retries.
-async fn first_manifest(
+async fn fetch_top_manifest(
     lister: &mut TargetLister<'_>,
     name: &mut ArtifactName,
     reference: &str,
 ) -> Result<FetchedDocument, WarmError> {
     let mirror = lister.mirror;
     let path = |repository: &str| format!("{mirror}{repository}/manifests/{reference}");
-    match lister.document(lister.get(path(&name.repository))).await {
+    match lister.fetch_document(lister.build_get(path(&name.repository))).await {
         // The node adds `library/` only for Docker Hub itself, but docker also for a copy of it.
         Err(error) if error.is_absent() && !name.repository.contains('/') => {
             name.repository.insert_str(0, "library/");
-            lister.document(lister.get(path(&name.repository))).await.map_err(|_| error)
+            lister.fetch_document(lister.build_get(path(&name.repository))).await.map_err(|_| error)
         }
         found => found,
     }

@@ -71,7 +71,7 @@ impl WarmError {
     }
 
     /// Whether the error is a 4xx response. `warm` then abandons the target, because further requests would probably be rejected too.
-    pub(super) fn is_refusal(&self) -> bool {
+    pub(super) fn is_client_error(&self) -> bool {
         matches!(self, Self::Refused { status, .. } if status.is_client_error())
     }
 

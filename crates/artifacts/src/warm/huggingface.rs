@@ -44,12 +44,14 @@ pub(super) async fn list(
     let mirror = lister.mirror;
     let revision = name.version.as_deref().unwrap_or(HubRequest::MAIN);
     let revision = encoded_path(revision).replace('/', "%2F");
-    let commit = commit(lister, &format!("{mirror}{}", repository.api_path()), &revision).await?;
-    let entries = entries(lister, format!("{mirror}{}", repository.list_path(&commit))).await?;
+    let commit =
+        resolve_commit(lister, &format!("{mirror}{}", repository.api_path()), &revision).await?;
+    let entries =
+        fetch_entries(lister, format!("{mirror}{}", repository.list_path(&commit))).await?;
     let files = repository.files_path();
     for entry in selection.choose(&name.to_string(), entries, |entry| &entry.path)? {
         let at = |revision: &str| {
-            lister.get(format!("{mirror}{files}{revision}/{}", encoded_path(&entry.path)))
+            lister.build_get(format!("{mirror}{files}{revision}/{}", encoded_path(&entry.path)))
         };
         // A large file is stored once under its SHA-256, so a second path needs only a name.
         let method = if entry.lfs.is_some() { Method::HEAD } else { Method::GET };
@@ -68,12 +70,13 @@ pub(super) async fn list(
 
 /// Resolves `revision` to a commit hash. Also fetches the repository metadata under the other URLs that clients use, so that these are
 /// cached too.
-async fn commit(
+async fn resolve_commit(
     lister: &mut TargetLister<'_>,
     api: &str,
     revision: &str,
 ) -> Result<String, WarmError> {
-    let info = lister.document(lister.get(format!("{api}/revision/{revision}"))).await?;
+    let info =
+        lister.fetch_document(lister.build_get(format!("{api}/revision/{revision}"))).await?;
     let commit = info.json::<Info>()?.sha;
     if commit.len() != 40 || !commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(WarmError::unusable(&info.path, "names no commit"));
@@ -81,7 +84,7 @@ async fn commit(
     let by_commit = (commit != revision).then(|| format!("{api}/revision/{commit}"));
     let by_default = (revision == HubRequest::MAIN).then(|| api.to_owned());
     for path in by_commit.into_iter().chain(by_default) {
-        match lister.document(lister.get(path)).await {
+        match lister.fetch_document(lister.build_get(path)).await {
             Err(error) if !error.is_absent() => return Err(error),
             _ => {}
         }
@@ -90,17 +93,20 @@ async fn commit(
 }
 
 /// Fetches a repository's paginated file listing, starting at the path `page`, and returns all its files.
-async fn entries(lister: &mut TargetLister<'_>, mut page: String) -> Result<Vec<Entry>, WarmError> {
+async fn fetch_entries(
+    lister: &mut TargetLister<'_>,
+    mut page: String,
+) -> Result<Vec<Entry>, WarmError> {
     let mut files = Vec::new();
     for _ in 0..MAX_PAGES {
-        let listed = lister.document(lister.get(page.clone())).await?;
+        let listed = lister.fetch_document(lister.build_get(page.clone())).await?;
         files.extend(listed.json::<Vec<Entry>>()?.into_iter().filter(|entry| entry.kind == "file"));
         let Some(link) = next_link(&listed.headers) else { return Ok(files) };
         if files.len() > MAX_FILES {
             break;
         }
         // The login goes with it, so it must not lead to another route.
-        let next = lister.requests.follow(&page, link);
+        let next = lister.requests.resolve_link(&page, link);
         page = next
             .filter(|next| next.starts_with(&format!("{}api/", lister.mirror)))
             .ok_or_else(|| WarmError::unusable(&page, "has its next page outside the mirror"))?;

@@ -103,26 +103,26 @@ impl FetchedDocument {
 
 impl TargetLister<'_> {
     /// Builds a `GET` request with the user's credentials.
-    pub(super) fn get(&self, path: String) -> ClientRequest {
+    pub(super) fn build_get(&self, path: String) -> ClientRequest {
         ClientRequest::get(path, self.login)
     }
 
     /// Fetches a listing or manifest, and adds it to the responses that must be cached.
-    pub(super) async fn document(
+    pub(super) async fn fetch_document(
         &mut self,
         request: ClientRequest,
     ) -> Result<FetchedDocument, WarmError> {
-        self.receive(request, true).await
+        self.fetch_document_with(request, true).await
     }
 
     /// Fetches a listing or manifest, and adds it to the responses that must be cached. Retries transient errors only if `may_retry` is
     /// true.
-    pub(super) async fn receive(
+    pub(super) async fn fetch_document_with(
         &mut self,
         request: ClientRequest,
         may_retry: bool,
     ) -> Result<FetchedDocument, WarmError> {
-        let attempt = || self.attempt(&request);
+        let attempt = || self.fetch_once(&request);
         let (receipt, document) =
             if may_retry { self.retries.run(attempt).await? } else { attempt().await? };
         let len = Some(receipt.bytes);
@@ -135,7 +135,7 @@ impl TargetLister<'_> {
         Ok(document)
     }
 
-    async fn attempt(
+    async fn fetch_once(
         &self,
         request: &ClientRequest,
     ) -> Result<(ResponseReceipt, FetchedDocument), WarmError> {
@@ -155,16 +155,17 @@ impl TargetLister<'_> {
 
     /// Fetches and parses an optional JSON document. Returns `None` if the document is unavailable or invalid. The document is added to the
     /// wanted responses only if the node reports caching it.
-    pub(super) async fn optional<T: DeserializeOwned>(
+    pub(super) async fn fetch_optional<T: DeserializeOwned>(
         &mut self,
         request: ClientRequest,
     ) -> Result<Option<(T, FetchedDocument)>, WarmError> {
         // Some services answer every request for such a document with 500.
-        match self.receive(request, self.skipped.is_none()).await {
+        match self.fetch_document_with(request, self.skipped.is_none()).await {
             Ok(document) => {
                 let found = document.json().ok().map(|json| (json, document));
                 self.wanted.pop_if(|wanted| {
-                    found.is_none() || !wanted.receipts.iter().all(ResponseReceipt::claims_store)
+                    found.is_none()
+                        || !wanted.receipts.iter().all(ResponseReceipt::is_reported_stored)
                 });
                 return Ok(found);
             }
@@ -177,12 +178,12 @@ impl TargetLister<'_> {
     }
 
     /// Resolves a `link` in `document` to a path on the node. Fails if the link points outside the mirror.
-    pub(super) fn linked(
+    pub(super) fn resolve_link(
         &self,
         document: &FetchedDocument,
         link: &str,
     ) -> Result<String, WarmError> {
-        let path = self.requests.follow(&document.path, link);
+        let path = self.requests.resolve_link(&document.path, link);
         path.filter(|path| path.starts_with(self.mirror)).ok_or_else(|| {
             let why = "links to files that the mirror does not serve; add their host to allow_hosts in its route";
             WarmError::unusable(&document.path, why)

@@ -38,17 +38,18 @@ impl<'a> HashCheck<'a> {
 
 /// Converts an index `url` to a path on this node, or returns `None` if the URL points elsewhere. Also rejects paths containing `%` or
 /// `/-/`, the mirror's syntax for other hosts, so that a lock file cannot select a host.
-pub(super) fn at_node(node: &dyn Transport, url: &str) -> Option<String> {
+pub(super) fn url_to_node_path(node: &dyn Transport, url: &str) -> Option<String> {
     let path = format!("{}/", node.path_of(&url.parse().ok()?)?.trim_end_matches('/'));
     (!path.contains("/-/") && !path.contains('%')).then_some(path)
 }
 
 /// Maps a lock file's index `urls` to the paths to try on the node, in order. A URL that does not point to the node is replaced by all
 /// `known` index paths. Those sharing the most trailing segments with the URL come first.
-pub(super) fn indexes(node: &dyn Transport, urls: &[String], known: &[String]) -> Vec<String> {
+pub(super) fn index_paths(node: &dyn Transport, urls: &[String], known: &[String]) -> Vec<String> {
     let mut paths = Vec::new();
     for url in urls {
-        let mut meant = at_node(node, url).map_or_else(|| known.to_vec(), |path| vec![path]);
+        let mut meant =
+            url_to_node_path(node, url).map_or_else(|| known.to_vec(), |path| vec![path]);
         meant.sort_by_key(|path| {
             let [in_url, other] = [url, path].map(|text| text.trim_end_matches('/').rsplit('/'));
             Reverse(in_url.zip(other).take_while(|(in_url, other)| in_url == other).count())

@@ -6,7 +6,7 @@ use straightway_mirrors::ArtifactName;
 
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse};
-use super::locked::at_node;
+use super::locked::url_to_node_path;
 use super::requests::ClientRequest;
 use super::target::encoded;
 use crate::lock::LockedPackage;
@@ -41,7 +41,8 @@ pub(super) async fn list(
     locked: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
     // A scope may have a mirror of its own.
-    let named = locked.and_then(|package| at_node(lister.requests.0, package.indexes.first()?));
+    let named =
+        locked.and_then(|package| url_to_node_path(lister.requests.0, package.indexes.first()?));
     let other = named.filter(|path| !path.starts_with(lister.mirror));
     let path = format!(
         "{}{}",
@@ -51,8 +52,8 @@ pub(super) async fn list(
     if other.is_some() {
         lister.mirror = "/";
     }
-    let request = ClientRequest { accept: Some(ACCEPT), ..lister.get(path) };
-    let document = lister.document(request.clone()).await?;
+    let request = ClientRequest { accept: Some(ACCEPT), ..lister.build_get(path) };
+    let document = lister.fetch_document(request.clone()).await?;
     let Package { tags, versions } = document.json()?;
     let typed = name.version.as_deref().unwrap_or("latest");
     let version = tags.get(typed).map_or(typed, String::as_str);
@@ -63,11 +64,12 @@ pub(super) async fn list(
         let why = format!("is not in the registry; name a tag or an exact version{offer}");
         WarmError::unusable(&name.to_string(), why)
     })?;
-    let tarball = WantedResponse::file(lister.get(lister.linked(&document, link)?), None);
+    let tarball =
+        WantedResponse::file(lister.build_get(lister.resolve_link(&document, link)?), None);
     let allowed = locked.map(|package| package.digests_of(link)).unwrap_or_default();
     lister.wanted.push(WantedResponse { allowed, ..tarball });
     // Only the full form says when a version was published, which pnpm may insist on.
-    lister.optional::<serde::de::IgnoredAny>(lister.get(request.path.clone())).await?;
-    lister.document(ClientRequest { is_for_any_host: true, ..request }).await?;
+    lister.fetch_optional::<serde::de::IgnoredAny>(lister.build_get(request.path.clone())).await?;
+    lister.fetch_document(ClientRequest { is_for_any_host: true, ..request }).await?;
     Ok(version.to_owned())
 }

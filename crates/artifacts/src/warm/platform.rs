@@ -30,7 +30,7 @@ impl FromStr for Platform {
 impl Platform {
     /// Returns every combination of `platforms` and `pythons`. The defaults are Linux on the local architecture, and any Python version.
     pub fn machines(platforms: &[Self], pythons: &[PythonVersion]) -> Result<Vec<Machine>, String> {
-        let default = platforms.is_empty().then(Self::of_this_machine);
+        let default = platforms.is_empty().then(Self::host);
         let mut machines = Vec::new();
         for platform in platforms.iter().chain(&default) {
             for python in
@@ -68,7 +68,7 @@ impl Platform {
         })
     }
 
-    pub(super) fn of_this_machine() -> Self {
+    pub(super) fn host() -> Self {
         Self::new("linux", std::env::consts::ARCH, None)
     }
 
@@ -85,7 +85,10 @@ impl Platform {
 
 /// Selects the manifests for `platforms` from an image index, and returns their digests. Includes their attestations, which docker also
 /// pulls. Fails if a platform has no image.
-pub(super) fn choose(listed: &[ImagePart], platforms: &[Platform]) -> Result<Vec<String>, String> {
+pub(super) fn choose_manifests(
+    listed: &[ImagePart],
+    platforms: &[Platform],
+) -> Result<Vec<String>, String> {
     let fits = |part: &ImagePart, wanted: &Platform| {
         part.platform.as_ref().is_none_or(|offered| wanted.includes(offered))
     };
@@ -125,7 +128,8 @@ mod tests {
             { "digest": "t", "platform": { "os": "unknown" }, "annotations": { "vnd.docker.reference.digest": "a" } },
         ]))
         .expect("descriptors");
-        let chosen = |text: &str| Ok::<_, String>(choose(&listed, &[text.parse()?])?.concat());
+        let chosen =
+            |text: &str| Ok::<_, String>(choose_manifests(&listed, &[text.parse()?])?.concat());
         for (platform, expected) in
             [("linux/x86_64", "at"), ("linux/arm", "67"), ("linux/arm/v7", "7"), ("all", "a67t")]
         {

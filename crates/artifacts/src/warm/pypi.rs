@@ -4,7 +4,7 @@ use straightway_mirrors::{ArtifactName, Place, ProjectFile};
 
 use super::error::WarmError;
 use super::listing::{TargetLister, WantedResponse};
-use super::locked::indexes;
+use super::locked::index_paths;
 use super::requests::ClientRequest;
 use crate::lock::LockedPackage;
 
@@ -33,7 +33,7 @@ pub(super) async fn list(
         paths.push(main.clone());
     }
     if let Some(package) = locked {
-        paths = indexes(lister.requests.0, &package.indexes, &paths);
+        paths = index_paths(lister.requests.0, &package.indexes, &paths);
     }
     let has_hashes = locked.is_some_and(LockedPackage::has_hashes);
     let mut failures = Vec::new();
@@ -41,7 +41,7 @@ pub(super) async fn list(
         // Only the node knows where the mirror of another index begins. No login goes with its links.
         lister.mirror = if index == main { mirror } else { "/" };
         lister.wanted.clear();
-        let error = match list_in(lister, &index, name, locked).await {
+        let error = match list_from_index(lister, &index, name, locked).await {
             Ok(version) => return Ok(version),
             Err(error) => error,
         };
@@ -60,14 +60,15 @@ pub(super) async fn list(
     }))
 }
 
-async fn list_in(
+async fn list_from_index(
     lister: &mut TargetLister<'_>,
     index: &str,
     name: &ArtifactName,
     locked: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
-    let request = lister.get(format!("{index}{}/", name.repository));
-    let page = lister.document(ClientRequest { accept: Some(ACCEPT), ..request.clone() }).await?;
+    let request = lister.build_get(format!("{index}{}/", name.repository));
+    let page =
+        lister.fetch_document(ClientRequest { accept: Some(ACCEPT), ..request.clone() }).await?;
     let files = ProjectFile::all_in(&page.bytes).into_iter().filter_map(|file| {
         let place = Place { host: None, path: file.name.clone(), query: None };
         let version = name.kind.subject(&place)?.version?;
@@ -76,31 +77,31 @@ async fn list_in(
     let shown = name.to_string();
     let files: Vec<_> = files.collect();
     let (version, files) = match locked {
-        Some(package) => locked_release(&files, package, index)?,
-        None => release(files, name.version.as_deref())
+        Some(package) => select_locked_release(&files, package, index)?,
+        None => select_release(files, name.version.as_deref())
             .map_err(|why| WarmError::unusable(&shown, why))?,
     };
     let files = lister.options.selection.choose(&shown, files, |file| &file.name)?;
     let names: Vec<_> = files.iter().map(|file| &*file.name).collect();
-    lister.gap = locked.and_then(|package| package.gap(&names));
+    lister.gap = locked.and_then(|package| package.find_wheel_gap(&names));
     // pip before 22.2 reads only HTML, which some indexes lack. Another page would have other signatures in its links.
     if page.bytes.trim_ascii_start().starts_with(b"{")
         && !files.iter().any(|file| file.link.contains('?'))
     {
-        match lister.document(request).await {
-            Err(error) if !error.is_refusal() => return Err(error),
+        match lister.fetch_document(request).await {
+            Err(error) if !error.is_client_error() => return Err(error),
             _ => {}
         }
     }
     for file in files {
-        let path = lister.linked(&page, &file.link)?;
+        let path = lister.resolve_link(&page, &file.link)?;
         if file.has_metadata {
             let (bare, query) = path.split_at(path.find('?').unwrap_or(path.len()));
             let metadata =
-                WantedResponse::file(lister.get(format!("{bare}.metadata{query}")), Some(0));
+                WantedResponse::file(lister.build_get(format!("{bare}.metadata{query}")), Some(0));
             lister.wanted.push(WantedResponse { is_file: false, ..metadata });
         }
-        let archive = WantedResponse::file(lister.get(path), file.len);
+        let archive = WantedResponse::file(lister.build_get(path), file.len);
         let allowed = locked.map(|package| package.digests_of(&file.name)).unwrap_or_default();
         lister.wanted.push(WantedResponse { allowed, ..archive });
     }
@@ -109,7 +110,7 @@ async fn list_in(
 
 /// Selects the release that matches the pinned `package`, and returns its version and needed files. Includes yanked files, because
 /// installers accept them when pinned.
-fn locked_release(
+fn select_locked_release(
     files: &[ReleaseFile],
     package: &LockedPackage,
     index: &str,
@@ -151,7 +152,7 @@ fn locked_release(
 
 /// Selects a release as pip would, and returns its version and files. This is the `named` version, or else the newest that is not yanked. A
 /// pre-release is chosen only if there is no final release.
-fn release(
+fn select_release(
     mut files: Vec<ReleaseFile>,
     named: Option<&str>,
 ) -> Result<(String, Vec<ProjectFile>), String> {
@@ -187,7 +188,7 @@ mod tests {
             let file = ProjectFile { is_yanked: version != text, ..ProjectFile::default() };
             ReleaseFile { rank: version.parse().ok(), version, file }
         });
-        release(files.collect(), named).ok().map(|(version, files)| (version, files.len()))
+        select_release(files.collect(), named).ok().map(|(version, files)| (version, files.len()))
     }
 
     #[test]

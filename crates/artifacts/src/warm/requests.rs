@@ -24,10 +24,10 @@ const MAX_MESSAGE_BYTES: usize = 64 << 10;
 const MAX_PAGE_BYTES: usize = 16 << 20;
 const MAX_REDIRECTS: usize = 10;
 /// Maximum number of retries when the node's per-client rate limit rejects a request.
-const MAX_REPEATS: usize = 60;
+const MAX_RATE_LIMIT_RETRIES: usize = 60;
 /// Maximum `Retry-After`, in seconds, that `warm` waits for when the node's rate limit rejects a request.
-const MAX_PAUSE_S: u64 = 10;
-const AGENT: &str = concat!("straightway/", env!("CARGO_PKG_VERSION"));
+const MAX_RETRY_AFTER_SECS: u64 = 10;
+const USER_AGENT_VALUE: &str = concat!("straightway/", env!("CARGO_PKG_VERSION"));
 
 /// A request as a real client would send it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -82,7 +82,8 @@ impl ClientRequest {
     }
 
     fn headers(&self) -> HeaderMap {
-        let mut headers = HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(AGENT))]);
+        let mut headers =
+            HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(USER_AGENT_VALUE))]);
         let warming = if self.is_for_any_host { FOR_ANY_HOST } else { "?1" };
         headers.insert(WARMING, HeaderValue::from_static(warming));
         headers.extend(self.accept.map(|accept| (ACCEPT, HeaderValue::from_static(accept))));
@@ -93,15 +94,15 @@ impl ClientRequest {
 
 impl ResponseReceipt {
     /// Whether the `Cache-Status` header reported the response as cached or being cached.
-    pub(super) fn claims_store(&self) -> bool {
+    pub(super) fn is_reported_stored(&self) -> bool {
         !matches!(self.outcome, CacheOutcome::NotStored(_))
     }
 
     /// Whether `stored` is the response that was received, rather than an older version that the cache failed to replace.
-    pub(super) fn is_of(&self, stored: &CheckedResponse) -> bool {
+    pub(super) fn matches(&self, stored: &CheckedResponse) -> bool {
         match self.etag.as_ref().zip(stored.etag.as_ref()) {
             Some((received, other)) => received == other,
-            None if !self.claims_store() => {
+            None if !self.is_reported_stored() => {
                 self.request.method == Method::HEAD || stored.len == Some(self.bytes)
             }
             None => true,
@@ -112,7 +113,7 @@ impl ResponseReceipt {
 impl OpenResponse {
     /// Returns the response's `Content-Length`, if present.
     pub(super) fn len(&self) -> Option<u64> {
-        text(self.reply.headers(), CONTENT_LENGTH)?.parse().ok()
+        header_str(self.reply.headers(), CONTENT_LENGTH)?.parse().ok()
     }
 
     /// Reads the body, passing each chunk to `take`. Returns a summary of the response and its headers.
@@ -126,8 +127,8 @@ impl OpenResponse {
             bytes += chunk.len() as u64;
             take(&chunk)?;
         }
-        let outcome = outcome(&head.headers);
-        let etag = text(&head.headers, ETAG).map(Into::into);
+        let outcome = parse_cache_outcome(&head.headers);
+        let etag = header_str(&head.headers, ETAG).map(Into::into);
         Ok((ResponseReceipt { request: self.request, outcome, bytes, etag }, head.headers))
     }
 }
@@ -147,9 +148,10 @@ impl NodeRequests<'_> {
             if reply.status().is_success() {
                 return Ok(OpenResponse { request, reply });
             }
-            let link = text(reply.headers(), LOCATION).filter(|_| reply.status().is_redirection());
-            let Some(next) = link.map(|link| self.follow(&request.path, link)) else {
-                return Err(refusal(self.0, path, reply).await);
+            let link =
+                header_str(reply.headers(), LOCATION).filter(|_| reply.status().is_redirection());
+            let Some(next) = link.map(|link| self.resolve_link(&request.path, link)) else {
+                return Err(error_from_reply(self.0, path, reply).await);
             };
             request.path = next.ok_or_else(|| {
                 let why = "redirects to another server; set follow_redirects = true in its route";
@@ -163,16 +165,16 @@ impl NodeRequests<'_> {
 
     /// Asks the node what it has cached for a `GET` of `request`. Returns `None` if no route matches, or if the node's release lacks this
     /// check.
-    pub(super) async fn check(
+    pub(super) async fn check_cached(
         self,
         request: &ClientRequest,
     ) -> Result<Option<CheckReport>, WarmError> {
-        self.survey(request, false).await
+        self.check_cached_with(request, false).await
     }
 
     /// Asks the node what it has cached for `request`. With `with_sizes`, the report includes each cluster member's cache size. Returns
     /// `None` if no route matches, or if the node does not support the query.
-    pub(super) async fn survey(
+    pub(super) async fn check_cached_with(
         self,
         request: &ClientRequest,
         with_sizes: bool,
@@ -186,7 +188,7 @@ impl NodeRequests<'_> {
         let reply = self.send(Method::OPTIONS, path, headers).await?;
         match reply.status() {
             StatusCode::NO_CONTENT => Ok(None),
-            StatusCode::OK => serde_json::from_slice(&message(reply, MAX_MESSAGE_BYTES).await)
+            StatusCode::OK => serde_json::from_slice(&read_body(reply, MAX_MESSAGE_BYTES).await)
                 .map(Some)
                 .map_err(|_| {
                     WarmError::unusable(
@@ -194,7 +196,7 @@ impl NodeRequests<'_> {
                         "cannot be checked; let OPTIONS requests reach the node",
                     )
                 }),
-            _ => Err(refusal(self.0, path, reply).await),
+            _ => Err(error_from_reply(self.0, path, reply).await),
         }
     }
 
@@ -215,11 +217,11 @@ impl NodeRequests<'_> {
         match reply.status() {
             StatusCode::NO_CONTENT => Ok(None),
             StatusCode::OK => {
-                let page = serde_json::from_slice(&message(reply, MAX_PAGE_BYTES).await);
+                let page = serde_json::from_slice(&read_body(reply, MAX_PAGE_BYTES).await);
                 let why = "cannot be listed; let OPTIONS requests reach the node";
                 page.map(Some).map_err(|_| WarmError::unusable(folder, why))
             }
-            _ => Err(refusal(self.0, folder, reply).await),
+            _ => Err(error_from_reply(self.0, folder, reply).await),
         }
     }
 
@@ -231,11 +233,11 @@ impl NodeRequests<'_> {
             headers.insert(QUESTION.0, question);
         }
         let reply = self.send(Method::OPTIONS, about.path, headers).await?;
-        Ok(text(reply.headers(), MIRROR_PATH).unwrap_or(about.path).to_owned())
+        Ok(header_str(reply.headers(), MIRROR_PATH).unwrap_or(about.path).to_owned())
     }
 
     /// Resolves `link` against `path`. Returns `None` if the link points outside the node.
-    pub(super) fn follow(self, path: &str, link: &str) -> Option<String> {
+    pub(super) fn resolve_link(self, path: &str, link: &str) -> Option<String> {
         let link = link.split('#').next()?;
         self.0.path_of(&resolve_reference(&self.0.url_of(path)?, link.as_bytes())?)
     }
@@ -248,12 +250,14 @@ impl NodeRequests<'_> {
         path: &str,
         headers: HeaderMap,
     ) -> Result<NodeReply, WarmError> {
-        for _ in 0..MAX_REPEATS {
+        for _ in 0..MAX_RATE_LIMIT_RETRIES {
             let reply = self.0.send(method.clone(), path, headers.clone()).await?;
             let is_limited = reply.status() == StatusCode::TOO_MANY_REQUESTS
                 && !reply.headers().contains_key(CACHE_STATUS);
-            let pause = text(reply.headers(), RETRY_AFTER).and_then(|pause| pause.parse().ok());
-            let Some(pause) = pause.filter(|pause| is_limited && *pause <= MAX_PAUSE_S) else {
+            let pause =
+                header_str(reply.headers(), RETRY_AFTER).and_then(|pause| pause.parse().ok());
+            let Some(pause) = pause.filter(|pause| is_limited && *pause <= MAX_RETRY_AFTER_SECS)
+            else {
                 return Ok(reply);
             };
             tokio::time::sleep(Duration::from_secs(pause)).await;
@@ -262,7 +266,7 @@ impl NodeRequests<'_> {
     }
 }
 
-pub(super) fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
+pub(super) fn header_str(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
 }
 
@@ -275,7 +279,7 @@ pub(super) fn next_link(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Reads a response body up to a size limit.
-async fn message(reply: NodeReply, max_bytes: usize) -> Vec<u8> {
+async fn read_body(reply: NodeReply, max_bytes: usize) -> Vec<u8> {
     let mut body = reply.into_body();
     let mut bytes = Vec::new();
     while bytes.len() < max_bytes
@@ -286,12 +290,12 @@ async fn message(reply: NodeReply, max_bytes: usize) -> Vec<u8> {
     bytes
 }
 
-async fn refusal(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmError {
+async fn error_from_reply(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmError {
     let status = reply.status();
     let retry_after = retry_after(status, reply.headers(), SystemTime::now());
-    let of_hub = text(reply.headers(), "x-error-message").map(str::to_owned);
-    let of_body =
-        node.detail_of(status, &String::from_utf8_lossy(&message(reply, MAX_MESSAGE_BYTES).await));
+    let of_hub = header_str(reply.headers(), "x-error-message").map(str::to_owned);
+    let of_body = node
+        .detail_of(status, &String::from_utf8_lossy(&read_body(reply, MAX_MESSAGE_BYTES).await));
     let advice = match status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
             "check the name, and the login: HF_TOKEN for a model, --login-file for an image, the mirror's credentials_file for either, --token-file for a private path of the node"
@@ -310,7 +314,7 @@ async fn refusal(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmErro
 
 /// Determines the cache outcome from `Cache-Status`, starting at the last entry. A member that only relayed the response reports no
 /// outcome, so the preceding entry, from the member that owns the key, is used.
-fn outcome(headers: &HeaderMap) -> CacheOutcome {
+fn parse_cache_outcome(headers: &HeaderMap) -> CacheOutcome {
     let lines = headers.get_all(CACHE_STATUS).iter().filter_map(|line| line.to_str().ok());
     let entries = lines.flat_map(|line| line.split(',')).rev();
     let outcome_of = |entry: &str| {
@@ -348,7 +352,7 @@ mod tests {
             ),
         ] {
             let headers = HeaderMap::from_iter([(CACHE_STATUS, HeaderValue::from_static(status))]);
-            assert_eq!(outcome(&headers), expected, "{status}");
+            assert_eq!(parse_cache_outcome(&headers), expected, "{status}");
         }
     }
 }

@@ -11,12 +11,12 @@ use super::transport::TRANSIENT;
 
 /// The backoff before each retry, in milliseconds. Up to 25% of random jitter is added, so that concurrent requests do not retry in
 /// lockstep.
-const PAUSES_MS: [u64; 3] = [100, 400, 1600];
+const BACKOFFS_MS: [u64; 3] = [100, 400, 1600];
 /// Maximum `Retry-After` delay. If a response asks for a longer delay, the request is not retried.
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 /// Number of consecutive requests that must exhaust their retries before the service is considered down. Retries are then disabled until a
 /// request succeeds.
-const MAX_EXHAUSTED: usize = 4;
+const MAX_EXHAUSTED_REQUESTS: usize = 4;
 
 /// The retry state shared by all requests of one `warm` run.
 #[derive(Default)]
@@ -32,7 +32,7 @@ impl RetryState {
         let mut done = 0;
         loop {
             let result = attempt().await;
-            let Some(pause) = self.pause(result.as_ref().err(), done) else { return result };
+            let Some(pause) = self.next_delay(result.as_ref().err(), done) else { return result };
             tokio::time::sleep(pause).await;
             done += 1;
         }
@@ -40,7 +40,7 @@ impl RetryState {
 
     /// Returns the delay before the next attempt, given that `done` retries have been made. Returns `None` if the request succeeded or
     /// should not be retried.
-    fn pause(&self, error: Option<&WarmError>, done: usize) -> Option<Duration> {
+    fn next_delay(&self, error: Option<&WarmError>, done: usize) -> Option<Duration> {
         let asked = match error {
             Some(WarmError::Refused { retry_after, .. }) => (*retry_after)?,
             // Only once, because a wrong digest also cuts a body, and each attempt then downloads all of it.
@@ -51,12 +51,12 @@ impl RetryState {
                 return None;
             }
         };
-        let Some(ms) = PAUSES_MS.get(done) else {
+        let Some(ms) = BACKOFFS_MS.get(done) else {
             self.exhausted.fetch_add(1, Relaxed);
             return None;
         };
         let backoff = Duration::from_millis(ms + getrandom::u64().unwrap_or_default() % (ms / 4));
-        (asked <= MAX_PAUSE && self.exhausted.load(Relaxed) < MAX_EXHAUSTED)
+        (asked <= MAX_RETRY_AFTER && self.exhausted.load(Relaxed) < MAX_EXHAUSTED_REQUESTS)
             .then(|| backoff.max(asked))
     }
 }
@@ -105,7 +105,7 @@ mod tests {
             (404, "retry-after", "1", None),
             (504, "content-type", "application/problem+json", None),
         ] {
-            let pause = RetryState::default().pause(Some(&refusal(status, name, value)), 0);
+            let pause = RetryState::default().next_delay(Some(&refusal(status, name, value)), 0);
             assert_eq!(pause.map(|pause| pause.as_secs()), seconds, "{status} {value}");
         }
     }
@@ -114,8 +114,8 @@ mod tests {
     fn a_service_that_is_down_gets_no_retries_until_it_answers() {
         let retries = RetryState::default();
         let error = refusal(503, "retry-after", "0");
-        let count = || (0..9).map_while(|done| retries.pause(Some(&error), done)).count();
+        let count = || (0..9).map_while(|done| retries.next_delay(Some(&error), done)).count();
         assert_eq!([(); 6].map(|()| count()), [3, 3, 3, 3, 0, 0]);
-        assert_eq!((retries.pause(None, 0), count()), (None, 3));
+        assert_eq!((retries.next_delay(None, 0), count()), (None, 3));
     }
 }

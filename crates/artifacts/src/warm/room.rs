@@ -18,7 +18,7 @@ pub(super) struct CacheRooms {
 }
 
 impl CacheRooms {
-    pub(super) fn learn(&mut self, report: &CheckReport) {
+    pub(super) fn update(&mut self, report: &CheckReport) {
         self.members = report.members;
         self.caches.extend(report.caches.iter().map(|cache| (cache.member.clone(), cache.clone())));
         if report.sizes.len() > self.sizes.len() {
@@ -36,8 +36,8 @@ impl CacheRooms {
 
     /// Fails if files totalling `bytes` do not fit alongside the content already kept. `kept_bytes` is the part of `bytes` that is already
     /// kept, and is not counted twice.
-    pub(super) fn hold(&self, bytes: u64, kept_bytes: u64) -> Result<(), WarmError> {
-        let room = self.bytes();
+    pub(super) fn check_total_fits(&self, bytes: u64, kept_bytes: u64) -> Result<(), WarmError> {
+        let room = self.total_capacity();
         let of_others = self.kept_bytes().saturating_sub(kept_bytes);
         let needed = bytes.saturating_add(of_others);
         if needed <= room {
@@ -51,14 +51,19 @@ impl CacheRooms {
             human_bytes(bytes),
             human_bytes(room),
             kept.unwrap_or_default(),
-            self.absence(),
-            self.size(needed),
+            self.absent_members_note(),
+            self.suggest_size(needed),
         )))
     }
 
     /// Fails if a file of `len` bytes is too large to cache. `limit` is the route's maximum object size on the queried node.
-    pub(super) fn hold_file(&self, path: &str, len: u64, limit: u64) -> Result<(), WarmError> {
-        let room = self.bytes();
+    pub(super) fn check_file_fits(
+        &self,
+        path: &str,
+        len: u64,
+        limit: u64,
+    ) -> Result<(), WarmError> {
+        let room = self.total_capacity();
         let is_set = self.caches.get(&None).is_some_and(|asked| limit < asked.bytes);
         // Without a setting, the slices of a file may take all members.
         let limit = if is_set { limit } else { room };
@@ -67,7 +72,7 @@ impl CacheRooms {
         }
         let holder = if self.members > 1 && !is_set { "cluster" } else { "node" };
         // Its owner needs room for all of it, unless it can be striped.
-        let size = self.size_of_each(len);
+        let size = self.suggest_size_of_each(len);
         let advice = match (is_set, len > room) {
             (true, true) => {
                 format!("{size} and a larger --max-object, or max_object of its route,")
@@ -75,7 +80,7 @@ impl CacheRooms {
             (true, false) => "a larger --max-object, or max_object of its route,".to_owned(),
             (false, _) => size,
         };
-        let absence = if is_set { String::new() } else { self.absence() };
+        let absence = if is_set { String::new() } else { self.absent_members_note() };
         let len = human_bytes(len);
         let limit = human_bytes(limit);
         let why = format!(
@@ -85,7 +90,7 @@ impl CacheRooms {
     }
 
     /// Explains why a downloaded file of `len` bytes is not in the cache, with advice. `bytes` is the total size of all files being warmed.
-    pub(super) fn why_missing(
+    pub(super) fn explain_missing(
         &self,
         reason: Option<Reason>,
         len: u64,
@@ -95,11 +100,12 @@ impl CacheRooms {
         match reason {
             None => format!(
                 "it was evicted or purged, or the disk failed (see the node's log); {} would leave more room{}",
-                self.size(bytes.saturating_add(self.kept_bytes())),
+                self.suggest_size(bytes.saturating_add(self.kept_bytes())),
                 if is_for_keep { "" } else { ", and --keep prevents eviction" },
             ),
             Some(Reason::TooLarge) if self.members > 1 => {
-                let has_choice = self.sizes.iter().any(|size| *size < len) && len <= self.largest();
+                let has_choice =
+                    self.sizes.iter().any(|size| *size < len) && len <= self.largest_capacity();
                 let keep = if has_choice && !is_for_keep {
                     ", and --keep chooses a voter with room"
                 } else {
@@ -107,13 +113,13 @@ impl CacheRooms {
                 };
                 format!(
                     "it is too large for the member that owns it; at least {} would hold it, unless --max-object is set{keep}",
-                    self.size_of_each(len.saturating_mul(2)),
+                    self.suggest_size_of_each(len.saturating_mul(2)),
                 )
             }
             // Its length was not stated, and such a file may take only a quarter of the cache.
             Some(Reason::TooLarge) => format!(
                 "it is too large; --size {} would hold it, unless --max-object is set",
-                size_to_hold(len.saturating_mul(2).max(self.largest())),
+                size_to_hold(len.saturating_mul(2).max(self.largest_capacity())),
             ),
             Some(reason) => format!("{}; straightway explain says more", reason.name()),
         }
@@ -121,20 +127,20 @@ impl CacheRooms {
 
     /// The total cache capacity of the live members. Returns `u64::MAX` while any capacity is unknown, so that files that might fit are not
     /// rejected.
-    fn bytes(&self) -> u64 {
+    fn total_capacity(&self) -> u64 {
         if self.sizes.is_empty() {
             return u64::MAX;
         }
         self.sizes.iter().copied().fold(0, u64::saturating_add)
     }
 
-    fn largest(&self) -> u64 {
+    fn largest_capacity(&self) -> u64 {
         let asked = self.caches.values().map(|cache| cache.bytes);
         asked.chain(self.sizes.iter().copied()).max().unwrap_or_default()
     }
 
     /// Formats a note about unavailable members, to append to an error message about cluster capacity.
-    fn absence(&self) -> String {
+    fn absent_members_note(&self) -> String {
         let present = self.sizes.len() as u64;
         if present == 0 || present >= self.members {
             return String::new();
@@ -143,13 +149,13 @@ impl CacheRooms {
     }
 
     /// Suggests a `--size` flag with which the caches together could hold `bytes`. The suggestion always exceeds the current size.
-    fn size(&self, bytes: u64) -> String {
+    fn suggest_size(&self, bytes: u64) -> String {
         let present = if self.sizes.is_empty() { self.members } else { self.sizes.len() as u64 };
-        self.size_of_each(bytes.div_ceil(present.max(1)).max(self.largest()))
+        self.suggest_size_of_each(bytes.div_ceil(present.max(1)).max(self.largest_capacity()))
     }
 
     /// Suggests a `--size` flag with which each cache could hold `bytes`.
-    fn size_of_each(&self, bytes: u64) -> String {
+    fn suggest_size_of_each(&self, bytes: u64) -> String {
         let size = size_to_hold(bytes);
         format!("--size {size}{}", if self.members > 1 { " on each member" } else { "" })
     }
@@ -166,7 +172,7 @@ mod tests {
         let mut rooms = CacheRooms::default();
         for sizes in [sizes.to_vec(), Vec::new()] {
             let caches = vec![CacheRoom { bytes: GIB, ..CacheRoom::default() }];
-            rooms.learn(&CheckReport { caches, sizes, members: 3, ..CheckReport::default() });
+            rooms.update(&CheckReport { caches, sizes, members: 3, ..CheckReport::default() });
         }
         rooms
     }
@@ -174,30 +180,32 @@ mod tests {
     #[test]
     fn the_sizes_of_all_members_decide_what_fits() {
         let rooms = rooms(&[20 * GIB, GIB, GIB]);
-        rooms.hold(22 * GIB, 0).unwrap();
-        rooms.hold_file("/a", 22 * GIB, GIB).unwrap();
-        rooms.hold(23 * GIB, 0).unwrap_err();
+        rooms.check_total_fits(22 * GIB, 0).unwrap();
+        rooms.check_file_fits("/a", 22 * GIB, GIB).unwrap();
+        rooms.check_total_fits(23 * GIB, 0).unwrap_err();
         assert_eq!(
-            rooms.hold_file("/a", 23 * GIB, GIB).unwrap_err().to_string(),
+            rooms.check_file_fits("/a", 23 * GIB, GIB).unwrap_err().to_string(),
             "/a has 23.0 GiB, but the cluster stores files of up to 22.0 GiB; --size 46GiB on each member would hold it"
         );
-        let by_setting = rooms.hold_file("/a", 4 * GIB, GIB / 2).unwrap_err().to_string();
+        let by_setting = rooms.check_file_fits("/a", 4 * GIB, GIB / 2).unwrap_err().to_string();
         assert!(by_setting.contains("512 MiB; a larger --max-object"), "{by_setting}");
     }
 
     #[test]
     fn only_a_setting_refuses_a_file_while_the_size_of_a_member_is_unknown() {
         let rooms = rooms(&[]);
-        rooms.hold(99 * GIB, 0).unwrap();
-        rooms.hold_file("/a", 99 * GIB, GIB).unwrap();
-        rooms.hold_file("/a", GIB, GIB / 2).unwrap_err();
+        rooms.check_total_fits(99 * GIB, 0).unwrap();
+        rooms.check_file_fits("/a", 99 * GIB, GIB).unwrap();
+        rooms.check_file_fits("/a", GIB, GIB / 2).unwrap_err();
     }
 
     #[test]
     fn a_member_that_is_down_has_no_room() {
         let rooms = rooms(&[GIB, GIB]);
-        rooms.hold(2 * GIB, 0).unwrap();
-        for refused in [rooms.hold(3 * GIB, 0), rooms.hold_file("/a", 3 * GIB, GIB)] {
+        rooms.check_total_fits(2 * GIB, 0).unwrap();
+        for refused in
+            [rooms.check_total_fits(3 * GIB, 0), rooms.check_file_fits("/a", 3 * GIB, GIB)]
+        {
             let why = refused.unwrap_err().to_string();
             assert!(why.contains("2.00 GiB while only 2 of its 3 members answer;"), "{why}");
         }
@@ -209,7 +217,7 @@ mod tests {
         for (gib, is_for_keep, is_advised) in
             [(4, false, true), (4, true, false), (21, false, false)]
         {
-            let why = rooms.why_missing(Some(Reason::TooLarge), gib * GIB, 0, is_for_keep);
+            let why = rooms.explain_missing(Some(Reason::TooLarge), gib * GIB, 0, is_for_keep);
             assert_eq!(why.contains("--keep"), is_advised, "{why}");
         }
     }

@@ -47,7 +47,7 @@ impl FileSelection {
         path_of: impl Fn(&T) -> &str,
     ) -> Result<Vec<T>, WarmError> {
         let (chosen, others): (Vec<T>, Vec<T>) =
-            files.into_iter().partition(|file| self.has(path_of(file)));
+            files.into_iter().partition(|file| self.matches(path_of(file)));
         if !chosen.is_empty() {
             return Ok(chosen);
         }
@@ -61,7 +61,7 @@ impl FileSelection {
         Err(WarmError::unusable(name, why))
     }
 
-    fn has(&self, path: &str) -> bool {
+    fn matches(&self, path: &str) -> bool {
         let matches =
             |patterns: &[FilePattern]| patterns.iter().any(|pattern| pattern.0.matches(path));
         (self.include.is_empty() || matches(&self.include)) && !matches(&self.exclude)

@@ -11,7 +11,7 @@ use super::transport::Transport;
 use crate::lock::LockedPackage;
 
 /// Characters to percent-encode in a request target. `%` is excluded, because URLs from the user are already encoded.
-const NOT_IN_URLS: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
+const URL_ENCODE_SET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
 /// One argument of `warm`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl WarmTarget {
         if text.starts_with('/') {
             return Ok(Self::Path(encoded(text)));
         } else if matches!(&*scheme, "http" | "https") {
-            return at_node(text, node).map(Self::Path);
+            return url_to_node_path(text, node).map(Self::Path);
         }
         match text.parse::<ArtifactName>().map(|name| (ArtifactShape::of(name.kind), name)) {
             Ok((Some(ArtifactShape::Model), name)) => Ok(Self::Model(name)),
@@ -84,11 +84,11 @@ impl fmt::Display for WarmTarget {
 
 /// Percent-encodes a user-supplied path or URL for use in a request, and drops any fragment.
 pub fn encoded(text: &str) -> String {
-    utf8_percent_encode(text.split('#').next().unwrap_or_default(), NOT_IN_URLS).to_string()
+    utf8_percent_encode(text.split('#').next().unwrap_or_default(), URL_ENCODE_SET).to_string()
 }
 
 /// Parses the URL `text`, and returns its path and query. Fails if the URL contains credentials or does not point to the node.
-fn at_node(text: &str, node: &dyn Transport) -> Result<String, String> {
+fn url_to_node_path(text: &str, node: &dyn Transport) -> Result<String, String> {
     let url: Uri = encoded(text).parse().map_err(|error| format!("a URL is faulty: {error}"))?;
     if url.authority().is_some_and(|authority| authority.as_str().contains('@')) {
         return Err("a URL holds a user name or password; leave it out".into());

@@ -120,44 +120,44 @@ impl<'a> Warming<'a> {
     /// Lists the files of all targets and determines their sizes. Only metadata, such as listings and manifests, is cached at this stage.
     async fn prepare(&mut self, is_for_keep: bool) -> Result<(), WarmError> {
         self.list().await?;
-        self.survey().await?;
+        self.query_cache().await?;
         // The response for a single file states its length in time, but a keep must be judged before.
         if is_for_keep || self.items.iter().filter(|item| item.wanted.is_file).count() > 1 {
-            self.measure(|item| item.wanted.len.is_none()).await?;
+            self.fetch_sizes(|item| item.wanted.len.is_none()).await?;
         }
         Ok(())
     }
 
     /// Checks that the files fit into the cache. A single oversized file fails only its targets. Returns an error if the total size is too
     /// large.
-    async fn judge_sizes(&mut self) -> Result<(), WarmError> {
+    async fn check_sizes(&mut self) -> Result<(), WarmError> {
         for item in &self.items {
             let path = &item.wanted.request.path;
             let len = item.wanted.len.unwrap_or_default();
-            if let Err(error) = self.rooms.hold_file(path, len, item.max_object) {
+            if let Err(error) = self.rooms.check_file_fits(path, len, item.max_object) {
                 self.fail(&item.targets, &error, true);
             }
         }
         if self.check_room().is_err() && self.rooms.kept_bytes() > 0 {
             // A file may be kept under another name, which the node knows only once the service has named its digest.
-            self.measure(|item| item.wanted.digest.is_some() && !item.is_stored).await?;
-            self.survey().await?;
+            self.fetch_sizes(|item| item.wanted.digest.is_some() && !item.is_stored).await?;
+            self.query_cache().await?;
         }
         self.check_room()
     }
 
     /// Fetches all files, and then refetches any that are missing from the cache, for as long as each round makes progress.
     async fn fetch(&mut self, lease: Option<&KeepLease<'_>>) -> Result<(), WarmError> {
-        self.judge_sizes().await?;
-        let mut pending = self.chosen(|item| item.wanted.receipts.is_empty());
+        self.check_sizes().await?;
+        let mut pending = self.select_items(|item| item.wanted.receipts.is_empty());
         let mut before = (u64::MAX, usize::MAX);
         for _ in 0..MAX_ROUNDS {
-            self.receive(pending).await?;
+            self.fetch_items(pending).await?;
             if let Some(lease) = lease {
                 self.renew(lease).await?;
             }
-            self.confirm().await?;
-            pending = self.chosen(|item| item.is_missing() && item.may_be_stored());
+            self.confirm_stored().await?;
+            pending = self.select_items(|item| item.is_missing() && item.may_be_stored());
             let left = (self.bytes_of(&pending), pending.len());
             if pending.is_empty() || left >= before || self.check_room().is_err() {
                 break;
@@ -166,7 +166,7 @@ impl<'a> Warming<'a> {
         }
         self.warn_of_logins().await?;
         self.report_missing(lease.is_some());
-        self.warn_of_needs().await
+        self.warn_of_dependencies().await
     }
 
     /// Returns a summary of the run so far.
@@ -229,7 +229,7 @@ impl<'a> Warming<'a> {
             }
         }
         self.list_targets(0..self.targets.len(), &mirrors).await?;
-        if self.options.with_needed { self.list_needed(&mirrors).await } else { Ok(()) }
+        if self.options.with_needed { self.list_dependencies(&mirrors).await } else { Ok(()) }
     }
 
     async fn list_targets(
@@ -328,15 +328,17 @@ impl<'a> Warming<'a> {
 
     /// Asks the node for its capacity and for the responses that it already has. As a side effect, these responses are evicted later than
     /// other objects.
-    async fn survey(&mut self) -> Result<(), WarmError> {
-        let all = self.chosen(|_| true);
+    async fn query_cache(&mut self) -> Result<(), WarmError> {
+        let all = self.select_items(|_| true);
         let first = all.first().copied();
         let check = |at: usize| {
-            self.requests.survey(&self.items[at].wanted.request, Some(at) == first).boxed()
+            self.requests
+                .check_cached_with(&self.items[at].wanted.request, Some(at) == first)
+                .boxed()
         };
-        for (at, report) in self.for_items(all, check).await? {
+        for (at, report) in self.for_each_item(all, check).await? {
             let Some(report) = report else { continue };
-            self.rooms.learn(&report);
+            self.rooms.update(&report);
             let CheckReport { stored, max_object, is_kept, .. } = report;
             let item = &mut self.items[at];
             item.max_object = max_object;
@@ -349,7 +351,7 @@ impl<'a> Warming<'a> {
 
     /// Sends `HEAD` requests to learn the sizes of the items that match `is_chosen`. Ignores failures, because a server may reject `HEAD`
     /// but allow `GET`.
-    async fn measure(&mut self, is_chosen: fn(&WarmItem) -> bool) -> Result<(), WarmError> {
+    async fn fetch_sizes(&mut self, is_chosen: fn(&WarmItem) -> bool) -> Result<(), WarmError> {
         let requests = self.requests;
         let head = |at: usize| {
             let get = self.items[at].wanted.request.clone();
@@ -357,14 +359,14 @@ impl<'a> Warming<'a> {
             async move { Ok(requests.open(&request).await.ok().and_then(|head| head.len())) }
                 .boxed()
         };
-        for (at, len) in self.for_items(self.chosen(is_chosen), head).await? {
+        for (at, len) in self.for_each_item(self.select_items(is_chosen), head).await? {
             let wanted = &mut self.items[at].wanted;
             wanted.len = wanted.len.or(len);
         }
         Ok(())
     }
 
-    async fn receive(&mut self, chosen: Vec<usize>) -> Result<(), WarmError> {
+    async fn fetch_items(&mut self, chosen: Vec<usize>) -> Result<(), WarmError> {
         let files =
             || chosen.iter().map(|at| &self.items[*at].wanted).filter(|wanted| wanted.is_file);
         let bytes = files().try_fold(0_u64, |sum, file| sum.checked_add(file.len?));
@@ -372,9 +374,9 @@ impl<'a> Warming<'a> {
         let receive = |at: usize| {
             let warming = &*self;
             let item = &self.items[at];
-            warming.retries.run(move || warming.receive_one(item)).boxed()
+            warming.retries.run(move || warming.fetch_item(item)).boxed()
         };
-        for (at, receipts) in self.for_items(chosen, receive).await? {
+        for (at, receipts) in self.for_each_item(chosen, receive).await? {
             let item = &mut self.items[at];
             let Some(first) = receipts.first() else { continue };
             item.was_present &= first.outcome == CacheOutcome::Present;
@@ -385,10 +387,14 @@ impl<'a> Warming<'a> {
     }
 
     /// Fetches an item through the node, and its alias path if any, so that the node caches them. The bodies are discarded.
-    async fn receive_one(&self, item: &WarmItem) -> Result<Vec<ResponseReceipt>, WarmError> {
+    async fn fetch_item(&self, item: &WarmItem) -> Result<Vec<ResponseReceipt>, WarmError> {
         let WantedResponse { request, alias, is_file, allowed, .. } = &item.wanted;
         let opened = self.requests.open(request).await?;
-        self.rooms.hold_file(&request.path, opened.len().unwrap_or_default(), item.max_object)?;
+        self.rooms.check_file_fits(
+            &request.path,
+            opened.len().unwrap_or_default(),
+            item.max_object,
+        )?;
         let mut check = HashCheck::new(allowed);
         let count = |chunk: &[u8]| {
             check.update(chunk);
@@ -404,13 +410,13 @@ impl<'a> Warming<'a> {
     }
 
     /// Checks which of the fetched responses are actually in the cache.
-    async fn confirm(&mut self) -> Result<(), WarmError> {
-        let received = self.chosen(|item| !item.wanted.receipts.is_empty());
+    async fn confirm_stored(&mut self) -> Result<(), WarmError> {
+        let received = self.select_items(|item| !item.wanted.receipts.is_empty());
         let check = |at: usize| self.is_stored(&self.items[at].wanted.receipts).boxed();
-        let checked = self.for_items(received, check).await?;
+        let checked = self.for_each_item(received, check).await?;
         // What was fetched for a target before its refusal is not checked.
         for item in &mut self.items {
-            item.is_stored = item.wanted.receipts.iter().all(ResponseReceipt::claims_store);
+            item.is_stored = item.wanted.receipts.iter().all(ResponseReceipt::is_reported_stored);
         }
         for (at, is_stored) in checked {
             self.items[at].is_stored = is_stored;
@@ -420,9 +426,9 @@ impl<'a> Warming<'a> {
 
     async fn is_stored(&self, receipts: &[ResponseReceipt]) -> Result<bool, WarmError> {
         for receipt in receipts {
-            let is_stored = match self.requests.check(&receipt.request).await? {
-                Some(report) => report.stored.is_some_and(|stored| receipt.is_of(&stored)),
-                None => receipt.claims_store(),
+            let is_stored = match self.requests.check_cached(&receipt.request).await? {
+                Some(report) => report.stored.is_some_and(|stored| receipt.matches(&stored)),
+                None => receipt.is_reported_stored(),
             };
             if !is_stored {
                 return Ok(false);
@@ -434,9 +440,11 @@ impl<'a> Warming<'a> {
     /// Warns about targets that are cached only for the user's credentials, which other clients cannot fetch offline. Checks whether each
     /// response is also cached for anonymous requests. As a side effect, the check makes those anonymous copies durable.
     async fn warn_of_logins(&self) -> Result<(), WarmError> {
-        let personal = self.chosen(|item| item.is_stored && item.wanted.request.login.is_some());
-        let check = |at: usize| self.is_stored_for_all(&self.items[at].wanted.receipts).boxed();
-        let checked = self.for_items(personal, check).await?;
+        let personal =
+            self.select_items(|item| item.is_stored && item.wanted.request.login.is_some());
+        let check =
+            |at: usize| self.is_stored_for_anonymous(&self.items[at].wanted.receipts).boxed();
+        let checked = self.for_each_item(personal, check).await?;
         let closed = checked.iter().filter(|(_, is_open)| !is_open);
         let closed: HashSet<_> = closed.flat_map(|(at, _)| &self.items[*at].targets).collect();
         for (at, state) in self.targets.iter().enumerate() {
@@ -452,10 +460,18 @@ impl<'a> Warming<'a> {
         Ok(())
     }
 
-    async fn is_stored_for_all(&self, receipts: &[ResponseReceipt]) -> Result<bool, WarmError> {
+    async fn is_stored_for_anonymous(
+        &self,
+        receipts: &[ResponseReceipt],
+    ) -> Result<bool, WarmError> {
         for receipt in receipts {
             let request = ClientRequest { login: None, ..receipt.request.clone() };
-            if self.requests.check(&request).await?.is_some_and(|report| report.stored.is_none()) {
+            if self
+                .requests
+                .check_cached(&request)
+                .await?
+                .is_some_and(|report| report.stored.is_none())
+            {
                 return Ok(false);
             }
         }
@@ -464,17 +480,17 @@ impl<'a> Warming<'a> {
 
     /// Reports one error for each target that has a response missing from the cache.
     fn report_missing(&self, is_for_keep: bool) {
-        let missing = self.chosen(WarmItem::is_missing);
+        let missing = self.select_items(WarmItem::is_missing);
         if let Err(error) = self.check_room() {
             let targets = missing.iter().flat_map(|at| &self.items[*at].targets);
             return self.fail(&targets.copied().collect::<Vec<_>>(), &error, false);
         }
-        let bytes = self.bytes_of(&self.chosen(|_| true));
+        let bytes = self.bytes_of(&self.select_items(|_| true));
         let mut counts = vec![0; self.targets.len()];
         missing.iter().flat_map(|at| &self.items[*at].targets).for_each(|at| counts[*at] += 1);
         for item in missing.iter().map(|at| &self.items[*at]) {
             let len = item.wanted.len.unwrap_or(0);
-            let why = self.rooms.why_missing(item.reason(), len, bytes, is_for_keep);
+            let why = self.rooms.explain_missing(item.not_stored_reason(), len, bytes, is_for_keep);
             for at in &item.targets {
                 let path = shown(&item.wanted.request.path);
                 let target = &self.targets[*at].target;
@@ -488,8 +504,9 @@ impl<'a> Warming<'a> {
     }
 
     fn check_room(&self) -> Result<(), WarmError> {
-        let [all, kept] = [self.chosen(WarmItem::may_be_stored), self.chosen(|item| item.is_kept)];
-        self.rooms.hold(self.bytes_of(&all), self.bytes_of(&kept))
+        let [all, kept] =
+            [self.select_items(WarmItem::may_be_stored), self.select_items(|item| item.is_kept)];
+        self.rooms.check_total_fits(self.bytes_of(&all), self.bytes_of(&kept))
     }
 
     /// Sums the known sizes of the items at the indices `chosen`. Items with the same digest count once.
@@ -502,13 +519,13 @@ impl<'a> Warming<'a> {
     }
 
     /// Returns the indices of the items that match a predicate and are still needed by a target.
-    fn chosen(&self, is_chosen: fn(&WarmItem) -> bool) -> Vec<usize> {
+    fn select_items(&self, is_chosen: fn(&WarmItem) -> bool) -> Vec<usize> {
         let items = self.items.iter().enumerate();
-        let chosen = items.filter(|(_, item)| is_chosen(item) && self.wants(&item.targets));
+        let chosen = items.filter(|(_, item)| is_chosen(item) && self.is_any_active(&item.targets));
         chosen.map(|(at, _)| at).collect()
     }
 
-    fn wants(&self, targets: &[usize]) -> bool {
+    fn is_any_active(&self, targets: &[usize]) -> bool {
         targets.iter().any(|at| !self.targets[*at].is_given_up.load(Relaxed))
     }
 
@@ -525,7 +542,7 @@ impl<'a> Warming<'a> {
         }
     }
 
-    async fn for_items<'w, T>(
+    async fn for_each_item<'w, T>(
         &self,
         chosen: Vec<usize>,
         work: impl Fn(usize) -> BoxFuture<'w, Result<T, WarmError>>,
@@ -546,7 +563,7 @@ impl<'a> Warming<'a> {
         let mut done = Vec::new();
         loop {
             while running.len() < self.options.jobs.max(1)
-                && let Some(at) = waiting.find(|at| self.wants(&targets_of(*at)))
+                && let Some(at) = waiting.find(|at| self.is_any_active(&targets_of(*at)))
             {
                 running.push(futures_util::future::join(std::future::ready(at), work(at)));
             }
@@ -554,7 +571,9 @@ impl<'a> Warming<'a> {
                 None => return Ok(done),
                 Some((at, Ok(result))) => done.push((at, result)),
                 Some((_, Err(error))) if error.is_fatal() => return Err(error),
-                Some((at, Err(error))) => self.fail(&targets_of(at), &error, error.is_refusal()),
+                Some((at, Err(error))) => {
+                    self.fail(&targets_of(at), &error, error.is_client_error())
+                }
             }
         }
     }

@@ -34,7 +34,7 @@ pub(super) async fn select(
         let (name, stored, missing) = scan(artifacts, typed, beginning).await?;
         let ledger = artifacts.keeps.ledger.read();
         if kept_file_counts(&ledger, beginning) == before {
-            return Ok((among(&ledger, &name, &stored), missing));
+            return Ok((select_from_stored(&ledger, &name, &stored), missing));
         }
     }
     Err(KeepError::Conflict(format!(
@@ -69,7 +69,11 @@ async fn scan(
 
 /// Selects the kept versions that match `name`, reduced to their kept files. `stored` must contain all versions of the matching
 /// repositories.
-pub(super) fn among(ledger: &Ledger, name: &ArtifactName, stored: &[Artifact]) -> KeptSelection {
+pub(super) fn select_from_stored(
+    ledger: &Ledger,
+    name: &ArtifactName,
+    stored: &[Artifact],
+) -> KeptSelection {
     let mut selection = KeptSelection::default();
     // An image has a row for each tag, and travels once with all of them.
     let mut kept = BTreeMap::<ItemId, Artifact>::new();

@@ -8,13 +8,14 @@ use crate::bundle::ArtifactReader;
 use crate::error::KeepError;
 use crate::inventory::Artifact;
 use crate::needs::{
-    MAX_CONFIGURATION_BYTES, MAX_TAKEN, ModelDependency, ModelNeeds, is_configuration, unread_text,
+    MAX_CONFIGURATION_BYTES, MAX_DEPENDENCIES, ModelDependency, ModelNeeds, is_configuration,
+    unreadable_warning,
 };
 use crate::service::Artifacts;
 
 /// Finds the dependencies of the selected models, and adds them recursively if the request has `with_needed`. Returns warnings about
 /// dependencies that are left out.
-pub(super) async fn follow(
+pub(super) async fn follow_dependencies(
     artifacts: &Artifacts,
     reader: &ArtifactReader,
     request: &ExportRequest,
@@ -25,12 +26,12 @@ pub(super) async fn follow(
     let mut at = 0;
     while let Some(model) = choice.sources.get(at) {
         at += 1;
-        let needs = needs_of(reader, model, &mut warnings).await;
+        let needs = read_dependencies(reader, model, &mut warnings).await;
         for need in needs {
             let advice = match &need.name {
-                Some(name) if has(choice, name) || !asked.insert(name.to_string()) => None,
-                Some(name) if asked.len() <= MAX_TAKEN => {
-                    take(artifacts, request, choice, &need, name).await?
+                Some(name) if is_included(choice, name) || !asked.insert(name.to_string()) => None,
+                Some(name) if asked.len() <= MAX_DEPENDENCIES => {
+                    add_dependency(artifacts, request, choice, &need, name).await?
                 }
                 _ => Some("name it too".to_owned()),
             };
@@ -40,7 +41,7 @@ pub(super) async fn follow(
     Ok(warnings)
 }
 
-async fn needs_of(
+async fn read_dependencies(
     reader: &ArtifactReader,
     model: &Artifact,
     warnings: &mut Vec<String>,
@@ -50,7 +51,7 @@ async fn needs_of(
         if file.missing.is_none() && is_configuration(&model.name, &file.name) {
             match reader.read_file(model, file, MAX_CONFIGURATION_BYTES).await {
                 Some(bytes) => needs.read(&file.name, &bytes),
-                None => warnings.push(unread_text(&model.name, &file.name)),
+                None => warnings.push(unreadable_warning(&model.name, &file.name)),
             }
         }
     }
@@ -59,7 +60,7 @@ async fn needs_of(
 
 /// Adds the dependency `name` to the export if the request has `with_needed`. Returns advice for the operator if the dependency is left
 /// out.
-async fn take(
+async fn add_dependency(
     artifacts: &Artifacts,
     request: &ExportRequest,
     choice: &mut ExportChoice,
@@ -90,7 +91,7 @@ async fn take(
         Err(error) if is_required => return Err(error),
         Err(error) => return Ok(Some(error.to_string())),
     };
-    found.sources.retain(|artifact| !has(choice, &artifact.versioned_name()));
+    found.sources.retain(|artifact| !is_included(choice, &artifact.versioned_name()));
     if !request.with_needed {
         let has_travelled = |artifact: &Artifact| {
             let name = artifact.versioned_name().to_string();
@@ -106,7 +107,7 @@ async fn take(
 }
 
 /// Whether the export already includes an artifact that matches `name`.
-fn has(choice: &ExportChoice, name: &ArtifactName) -> bool {
+fn is_included(choice: &ExportChoice, name: &ArtifactName) -> bool {
     choice.sources.iter().any(|artifact| {
         let is_fallback =
             name.version.as_ref().is_some_and(|tag| artifact.fallback_for.contains(tag));

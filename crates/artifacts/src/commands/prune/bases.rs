@@ -10,7 +10,7 @@ use super::messages::PruneReason;
 use crate::bundle::ArtifactReader;
 use crate::error::KeepError;
 use crate::inventory::{Artifact, Inventory, MissingReason};
-use crate::needs::{MAX_CONFIGURATION_BYTES, ModelNeeds, is_configuration, names_base};
+use crate::needs::{MAX_CONFIGURATION_BYTES, ModelNeeds, is_adapter_config, is_configuration};
 use crate::service::Artifacts;
 
 /// The base model versions that must not be pruned, each with the reason and the name of an adapter that depends on it.
@@ -57,7 +57,7 @@ impl Artifacts {
 /// Reduces `model` to its stored or kept adapter configuration files. Returns `None` if it has none, and so is not an adapter.
 fn as_adapter(mut model: Artifact) -> Option<Artifact> {
     model.files.retain(|file| {
-        names_base(&file.name)
+        is_adapter_config(&file.name)
             && is_configuration(&model.name, &file.name)
             && matches!(file.missing, None | Some(MissingReason::Lost))
     });
@@ -74,7 +74,7 @@ async fn bases_of(reader: &ArtifactReader, model: &Artifact) -> Option<Vec<Artif
 }
 
 /// Returns the models in `going` (those about to be pruned) that a remaining adapter needs as its base.
-pub(super) fn needed_among(going: &[Artifact], adapters: &[AdapterVersion]) -> NeededBases {
+pub(super) fn find_needed_bases(going: &[Artifact], adapters: &[AdapterVersion]) -> NeededBases {
     let ids: BTreeSet<_> = going.iter().map(Artifact::item_id).collect();
     let staying: Vec<_> = adapters.iter().filter(|adapter| !ids.contains(&adapter.id)).collect();
     let needed = going.iter().filter_map(|model| {

@@ -11,7 +11,7 @@ mod survey;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use bases::{AdapterVersion, NeededBases, needed_among};
+use bases::{AdapterVersion, NeededBases, find_needed_bases};
 use futures_util::future::BoxFuture;
 pub use messages::{PruneReason, PruneReport, PruneRequest, PruneRow};
 use rules::PruneRules;
@@ -31,7 +31,7 @@ use crate::ledger::{Requester, SiteLedger};
 use crate::service::Artifacts;
 
 /// Maximum number of retries after a concurrent command has invalidated the prune plan.
-const RETRIES: usize = 2;
+const MAX_RETRIES: usize = 2;
 
 /// The state of one `prune` command.
 struct Pruning {
@@ -76,7 +76,7 @@ impl Artifacts {
                     "nothing is pruned while the cluster has no ledger; upgrade and start all members",
                 ));
             }
-            ledger.await_changes().await;
+            ledger.wait_for_catch_up().await;
             let as_of = ledger.read().position().clone();
             let mut names = Vec::new();
             for typed in &request.names {
@@ -91,7 +91,7 @@ impl Artifacts {
             let adapters =
                 if has_models { Box::pin(self.adapters(operator)).await? } else { Vec::new() };
             let pruning = Arc::new(Pruning { request, names, ledger, as_of, members, adapters });
-            for _ in 0..RETRIES {
+            for _ in 0..MAX_RETRIES {
                 match self.prune_once(&pruning, requester).await {
                     Err(KeepError::Ledger(LedgerError::Overtaken(_))) => {}
                     outcome => return outcome,
@@ -169,7 +169,7 @@ impl Pruning {
         loop {
             let (plan, rows) = self.add_kinds(PrunePlan::default(), inventory, &hubs, &needed)?;
             let known = needed.len();
-            needed.extend(needed_among(&plan.artifacts, &self.adapters));
+            needed.extend(find_needed_bases(&plan.artifacts, &self.adapters));
             if needed.len() == known {
                 return self.add_kinds((plan, rows), inventory, &others, &needed);
             }

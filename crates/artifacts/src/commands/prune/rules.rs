@@ -46,7 +46,7 @@ pub(super) struct VersionFacts {
 impl VersionFacts {
     /// Returns a key that sorts versions from oldest to newest. `least` is the lowest [`VersionFirmness`] among the compared versions. Only
     /// imported and kept versions are sure to have a ledger sequence number, so other comparisons use wall-clock time.
-    fn order_among(&self, least: VersionFirmness) -> (u64, usize) {
+    fn age_key(&self, least: VersionFirmness) -> (u64, usize) {
         let is_in_ledger = least >= VersionFirmness::Imported;
         (if is_in_ledger { self.number } else { self.time_ms.unwrap_or_default() }, self.place)
     }
@@ -61,7 +61,7 @@ impl PruneRules {
             VersionFirmness::Imported,
             VersionFirmness::Kept,
         ];
-        let rivals = all.map(|firmness| rivals_of(firmness, versions));
+        let rivals = all.map(|firmness| competing_age_keys(firmness, versions));
         let judge_one = |version: &VersionFacts| {
             version
                 .obstacle
@@ -86,7 +86,7 @@ impl PruneRules {
         rivals: &[(u64, usize)],
     ) -> Option<PruneReason> {
         let count = self.keep_last.filter(|count| *count > 0)?;
-        let order = version.order_among(version.firmness);
+        let order = version.age_key(version.firmness);
         let newer = rivals.len() - rivals.partition_point(|rival| *rival <= order);
         if newer < count {
             return Some(PruneReason::Newest);
@@ -110,12 +110,12 @@ impl PruneRules {
 
 /// Returns the age sort keys, oldest first, of the versions that count towards `keep_last` when judging a version with the priority
 /// `firmness`. Versions of lower priority never count, and incomplete versions count only against partly pulled ones.
-fn rivals_of(firmness: VersionFirmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
+fn competing_age_keys(firmness: VersionFirmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
     let rivals = versions.iter().filter(|version| {
         version.firmness >= firmness
             && (version.is_complete || firmness == VersionFirmness::PartlyPulled)
     });
-    let mut orders: Vec<_> = rivals.map(|version| version.order_among(firmness)).collect();
+    let mut orders: Vec<_> = rivals.map(|version| version.age_key(firmness)).collect();
     orders.sort_unstable();
     orders
 }

@@ -43,7 +43,7 @@ impl PruneSurvey<'_> {
             let leading = artifact.pointers.iter().chain(&artifact.fallback_for).cloned();
             tags.entry(revision_of(artifact).to_owned()).or_default().extend(leading);
         }
-        let versions = versions_among(artifacts);
+        let versions = distinct_versions(artifacts);
         let rows = self.judge_with(&versions, tags.clone(), None);
         // Pages are long, so they are read only if they can matter.
         if !artifacts.iter().any(is_npm) || !rows.iter().any(|(_, row)| row.remove) {
@@ -180,7 +180,7 @@ impl PruneSurvey<'_> {
 }
 
 /// Returns the distinct versions in `artifacts`, skipping signatures and OCI referrers. Package versions are sorted in ascending order.
-fn versions_among(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
+fn distinct_versions(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
     let attachments = artifacts.iter().flat_map(|artifact| &artifact.attachments);
     let mut seen: HashSet<_> = attachments.map(|attachment| attachment.digest.as_str()).collect();
     let mut versions: Vec<(ItemId, &Artifact)> = Vec::new();

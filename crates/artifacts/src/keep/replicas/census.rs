@@ -6,7 +6,7 @@ use straightway_ledger::FileParts;
 use straightway_proxy::keep::Replica;
 
 use crate::cluster::StemHolding;
-use crate::placement::{Placement, at_offset};
+use crate::placement::{Placement, extent_at};
 
 /// The replicas that each member has reported under one stem (key prefix), by member ID.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl StemCensus {
     }
 
     /// Selects the version of each response to replicate: the newest complete version, or the newest version if none is complete.
-    pub(super) fn current(&self) -> Vec<ReplicaSources<'_>> {
+    pub(super) fn current_versions(&self) -> Vec<ReplicaSources<'_>> {
         let mut versions = self.versions();
         versions.sort_by_cached_key(|sources| Reverse((is_whole(sources), sources[0].1.time)));
         // A key leads either to a response or to variants.
@@ -52,23 +52,28 @@ impl StemCensus {
 
     /// Whether `member` can be relied on for slice `part`: it stores the slice, protects it from eviction, and considers itself assigned to
     /// it. The last condition stops two members that disagree on the assignment from both dropping their copies.
-    pub(super) fn vouches(&self, member: u64, sources: &ReplicaSources<'_>, part: u64) -> bool {
+    pub(super) fn is_reliable_holder(
+        &self,
+        member: u64,
+        sources: &ReplicaSources<'_>,
+        part: u64,
+    ) -> bool {
         let place = sources[0].1.place_of(part);
         sources.iter().any(|(id, replica)| *id == member && replica.has(part))
             && self.0.get(&member).is_some_and(|holding| {
-                holding.is_kept && at_offset(&holding.duties, place) == Some(true)
+                holding.is_kept && extent_at(&holding.duties, place) == Some(true)
             })
     }
 
     /// Whether a complete, non-empty body can be assembled from the members' slices.
     pub(super) fn has_body(&self) -> bool {
-        self.current().iter().any(|sources| sources[0].1.len > 0 && is_whole(sources))
+        self.current_versions().iter().any(|sources| sources[0].1.len > 0 && is_whole(sources))
     }
 
     /// Whether the file under the key prefix `stem` has fewer replicas than `placement` assigns to the voters that responded. If so,
     /// copying is still pending.
     pub(in crate::keep) fn lacks_replicas(&self, stem: &str, placement: &Placement) -> bool {
-        self.fewest(FileParts::default(), |id| placement.has_voter(id)).is_some_and(
+        self.least_replicated(FileParts::default(), |id| placement.has_voter(id)).is_some_and(
             |(replicas, place)| {
                 let holders =
                     placement.holders(stem, place).filter(|voter| self.0.contains_key(&voter.id));
@@ -81,7 +86,7 @@ impl StemCensus {
     pub(super) fn depends_on(&self, member: u64) -> bool {
         let is_safe =
             |id: &u64| *id != member && self.0.get(id).is_some_and(|holding| holding.is_kept);
-        self.current().iter().any(|sources| {
+        self.current_versions().iter().any(|sources| {
             let has = |part, is_asked: &dyn Fn(&u64) -> bool| {
                 sources.iter().any(|(id, replica)| is_asked(id) && replica.has(part))
             };
@@ -96,7 +101,7 @@ impl StemCensus {
     /// replicated variant is used, so that a newly cached variant does not look like a shortage.
     ///
     /// The count is 0 if a component in `needed` has no complete copy. Returns `None` if no component is complete or needed.
-    pub(super) fn fewest(
+    pub(super) fn least_replicated(
         &self,
         needed: FileParts,
         counts: impl Fn(u64) -> bool,
@@ -120,8 +125,12 @@ impl StemCensus {
             };
             model.parts().map(|part| (holders(part), model.place_of(part))).min()
         };
-        let whole: Vec<_> =
-            self.current().into_iter().filter(is_whole).map(|sources| sources[0].1).collect();
+        let whole: Vec<_> = self
+            .current_versions()
+            .into_iter()
+            .filter(is_whole)
+            .map(|sources| sources[0].1)
+            .collect();
         let best = |is_needed: bool, is_such: fn(&Replica) -> bool| {
             let found = whole
                 .iter()

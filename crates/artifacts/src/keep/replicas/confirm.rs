@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::replicator::Replicator;
 use crate::cluster::{MemberAnswer, MemberCall, ReplicaShortage, ask};
 use crate::error::KeepError;
-use crate::keep::members::batches;
+use crate::keep::members::split_into_batches;
 use crate::keep::stored::stored_parts;
 use crate::placement::VoterPresence;
 
@@ -19,7 +19,7 @@ use crate::placement::VoterPresence;
 /// copying fail temporarily.
 const ATTEMPTS: usize = 5;
 /// The pause between attempts to replicate a command's files.
-const PAUSE: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The files that have too few replicas, keyed by stem (key prefix).
 #[derive(Debug, Default)]
@@ -59,17 +59,17 @@ impl Replicator {
             needed.insert(
                 stored.stem,
                 FileParts {
-                    body: stored.needed().body && stored.file.bytes > 0,
-                    ..stored.needed()
+                    body: stored.needed_parts().body && stored.file.bytes > 0,
+                    ..stored.needed_parts()
                 },
             );
         }
         let mut attempts = 0;
         loop {
-            self.rounds(Some(&[lease_name(lease)]), None).await;
+            self.run_rounds(Some(&[lease_name(lease)]), None).await;
             attempts += 1;
             match self.confirm(&needed).await {
-                Err(_) if attempts < ATTEMPTS => sleep(PAUSE).await,
+                Err(_) if attempts < ATTEMPTS => sleep(RETRY_DELAY).await,
                 confirmed => return confirmed,
             }
         }
@@ -80,7 +80,7 @@ impl Replicator {
         needed: &BTreeMap<&Text, FileParts>,
     ) -> Result<StemShortages, KeepError> {
         let placement = self.placement();
-        let durable = self.flush(&self.others()).await;
+        let durable = self.flush(&self.other_members()).await;
         let is_flushed_here = self.store().flush().await;
         let is_durable =
             |member| durable.contains(&member) || member == self.cluster.id() && is_flushed_here;
@@ -88,13 +88,13 @@ impl Replicator {
         let mut parts = needed.values();
         let mut others = durable.clone();
         let mut shortages = StemShortages::default();
-        for stems in batches(&stems) {
+        for stems in split_into_batches(&stems) {
             for ((stem, census), needed) in
-                stems.iter().zip(self.census(&mut others, stems).await).zip(parts.by_ref())
+                stems.iter().zip(self.take_census(&mut others, stems).await).zip(parts.by_ref())
             {
-                let Some((replicas, place)) = census
-                    .fewest(*needed, |member| placement.has_voter(member) && is_durable(member))
-                else {
+                let Some((replicas, place)) = census.least_replicated(*needed, |member| {
+                    placement.has_voter(member) && is_durable(member)
+                }) else {
                     continue;
                 };
                 let places = placement

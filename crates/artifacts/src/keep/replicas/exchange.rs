@@ -43,15 +43,15 @@ impl Replicator {
     /// Whether a body that is spread over several members has a slice that no member stores. Returns `false` if a queried member fails to
     /// report.
     pub(in crate::keep) async fn lacks_slices(&self, stem: &str) -> bool {
-        let mut others = self.others();
+        let mut others = self.other_members();
         let asked = others.len() + 1;
-        let census = self.census(&mut others, &[stem.to_owned()]).await;
+        let census = self.take_census(&mut others, &[stem.to_owned()]).await;
         census.iter().any(|stem_census| stem_census.0.len() == asked && !stem_census.has_body())
     }
 
     /// Lists the replicas that this member and `others` have under each stem (key prefix). Removes the members that do not respond from
     /// `others`.
-    pub(in crate::keep) async fn census(
+    pub(in crate::keep) async fn take_census(
         &self,
         others: &mut Vec<u64>,
         stems: &[String],
@@ -63,7 +63,7 @@ impl Replicator {
             }
         });
         let (answers, local) = tokio::join!(join_all(asked), self.holdings(stems));
-        let local = local.inspect_err(note_unlisted).ok();
+        let local = local.inspect_err(log_listing_error).ok();
         others.extend(answers.iter().flatten().map(|(id, _)| *id));
         let mut all: Vec<_> = stems.iter().map(|_| StemCensus::default()).collect();
         for (id, holdings) in
@@ -77,13 +77,13 @@ impl Replicator {
     }
 
     pub(super) async fn holding(&self, stem: &str) -> Option<StemHolding> {
-        self.holdings(&[stem.to_owned()]).await.inspect_err(note_unlisted).ok()?.pop()
+        self.holdings(&[stem.to_owned()]).await.inspect_err(log_listing_error).ok()?.pop()
     }
 
     async fn holdings(&self, stems: &[String]) -> Result<Vec<StemHolding>, StoreError> {
         let placement = self.placement();
         let holding = |(stem, replicas): (&String, _)| StemHolding {
-            duties: placement.duties(stem, self.cluster.id()),
+            duties: placement.assigned_extents(stem, self.cluster.id()),
             is_kept: self.store().is_kept(stem),
             replicas,
             is_importing: Some(self.members.is_importing(stem)),
@@ -118,6 +118,6 @@ impl ReplicaSource for Replicator {
     }
 }
 
-fn note_unlisted(error: &StoreError) {
+fn log_listing_error(error: &StoreError) {
     tracing::debug!(%error, "this member cannot list its replicas");
 }

@@ -57,7 +57,8 @@ impl Replicator {
 impl ImportPlacement for ImportPlaces {
     fn holders(&self, stem: &str, bytes: Range<u64>) -> Option<Vec<Holder>> {
         let placements = [&self.unkept, &*self.kept];
-        let ids = placements.iter().find_map(|placement| placement.holders_of_all(stem, &bytes))?;
+        let ids =
+            placements.iter().find_map(|placement| placement.holders_of_range(stem, &bytes))?;
         let holder = |id| if id == self.cluster.id() { Holder::Here } else { Holder::Member(id) };
         Some(ids.into_iter().filter(|id| self.cluster.answers(*id)).map(holder).collect())
     }

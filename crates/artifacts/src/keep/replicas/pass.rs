@@ -13,21 +13,22 @@ use tokio::time::Instant;
 
 use super::census::{ReplicaSources, StemCensus, is_whole};
 use super::confirm::lease_name;
-use super::replicator::{POLL, Replicator, STEM_LOCKS};
+use super::replicator::{POLL_TIMEOUT, Replicator, STEM_LOCKS};
 use crate::cluster::{MemberAnswer, MemberCall, PassReport, ask};
-use crate::keep::members::batches;
+use crate::keep::members::split_into_batches;
 use crate::keep::messages::ReplicaShortage;
-use crate::keep::views::{held_named, keep_name};
-use crate::ledger::detached;
-use crate::placement::{Placement, at_offset};
+use crate::keep::views::{items_kept_as, keep_name};
+use crate::ledger::run_detached;
+use crate::placement::{Placement, extent_at};
 
 /// How long a listing of the other members' replicas stays valid for deciding to release a local copy. After that, the listed replicas may
 /// no longer exist.
 const CENSUS_LIFETIME: Duration = Duration::from_secs(10);
 /// Concurrency limit for the files that a replication pass works on.
-const AT_ONCE: usize = 16;
-/// Sets how far a member may exceed its limit for kept bytes. It stops fetching replicas while `kept_bytes > limit + limit / EXCESS_PART`.
-const EXCESS_PART: u64 = 8;
+const MAX_CONCURRENT_FILES: usize = 16;
+/// Sets how far a member may exceed its limit for kept bytes. It stops fetching replicas while
+/// `kept_bytes > limit + limit / EXCESS_DIVISOR`.
+const EXCESS_DIVISOR: u64 = 8;
 
 /// The shared state for replicating one batch of files, whose replicas were listed together.
 struct PassBatch<'a> {
@@ -44,27 +45,27 @@ struct PassBatch<'a> {
 impl Replicator {
     /// Runs one replication pass: fetches missing replicas and releases surplus ones. Covers the keeps and leases in `names`, or all if
     /// `None`. Adds the time spent on planning and listing to `listing`.
-    pub(in crate::keep) async fn pass(
+    pub(in crate::keep) async fn run_pass(
         &self,
         names: Option<&[String]>,
         listing: &mut Duration,
     ) -> PassReport {
         let unsettled =
             PassReport { is_unsettled: true, has_failed: true, ..PassReport::default() };
-        let is_current = self.cluster.may_serve() || self.cluster.ready(POLL).await;
+        let is_current = self.cluster.may_serve() || self.cluster.ready(POLL_TIMEOUT).await;
         if !is_current || self.store().doubt().is_some() || self.members.ledger.is_behind() {
             return unsettled;
         }
         let Ok(placement) = self.replace_placement(listing).await else { return unsettled };
         self.apply_claims().await;
         let stems = self.stems_for(&placement, names);
-        let mut others = self.others();
+        let mut others = self.other_members();
         let mut report = PassReport::default();
         let asked = others.len();
-        for stems in batches(&stems) {
+        for stems in split_into_batches(&stems) {
             let began = Instant::now();
             let answering = others.len();
-            let all = self.census(&mut others, stems).await;
+            let all = self.take_census(&mut others, stems).await;
             *listing += if others.len() == answering { began.elapsed() } else { Duration::ZERO };
             let batch = PassBatch {
                 replicator: self,
@@ -76,15 +77,15 @@ impl Replicator {
             let work: Vec<_> = stems
                 .iter()
                 .zip(all)
-                .map(|(stem, census)| Box::pin(batch.mend(stem, census)))
+                .map(|(stem, census)| Box::pin(batch.reconcile(stem, census)))
                 .collect();
-            let mut work = stream::iter(work).buffer_unordered(AT_ONCE);
+            let mut work = stream::iter(work).buffer_unordered(MAX_CONCURRENT_FILES);
             while let Some(outcome) = work.next().await {
                 report.add(outcome.unwrap_or(unsettled));
             }
             // A long pass shows what is still missing.
             if began.elapsed() > CENSUS_LIFETIME {
-                self.sum_shortages().await;
+                self.update_shortages().await;
             }
         }
         report.is_unsettled |= others.len() < asked;
@@ -94,13 +95,13 @@ impl Replicator {
         if report.has_changed || names.is_some() && !stems.is_empty() {
             report.add(if self.store().flush().await { PassReport::default() } else { unsettled });
         }
-        self.sum_shortages().await;
+        self.update_shortages().await;
         report
     }
 
     /// Recomputes each keep's replica shortage from its least replicated file. A non-voting member does not count replicas, and copies the
     /// result from a voter.
-    pub(in crate::keep) async fn sum_shortages(&self) {
+    pub(in crate::keep) async fn update_shortages(&self) {
         let copy = &self.members.ledger.copy;
         let mut short = BTreeMap::new();
         if self.cluster.is_lasting(self.cluster.id()) {
@@ -115,8 +116,10 @@ impl Replicator {
                     keep_name(item).map(ToString::to_string).zip(ReplicaShortage::worst(of_stems)),
                 );
             }
-        } else if let Some(voter) =
-            self.others().into_iter().find(|id| copy.protects_any() && self.cluster.is_lasting(*id))
+        } else if let Some(voter) = self
+            .other_members()
+            .into_iter()
+            .find(|id| copy.protects_any() && self.cluster.is_lasting(*id))
             && let Some(MemberAnswer::Shortages(at_voter)) =
                 ask(&*self.cluster, voter, MemberCall::Shortages).await
         {
@@ -133,8 +136,10 @@ impl Replicator {
                 let ledger = self.members.ledger.read();
                 let leases =
                     ledger.leases().iter().filter(|(id, _)| names.contains(&lease_name(**id)));
-                let kept =
-                    names.iter().flat_map(|name| held_named(&ledger, name)).flat_map(Item::files);
+                let kept = names
+                    .iter()
+                    .flat_map(|name| items_kept_as(&ledger, name))
+                    .flat_map(Item::files);
                 leases
                     .flat_map(|(_, lease)| lease.files())
                     .chain(kept)
@@ -159,14 +164,17 @@ impl Replicator {
     /// write and logs failures.
     async fn apply_claims(&self) {
         let ledger = self.members.ledger.clone();
-        drop(detached(async move { Ok(ledger.copy.turn().await.protect_all().await?) }).await);
+        drop(
+            run_detached(async move { Ok(ledger.copy.write_turn().await.protect_all().await?) })
+                .await,
+        );
     }
 }
 
 impl PassBatch<'_> {
     /// Fetches this member's missing replicas under one stem (key prefix), and releases its surplus ones. Returns `None` if the local cache
     /// cannot list its replicas now.
-    async fn mend(&self, stem: &str, mut census: StemCensus) -> Option<PassReport> {
+    async fn reconcile(&self, stem: &str, mut census: StemCensus) -> Option<PassReport> {
         let replicator = self.replicator;
         let me = self.replicator.cluster.id();
         let mut report = PassReport::default();
@@ -177,7 +185,7 @@ impl PassBatch<'_> {
         if *last_change >= Some(self.began) {
             census.0.insert(me, replicator.holding(stem).await?);
         }
-        for sources in census.current() {
+        for sources in census.current_versions() {
             match self.fetch(&census, &sources).await {
                 Ok(has_fetched) => report.has_changed |= has_fetched,
                 Err(error) => {
@@ -189,7 +197,9 @@ impl PassBatch<'_> {
         // The slices of a running import wait for their head, and a copy that has failed goes on with its own.
         let ledger = &replicator.members.ledger.copy;
         let is_settled = || !report.is_unsettled && ledger.read().leases().is_empty();
-        if census.current().iter().any(|sources| sources[0].1.parts().end > 1) && is_settled() {
+        if census.current_versions().iter().any(|sources| sources[0].1.parts().end > 1)
+            && is_settled()
+        {
             replicator.store().drop_replaced_slices(stem, is_settled).await;
         }
         if report.has_changed {
@@ -199,26 +209,26 @@ impl PassBatch<'_> {
         let _placing = replicator.placing.read().await;
         let placement = replicator.placement();
         // An older census may name a holder that relies on this member by now.
-        let is_current =
-            self.ended.elapsed() < CENSUS_LIFETIME && placement.duties(stem, me) == duties;
+        let is_current = self.ended.elapsed() < CENSUS_LIFETIME
+            && placement.assigned_extents(stem, me) == duties;
         let is_awaited = census.0.values().all(|holding| holding.replicas.is_empty())
             && !ledger.read().is_held(&stem.into());
         if is_current && is_awaited {
             // Any member may yet have to store it for a command, so none releases it.
             report.has_changed |= replicator.claims().write().retained.remove(stem).is_some();
         } else if is_current {
-            let needed = self.give_up(stem, &census, &placement).await;
-            report.has_changed |= replicator.claims().write().note_needed(stem, me, needed);
+            let needed = self.release_surplus(stem, &census, &placement).await;
+            report.has_changed |= replicator.claims().write().set_needed_bytes(stem, me, needed);
             report.is_unsettled |=
                 needed.is_some() && replicator.claims().read().retained.contains_key(stem);
         } else {
             report.is_unsettled = true;
         }
         report.at_stake = replicator
-            .leaving()
+            .leaving_member()
             .is_some_and(|id| !census.0.contains_key(&id) || census.depends_on(id))
             .into();
-        report.is_unsettled |= self.count(stem, &census, &placement);
+        report.is_unsettled |= self.count_replicas(stem, &census, &placement);
         Some(report)
     }
 
@@ -238,7 +248,7 @@ impl PassBatch<'_> {
         let has =
             |some: &ReplicaSources<'_>, part| some.iter().any(|(_, replica)| replica.has(part));
         let is_due = |part: &u64| {
-            at_offset(&holding.duties, model.place_of(*part)) == Some(true)
+            extent_at(&holding.duties, model.place_of(*part)) == Some(true)
                 && !has(&same, *part)
                 && has(&others, *part)
         };
@@ -251,7 +261,7 @@ impl PassBatch<'_> {
             return Ok(false);
         }
         let disks = self.replicator.disks();
-        if disks.kept_bytes() > disks.keep_limit() + disks.keep_limit() / EXCESS_PART {
+        if disks.kept_bytes() > disks.keep_limit() + disks.keep_limit() / EXCESS_DIVISOR {
             return Err(straightway_cache::CacheError::NoSpace { len: model.len }.into());
         }
         self.replicator
@@ -263,14 +273,19 @@ impl PassBatch<'_> {
 
     /// Releases this member's surplus slices under the key prefix `stem`, if their assigned members have them on disk. Returns the number
     /// of bytes that this member must still protect, or `None` if its copies may be evicted.
-    async fn give_up(&self, stem: &str, census: &StemCensus, placement: &Placement) -> Option<u64> {
+    async fn release_surplus(
+        &self,
+        stem: &str,
+        census: &StemCensus,
+        placement: &Placement,
+    ) -> Option<u64> {
         let me = self.replicator.cluster.id();
         let disks = self.replicator.disks();
         let holding = census.0.get(&me)?;
-        let current = census.current();
+        let current = census.current_versions();
         // Full members could otherwise wait for each other's room.
         let is_full = disks.kept_bytes() > disks.keep_limit();
-        let share = placement.share(stem, me);
+        let share = placement.assigned_bytes(stem, me);
         let mut needed = None;
         for replica in &holding.replicas {
             let Some(sources) =
@@ -281,8 +296,9 @@ impl PassBatch<'_> {
             let model = sources[0].1;
             let is_safe = |part: u64, durable: &[u64]| {
                 let holders = placement.holders(stem, model.place_of(part)).map(|voter| voter.id);
-                let (sure, unsure): (Vec<_>, Vec<_>) = holders
-                    .partition(|id| durable.contains(id) && census.vouches(*id, sources, part));
+                let (sure, unsure): (Vec<_>, Vec<_>) = holders.partition(|id| {
+                    durable.contains(id) && census.is_reliable_holder(*id, sources, part)
+                });
                 !sure.is_empty()
                     && !unsure.contains(&me)
                     && (unsure.is_empty() || is_full || !holding.is_kept)
@@ -295,7 +311,7 @@ impl PassBatch<'_> {
             surplus.retain(|part| is_safe(*part, self.others));
             let is_released = self.replicator.claims().read().released.contains(stem);
             if !surplus.is_empty() && !is_released {
-                let durable = self.flushed().await;
+                let durable = self.flush_members_once().await;
                 surplus.retain(|part| is_safe(*part, durable));
             }
             if surplus.len() == held
@@ -325,16 +341,16 @@ impl PassBatch<'_> {
         needed
     }
 
-    async fn flushed(&self) -> &[u64] {
+    async fn flush_members_once(&self) -> &[u64] {
         self.flushed.get_or_init(|| self.replicator.flush(self.others)).await
     }
 
     /// Counts the replicas under the key prefix `stem`, and records any shortage. Returns whether a reachable voter still has to fetch its
     /// replica.
-    fn count(&self, stem: &str, census: &StemCensus, placement: &Placement) -> bool {
+    fn count_replicas(&self, stem: &str, census: &StemCensus, placement: &Placement) -> bool {
         let wanted = placement.copies;
         let shortage = census
-            .fewest(FileParts::default(), |id| placement.has_voter(id))
+            .least_replicated(FileParts::default(), |id| placement.has_voter(id))
             .filter(|(replicas, _)| *replicas < wanted)
             .map(|(replicas, _)| ReplicaShortage {
                 replicas,

@@ -23,18 +23,18 @@ use crate::units::human_bytes;
 /// Timeout for asking a member for its capacity. Also limits how long a starting member with a non-empty cache waits for the cluster's
 /// key-hashing secrets.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
-const OFFER_PAUSE: Duration = Duration::from_millis(50);
+const OFFER_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a new member waits at startup for the cluster's shared secrets, which are used to hash credentials into cache keys. After a
 /// timeout, the member rejects Xet download tokens issued by other members until background replication fetches the secrets.
 const SECRETS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a member that is being removed stays excluded from replica assignment. The removal command restarts this timer for as long as
 /// it runs.
-const LEAVING_TIME: Duration = Duration::from_secs(45);
+const LEAVING_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long one polling request waits for a replication pass to finish.
-pub(super) const POLL: Duration = Duration::from_secs(5);
+pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Concurrency limit for fetching replica objects. Two members can run four transfers at a time, so this leaves one for replica listings
 /// and `PUT` replication.
-const PULLS_AT_ONCE: usize = 3;
+const MAX_CONCURRENT_PULLS: usize = 3;
 /// The number of sharded locks that serialize replication work on the same stem (key prefix).
 pub(super) const STEM_LOCKS: usize = 256;
 
@@ -77,7 +77,7 @@ impl Replicator {
             state: Mutex::default(),
             placing: RwLock::default(),
             stem_locks,
-            pulls: Arc::new(Semaphore::new(PULLS_AT_ONCE)),
+            pulls: Arc::new(Semaphore::new(MAX_CONCURRENT_PULLS)),
         };
         let knows_none = || replicator.store().shared_secrets().is_empty();
         let brings_responses = knows_none() && replicator.disks().stats().objects > 0
@@ -92,7 +92,7 @@ impl Replicator {
                 if earliest.is_some_and(|member| member.id == replicator.cluster.id()) {
                     break;
                 }
-                sleep(OFFER_PAUSE).await;
+                sleep(OFFER_RETRY_DELAY).await;
             }
         };
         drop(
@@ -112,9 +112,9 @@ impl Replicator {
     /// Checks that the cluster has room to keep `files`. Fails if adding them would increase the number of bytes that fit on no voter.
     pub(in crate::keep) async fn check_room(&self, files: &[File]) -> Result<(), KeepError> {
         self.exchange_offers().await;
-        let after = self.place(files.to_vec()).await?;
+        let after = self.compute_placement(files.to_vec()).await?;
         if after.unplaced_bytes == 0
-            || after.unplaced_bytes <= self.place(Vec::new()).await?.unplaced_bytes
+            || after.unplaced_bytes <= self.compute_placement(Vec::new()).await?.unplaced_bytes
         {
             return Ok(());
         }
@@ -140,14 +140,14 @@ impl Replicator {
         self.exchange_offers().await;
         let _placing = self.placing.write().await;
         let began = Instant::now();
-        let next = Arc::new(self.place(Vec::new()).await?);
+        let next = Arc::new(self.compute_placement(Vec::new()).await?);
         self.claims().write().change_placement(next.clone(), self.cluster.id());
         *spent += began.elapsed();
         Ok(next)
     }
 
     pub(super) async fn exchange_offers(&self) {
-        let mut voters = self.others();
+        let mut voters = self.other_members();
         voters.retain(|id| self.cluster.is_lasting(*id));
         let asked = voters.into_iter().map(|id| async move {
             let call = MemberCall::Offer(self.store().shared_secrets());
@@ -184,7 +184,7 @@ impl Replicator {
     /// Returns the voters that can be assigned replicas. A voter that has never advertised its capacity is assumed to be as large as this
     /// member.
     pub(in crate::keep) fn voters(&self) -> Vec<Voter> {
-        let leaving = self.leaving();
+        let leaving = self.leaving_member();
         let patience = self.cluster.replication().repair_after;
         let mut ids = self.cluster.members();
         ids.retain(|id| self.cluster.is_lasting(*id) && Some(*id) != leaving);
@@ -215,20 +215,20 @@ impl Replicator {
 
     /// Whether a command has recently polled for the result of a replication pass.
     pub(in crate::keep) fn is_polled(&self) -> bool {
-        self.state.lock().last_poll.is_some_and(|polled| polled.elapsed() < POLL)
+        self.state.lock().last_poll.is_some_and(|polled| polled.elapsed() < POLL_TIMEOUT)
     }
 
     /// The member that an operator is removing.
-    pub(super) fn leaving(&self) -> Option<u64> {
+    pub(super) fn leaving_member(&self) -> Option<u64> {
         self.state
             .lock()
             .leaving
-            .filter(|(_, asked)| asked.elapsed() < LEAVING_TIME)
+            .filter(|(_, asked)| asked.elapsed() < LEAVING_TIMEOUT)
             .map(|(id, _)| id)
     }
 
     /// Returns the IDs of the other reachable members.
-    pub(in crate::keep) fn others(&self) -> Vec<u64> {
+    pub(in crate::keep) fn other_members(&self) -> Vec<u64> {
         let all = self.cluster.members().into_iter();
         all.filter(|id| *id != self.cluster.id() && self.cluster.answers(*id)).collect()
     }
@@ -256,7 +256,7 @@ impl Replicator {
 
     /// Computes which voters should store each kept or leased file, followed by the additional files in `further`. Uses the highest
     /// `--copies` setting among the voters.
-    async fn place(&self, further: Vec<File>) -> Result<Placement, KeepError> {
+    async fn compute_placement(&self, further: Vec<File>) -> Result<Placement, KeepError> {
         let voters = self.voters();
         let local_copies =
             self.cluster.is_lasting(self.cluster.id()).then(|| self.cluster.replication().copies);
@@ -271,7 +271,7 @@ impl Replicator {
             .unwrap_or(1);
         let ledger = self.members.ledger.clone();
         let placing = self.members.ledger.runtime.spawn_blocking(move || {
-            let mut wanted = WantedStems::of(&ledger.read());
+            let mut wanted = WantedStems::from_ledger(&ledger.read());
             wanted.add(&further, false);
             Placement::new(wanted, voters, copies)
         });

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::replicator::{POLL, Replicator};
+use super::replicator::{POLL_TIMEOUT, Replicator};
 use crate::cluster::{MemberAnswer, MemberCall, PassReport, ask};
 use crate::error::KeepError;
 
@@ -18,13 +18,13 @@ const MAX_ROUNDS: usize = 12;
 /// Maximum number of replication rounds without progress before a command stops waiting.
 const MAX_IDLE_ROUNDS: usize = 3;
 /// The pause after a replication round that made no progress.
-const IDLE_PAUSE: Duration = Duration::from_millis(200);
+const IDLE_ROUND_DELAY: Duration = Duration::from_millis(200);
 /// A member ID that no real member has. Sending it as the `leaving` member cancels a member removal in progress.
 const NO_MEMBER: u64 = 0;
 /// How long a new member keeps trying to fetch its replicas without making progress.
 const SHARE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Maximum number of requested replication passes that run concurrently.
-const MAX_PASSES: usize = 64;
+const MAX_CONCURRENT_PASSES: usize = 64;
 
 impl Replicator {
     /// Runs replication passes until all reachable voters have their replicas, or until this member has made no progress for
@@ -33,18 +33,19 @@ impl Replicator {
         let mut progress = Instant::now();
         while progress.elapsed() < SHARE_TIMEOUT {
             // A pass finds nothing missing if it knows no keeps or hears no holders.
-            let hears_others = !self.others().is_empty() || self.cluster.members().len() == 1;
-            let is_current = hears_others && self.cluster.ready(POLL).await;
+            let hears_others =
+                !self.other_members().is_empty() || self.cluster.members().len() == 1;
+            let is_current = hears_others && self.cluster.ready(POLL_TIMEOUT).await;
             self.members.ledger.catch_up().await;
             let mut listing = Duration::ZERO;
-            let report = self.pass(None, &mut listing).await;
+            let report = self.run_pass(None, &mut listing).await;
             if is_current && !report.is_unsettled {
                 return;
             }
             if report.has_changed || !self.cluster.may_serve() {
                 progress = Instant::now();
             }
-            sleep(IDLE_PAUSE.max(listing * 4).min(POLL)).await;
+            sleep(IDLE_ROUND_DELAY.max(listing * 4).min(POLL_TIMEOUT)).await;
         }
         tracing::warn!(
             "replicas of kept files may still be missing; check `straightway stat` before you stop another member"
@@ -54,14 +55,14 @@ impl Replicator {
     /// Asks all reachable members to reserve cache space for the files of running commands, and waits for them. Members release surplus
     /// replicas in the process.
     pub(in crate::keep) async fn make_room(self: &Arc<Self>) {
-        self.rounds(Some(&[]), None).await;
+        self.run_rounds(Some(&[]), None).await;
     }
 
     /// Moves the replicas of `member` to the other voters. Fails if removing the member would still lose kept files. Does nothing if the
     /// member is unreachable or is the only voter.
     pub(in crate::keep) async fn drain(self: &Arc<Self>, member: u64) -> Result<(), KeepError> {
         let has_files =
-            self.members.ledger.protects_any() || !self.members.ledger.await_changes().await;
+            self.members.ledger.protects_any() || !self.members.ledger.wait_for_catch_up().await;
         if !has_files
             || self.cluster.member(member).is_none()
             || !self.cluster.answers(member)
@@ -69,17 +70,17 @@ impl Replicator {
         {
             return Ok(());
         }
-        self.require_turn(Some(member))?;
-        let reports = self.rounds(None, Some(member)).await;
+        self.require_no_other_leaving(Some(member))?;
+        let reports = self.run_rounds(None, Some(member)).await;
         let mut of_voters = reports.iter().filter(|(id, _)| self.cluster.is_lasting(**id));
         let has_room = !self.cluster.is_lasting(member) || self.placement().unplaced_bytes == 0;
         if has_room
-            && self.leaving() == Some(member)
+            && self.leaving_member() == Some(member)
             && of_voters.any(|(_, report)| !report.has_failed && report.at_stake == 0)
         {
             return Ok(());
         }
-        self.rounds(None, Some(NO_MEMBER)).await;
+        self.run_rounds(None, Some(NO_MEMBER)).await;
         Err(KeepError::NoRoom(format!(
             "member {member} may have the only copy of kept files, which the others could not take; upgrade all members, add a voter, or release keeps. To remove it and lose those files, stop it first"
         )))
@@ -87,8 +88,8 @@ impl Replicator {
 
     /// Fails if a member other than `leaving` is already being removed. Two members that leave concurrently could each count on the other's
     /// replica, and so lose a file.
-    fn require_turn(&self, leaving: Option<u64>) -> Result<(), KeepError> {
-        let both = leaving.filter(|id| *id != NO_MEMBER).zip(self.leaving());
+    fn require_no_other_leaving(&self, leaving: Option<u64>) -> Result<(), KeepError> {
+        let both = leaving.filter(|id| *id != NO_MEMBER).zip(self.leaving_member());
         if both.is_some_and(|(id, other)| id != other && self.cluster.member(other).is_some()) {
             return Err(KeepError::Busy(
                 "another member is being removed; try again when that has ended",
@@ -99,7 +100,7 @@ impl Replicator {
 
     /// Runs replication passes on all reachable members, in rounds, until there is no more progress. Returns the last round's reports, by
     /// member ID.
-    pub(in crate::keep) async fn rounds(
+    pub(in crate::keep) async fn run_rounds(
         self: &Arc<Self>,
         names: Option<&[String]>,
         leaving: Option<u64>,
@@ -108,7 +109,7 @@ impl Replicator {
         let mut idle = 0;
         for _ in 0..MAX_ROUNDS {
             let number = getrandom::u64().unwrap_or_default();
-            let mut members = self.others();
+            let mut members = self.other_members();
             members.push(self.cluster.id());
             reports.clear();
             // Also those that are done are asked again, so that they go on leaving the member out.
@@ -116,7 +117,7 @@ impl Replicator {
                 let asked = members.drain(..).map(|id| async move {
                     let names = names.map(<[_]>::to_vec);
                     let report = if id == self.cluster.id() {
-                        let report = self.poll(number, names, leaving).await;
+                        let report = self.poll_pass(number, names, leaving).await;
                         report
                             .inspect_err(|error| tracing::debug!(%error, "the local pass failed"))
                             .ok()?
@@ -140,30 +141,30 @@ impl Replicator {
                 if idle == MAX_IDLE_ROUNDS || !reports.values().any(|report| report.is_unsettled) {
                     break;
                 }
-                sleep(IDLE_PAUSE).await;
+                sleep(IDLE_ROUND_DELAY).await;
             }
         }
         reports
     }
 
-    /// Starts the replication pass with the ID `number` unless it has already started, and waits up to [`POLL`] for its report. Returns
-    /// `None` if the pass is still running.
-    pub(in crate::keep) async fn poll(
+    /// Starts the replication pass with the ID `number` unless it has already started, and waits up to [`POLL_TIMEOUT`] for its report.
+    /// Returns `None` if the pass is still running.
+    pub(in crate::keep) async fn poll_pass(
         self: &Arc<Self>,
         number: u64,
         names: Option<Vec<String>>,
         leaving: Option<u64>,
     ) -> Result<Option<PassReport>, KeepError> {
-        self.require_turn(leaving)?;
+        self.require_no_other_leaving(leaving)?;
         let mut report = {
             let mut state = self.state.lock();
             state.last_poll = Some(Instant::now());
             if let Some(id) = leaving {
                 state.leaving = (id != NO_MEMBER).then(|| (id, Instant::now()));
             }
-            if state.passes.len() >= MAX_PASSES && !state.passes.contains_key(&number) {
+            if state.passes.len() >= MAX_CONCURRENT_PASSES && !state.passes.contains_key(&number) {
                 state.passes.retain(|_, receiver| receiver.has_changed().is_ok());
-                if state.passes.len() >= MAX_PASSES {
+                if state.passes.len() >= MAX_CONCURRENT_PASSES {
                     return Err(KeepError::Busy("too many keeps are being made; try again"));
                 }
             }
@@ -173,14 +174,14 @@ impl Replicator {
                 tokio::spawn(async move {
                     replicator.members.ledger.catch_up().await;
                     sender.send_replace(Some(
-                        replicator.pass(names.as_deref(), &mut Duration::default()).await,
+                        replicator.run_pass(names.as_deref(), &mut Duration::default()).await,
                     ));
                 });
                 receiver
             };
             state.passes.entry(number).or_insert_with(begin).clone()
         };
-        match timeout(POLL, report.wait_for(Option::is_some)).await {
+        match timeout(POLL_TIMEOUT, report.wait_for(Option::is_some)).await {
             Ok(Ok(done)) => Ok(*done),
             Ok(Err(_)) => Err(KeepError::STOPPING),
             Err(_) => Ok(None),

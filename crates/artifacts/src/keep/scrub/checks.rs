@@ -44,7 +44,7 @@ impl CheckLog {
         self.times.values().copied().min()
     }
 
-    pub(super) fn note(&mut self, copy: u64, time: u32) {
+    pub(super) fn record(&mut self, copy: u64, time: u32) {
         self.times.insert(copy, time);
         self.unsaved.extend(encode(copy, time));
     }
@@ -115,8 +115,8 @@ mod tests {
         for time in 1..20 {
             let mut log = CheckLog::open(path.clone()).await;
             assert_eq!(log.time_of(7), Some(time - 1).filter(|time| *time > 0));
-            log.note(7, time);
-            log.note(time.into(), time);
+            log.record(7, time);
+            log.record(time.into(), time);
             log.retain(&[7, time.into()].into());
             log.save().await;
             let mut bytes = std::fs::read(&path).expect("a file");
@@ -133,7 +133,7 @@ mod tests {
         let path = folder.path().join("checks");
         std::os::unix::fs::symlink("/dev/full", path.with_extension("new")).expect("a link");
         let mut log = CheckLog::open(path.clone()).await;
-        log.note(7, 1);
+        log.record(7, 1);
         log.save().await;
         assert_eq!(log.time_of(7), Some(1));
         assert_eq!(folder.path().read_dir().expect("a folder").count(), 0);

@@ -10,5 +10,5 @@ mod checks;
 mod schedule;
 mod scrubber;
 
-pub(super) use schedule::ROUND_TIME;
+pub(super) use schedule::MAX_ROUND_TIME;
 pub(super) use scrubber::Scrubber;

@@ -5,12 +5,12 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_hours(14 * 24);
 /// Time limit for one round of background disk verification. A round starts no further file after this time, so that the next round can
 /// pick up new files without waiting for a long backlog.
-pub(in crate::keep) const ROUND_TIME: Duration = Duration::from_hours(1);
+pub(in crate::keep) const MAX_ROUND_TIME: Duration = Duration::from_hours(1);
 /// The scrub rate in bytes per second while clients are active, unless the amount of kept data requires more. Doubling it raises the p99
 /// latency of cache hits by 10%.
-const BUSY_RATE: u64 = 4 << 20;
-/// While clients are active, the scrubber uses at most `1 / BUSY_SHARE` of the combined time of all disks.
-const BUSY_SHARE: u32 = 10;
+const BUSY_BYTES_PER_SEC: u64 = 4 << 20;
+/// While clients are active, the scrubber uses at most `1 / BUSY_TIME_DIVISOR` of the combined time of all disks.
+const BUSY_TIME_DIVISOR: u32 = 10;
 /// For rate limiting, each read counts as at least this many bytes, because smaller reads cost the disk just as much.
 const MIN_STEP_BYTES: u64 = 64 << 10;
 
@@ -31,14 +31,19 @@ pub(super) struct ScrubPace {
 impl ScrubPace {
     /// Returns how long to sleep after a read of `bytes` that lasted `took`. A busy disk makes reads slower, and so lengthens the pauses
     /// too.
-    pub(super) fn rest(self, took: Duration, bytes: u64, has_clients: bool) -> Duration {
+    pub(super) fn delay_after_read(
+        self,
+        took: Duration,
+        bytes: u64,
+        has_clients: bool,
+    ) -> Duration {
         if !has_clients {
             return took;
         }
         // Twice what the interval needs, because the node may be down, and the disk may be slower.
-        let rate = BUSY_RATE.max(self.kept_bytes / (CHECK_INTERVAL.as_secs() / 2));
+        let rate = BUSY_BYTES_PER_SEC.max(self.kept_bytes / (CHECK_INTERVAL.as_secs() / 2));
         let for_rate = Duration::from_micros(bytes.max(MIN_STEP_BYTES) * 1_000_000 / rate);
-        (took * BUSY_SHARE / self.disks.max(1)).max(for_rate).saturating_sub(took)
+        (took * BUSY_TIME_DIVISOR / self.disks.max(1)).max(for_rate).saturating_sub(took)
     }
 }
 
@@ -67,7 +72,11 @@ mod tests {
             (many, ms(10), true, ms(90)),
             (ScrubPace { disks: 4, ..many }, ms(10), true, ms(15)),
         ] {
-            assert_eq!(pace.rest(took, 1 << 20, has_clients), rest, "{pace:?} after {took:?}");
+            assert_eq!(
+                pace.delay_after_read(took, 1 << 20, has_clients),
+                rest,
+                "{pace:?} after {took:?}"
+            );
         }
     }
 }

@@ -12,27 +12,27 @@ use tokio::sync::{Mutex, MutexGuard, OnceCell};
 use tokio::time::{Instant, sleep};
 
 use super::checks::CheckLog;
-use super::schedule::{ROUND_TIME, ScrubPace, is_due};
+use super::schedule::{MAX_ROUND_TIME, ScrubPace, is_due};
 use crate::cluster::{LastCheck, ReadBackCursor, ReadBackReport};
 use crate::storage::KeepStorage;
 
 /// The page size for listing keys.
-const KEYS_AT_ONCE: usize = 1024;
+const KEYS_PER_PAGE: usize = 1024;
 /// How often the scrubber saves its progress, which bounds the work repeated after a restart.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the scrubber checks for client activity.
-const LOAD_INTERVAL: Duration = Duration::from_millis(100);
+const LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long after the last client request the scrubber still treats the node as busy.
-const CLIENT_TIME: Duration = Duration::from_secs(2);
+const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_secs(2);
 /// Time limit for one request to verify objects on disk. When the limit is reached, the node responds with a cursor from which to resume,
 /// so that the request does not time out.
-const REPORT_TIME: Duration = Duration::from_secs(3);
+const MAX_REQUEST_TIME: Duration = Duration::from_secs(3);
 /// Maximum number of unreadable objects that one scrub round drops. With more, the round drops none, because the disk fault may be
 /// temporary. Also limits the read retries of one on-demand verification.
 const MAX_BAD_SECTORS: usize = 16;
 /// Maximum number of attempts to verify one key on demand. A retry is needed if the object is moved, or replaced by a spare copy, during
 /// the check.
-const MAX_COPIES: usize = 4;
+const MAX_VERIFY_ATTEMPTS: usize = 4;
 /// Maximum number of check times remembered for objects that are not kept.
 const MAX_UNKEPT_CHECKS: usize = 65_536;
 
@@ -94,7 +94,7 @@ impl Scrubber {
     pub(in crate::keep) fn oldest_age(&self) -> Duration {
         let oldest = self.oldest.lock();
         let time = oldest.checked.into_iter().chain(oldest.unchecked_since).min();
-        Duration::from_secs(time.map_or(0, |time| now().saturating_sub(time)).into())
+        Duration::from_secs(time.map_or(0, |time| now_secs().saturating_sub(time)).into())
     }
 
     /// Verifies the objects that are due under the key prefixes `stems`, the most overdue first. Returns the time spent listing them.
@@ -102,30 +102,30 @@ impl Scrubber {
     ///
     /// # Errors
     /// A disk does not answer.
-    pub(in crate::keep) async fn round(
+    pub(in crate::keep) async fn run_round(
         &self,
         stems: impl Iterator<Item = Text>,
     ) -> Result<Duration, CacheError> {
         let began = Instant::now();
-        let surveyed = self.survey(stems).await;
+        let surveyed = self.find_due_stems(stems).await;
         let listing = began.elapsed();
         let is_unchecked = |stem: Option<&DueStem>| stem.is_some_and(|stem| stem.0.is_none());
-        self.note_oldest(surveyed.as_ref().map_or(true, |due| is_unchecked(due.first()))).await;
+        self.update_oldest(surveyed.as_ref().map_or(true, |due| is_unchecked(due.first()))).await;
         let mut due = surveyed?.into_iter();
         let mut round = Round::new(&self.storage);
-        while began.elapsed() < listing + ROUND_TIME
+        while began.elapsed() < listing + MAX_ROUND_TIME
             && let Some((_, stem)) = due.next()
         {
-            self.read_due(&stem, &mut round).await?;
+            self.verify_due(&stem, &mut round).await?;
         }
         if round.unreadable.len() <= MAX_BAD_SECTORS {
             for mut object in std::mem::take(&mut round.unreadable) {
                 object.drop_if_unreadable();
-                self.read_slowly(object, &mut round).await?;
+                self.verify_throttled(object, &mut round).await?;
             }
         }
-        self.log().await.save().await;
-        self.note_oldest(is_unchecked(due.as_slice().first()) || !round.unreadable.is_empty())
+        self.lock_log().await.save().await;
+        self.update_oldest(is_unchecked(due.as_slice().first()) || !round.unreadable.is_empty())
             .await;
         Ok(listing)
     }
@@ -135,7 +135,7 @@ impl Scrubber {
     ///
     /// # Errors
     /// A disk fails, or does not answer.
-    pub(in crate::keep) async fn read_all(
+    pub(in crate::keep) async fn verify_stem(
         &self,
         stem: &str,
         from: Option<ReadBackCursor>,
@@ -145,13 +145,14 @@ impl Scrubber {
         let mut retries = 0;
         let mut keys = StemKeys::new(stem, from.as_ref().map(|from| from.key.clone()));
         while let Some(key) = keys.next(&self.storage).await? {
-            for mut object in repeat_with(|| self.object(&key)).take(MAX_COPIES).flatten() {
+            for mut object in repeat_with(|| self.object(&key)).take(MAX_VERIFY_ATTEMPTS).flatten()
+            {
                 let copy = object.copy_id();
                 if let Some(from) = from.as_ref().filter(|from| from.copy == copy) {
                     object.seek(from.offset);
                 }
                 while let Some(offset) = object.position() {
-                    if began.elapsed() >= REPORT_TIME && report.bytes > 0 {
+                    if began.elapsed() >= MAX_REQUEST_TIME && report.bytes > 0 {
                         report.next = Some(ReadBackCursor { key: key.clone(), copy, offset });
                         return Ok(report);
                     }
@@ -171,7 +172,7 @@ impl Scrubber {
                 }
             }
         }
-        self.log().await.save().await;
+        self.lock_log().await.save().await;
         Ok(report)
     }
 
@@ -194,7 +195,7 @@ impl Scrubber {
                 continue;
             };
             let copy = object.copy_id();
-            let time = self.log().await.time_of(copy).max(self.unkept_checks.get(&copy));
+            let time = self.lock_log().await.time_of(copy).max(self.unkept_checks.get(&copy));
             let oldest = if parsed.is_slice() { &mut of_slices } else { &mut of_responses };
             *oldest = time.map_or(LastCheck::Never, LastCheck::At).min(*oldest);
         }
@@ -202,7 +203,10 @@ impl Scrubber {
     }
 
     /// Returns the stems (key prefixes) that have objects due for verification, the most overdue first.
-    async fn survey(&self, stems: impl Iterator<Item = Text>) -> Result<Vec<DueStem>, CacheError> {
+    async fn find_due_stems(
+        &self,
+        stems: impl Iterator<Item = Text>,
+    ) -> Result<Vec<DueStem>, CacheError> {
         let mut copies = HashSet::new();
         let mut due = Vec::new();
         for stem in stems {
@@ -212,41 +216,49 @@ impl Scrubber {
                 let Some(copy) = self.kept_object(&key).map(|kept| kept.copy_id()) else {
                     continue;
                 };
-                let checked = self.log().await.time_of(copy);
-                if copies.insert(copy) && is_due(checked, now()) {
+                let checked = self.lock_log().await.time_of(copy);
+                if copies.insert(copy) && is_due(checked, now_secs()) {
                     oldest = oldest.into_iter().chain([checked]).min();
                 }
             }
             due.extend(oldest.map(|checked| (checked, stem)));
             tokio::task::consume_budget().await;
         }
-        self.log().await.retain(&copies);
+        self.lock_log().await.retain(&copies);
         due.sort_by_key(|(checked, _)| *checked);
         Ok(due)
     }
 
-    async fn read_due(&self, stem: &str, round: &mut Round) -> Result<(), CacheError> {
+    async fn verify_due(&self, stem: &str, round: &mut Round) -> Result<(), CacheError> {
         let mut keys = StemKeys::new(stem, None);
         while let Some(key) = keys.next(&self.storage).await? {
             let Some(object) = self.kept_object(&key) else { continue };
-            let checked = self.log().await.time_of(object.copy_id());
-            if is_due(checked, now()) {
-                self.read_slowly(object, round).await?;
+            let checked = self.lock_log().await.time_of(object.copy_id());
+            if is_due(checked, now_secs()) {
+                self.verify_throttled(object, round).await?;
             }
             if round.saved.elapsed() >= SAVE_INTERVAL {
                 round.saved = Instant::now();
-                self.log().await.save().await;
+                self.lock_log().await.save().await;
             }
         }
         Ok(())
     }
 
-    async fn read_slowly(&self, mut object: ReadBack, round: &mut Round) -> Result<(), CacheError> {
+    async fn verify_throttled(
+        &self,
+        mut object: ReadBack,
+        round: &mut Round,
+    ) -> Result<(), CacheError> {
         while object.position().is_some() {
             let began = Instant::now();
             let outcome = self.step(&mut object).await;
             let bytes = if let Ok(StepOutcome::Sound(bytes)) = outcome { bytes } else { 0 };
-            let rest = round.pace.rest(began.elapsed(), bytes, round.has_clients(&self.storage));
+            let rest = round.pace.delay_after_read(
+                began.elapsed(),
+                bytes,
+                round.has_clients(&self.storage),
+            );
             if !rest.is_zero() {
                 sleep(rest).await;
             }
@@ -269,9 +281,9 @@ impl Scrubber {
         match self.storage.watch.limit(self.storage.timeout, || object.step()).await {
             Ok(bytes) => {
                 if object.position().is_none() && self.storage.disks.is_kept(object.key()) {
-                    self.log().await.note(object.copy_id(), now());
+                    self.lock_log().await.record(object.copy_id(), now_secs());
                 } else if object.position().is_none() {
-                    self.unkept_checks.insert(object.copy_id(), now());
+                    self.unkept_checks.insert(object.copy_id(), now_secs());
                 }
                 Ok(StepOutcome::Sound(bytes))
             }
@@ -291,14 +303,15 @@ impl Scrubber {
         self.object(key).filter(|_| self.storage.disks.is_kept(key))
     }
 
-    async fn note_oldest(&self, has_unchecked: bool) {
-        let checked = self.log().await.oldest();
+    async fn update_oldest(&self, has_unchecked: bool) {
+        let checked = self.lock_log().await.oldest();
         let mut oldest = self.oldest.lock();
-        let unchecked_since = has_unchecked.then(|| oldest.unchecked_since.unwrap_or_else(now));
+        let unchecked_since =
+            has_unchecked.then(|| oldest.unchecked_since.unwrap_or_else(now_secs));
         *oldest = OldestCheck { checked, unchecked_since };
     }
 
-    async fn log(&self) -> MutexGuard<'_, CheckLog> {
+    async fn lock_log(&self) -> MutexGuard<'_, CheckLog> {
         let open = || async { Mutex::new(CheckLog::open(self.storage.checks_file.clone()).await) };
         self.log.get_or_init(open).await.lock().await
     }
@@ -311,7 +324,7 @@ impl Round {
         let now = Instant::now();
         Self {
             pace,
-            lookups: lookups(storage),
+            lookups: lookup_count(storage),
             counted: now,
             clients_until: now,
             saved: now,
@@ -321,10 +334,10 @@ impl Round {
 
     fn has_clients(&mut self, storage: &KeepStorage) -> bool {
         let now = Instant::now();
-        if now >= self.counted + LOAD_INTERVAL {
+        if now >= self.counted + LOAD_CHECK_INTERVAL {
             self.counted = now;
-            if std::mem::replace(&mut self.lookups, lookups(storage)) != self.lookups {
-                self.clients_until = now + CLIENT_TIME;
+            if std::mem::replace(&mut self.lookups, lookup_count(storage)) != self.lookups {
+                self.clients_until = now + CLIENT_ACTIVITY_WINDOW;
             }
         }
         now < self.clients_until
@@ -353,21 +366,21 @@ impl StemKeys {
     async fn next(&mut self, storage: &KeepStorage) -> Result<Option<String>, CacheError> {
         if let Some(last) = self.last.take_if(|_| self.listed.len() == 0) {
             let after = Some(&*last).filter(|last| last.starts_with(&self.prefix));
-            let keys = storage.sorted_keys(&self.prefix, after, KEYS_AT_ONCE).await?;
-            self.last = keys.last().filter(|_| keys.len() == KEYS_AT_ONCE).cloned();
+            let keys = storage.sorted_keys(&self.prefix, after, KEYS_PER_PAGE).await?;
+            self.last = keys.last().filter(|_| keys.len() == KEYS_PER_PAGE).cloned();
             self.listed = keys.into_iter();
         }
         Ok(self.listed.next())
     }
 }
 
-fn lookups(storage: &KeepStorage) -> u64 {
+fn lookup_count(storage: &KeepStorage) -> u64 {
     let stats = storage.disks.stats();
     stats.hits + stats.misses
 }
 
 /// Seconds since the Unix epoch.
-fn now() -> u32 {
+fn now_secs() -> u32 {
     u32::try_from(now_ms() / 1000).unwrap_or(u32::MAX)
 }
 
@@ -426,7 +439,7 @@ mod tests {
     async fn a_round_drops_a_few_unreadable_objects_but_none_of_many() {
         for (objects, left) in [(MAX_BAD_SECTORS, 0), (MAX_BAD_SECTORS + 1, MAX_BAD_SECTORS + 1)] {
             let (scrubber, _folder) = with_unreadable(objects).await;
-            scrubber.round([STEM.into()].into_iter()).await.expect("a round");
+            scrubber.run_round([STEM.into()].into_iter()).await.expect("a round");
             assert_eq!(objects_left(&scrubber), left);
             assert_eq!(scrubber.oldest.lock().unchecked_since.is_some(), left > 0);
         }
@@ -435,9 +448,9 @@ mod tests {
     #[tokio::test]
     async fn a_command_drops_a_few_objects_that_fail_a_second_read() {
         let (scrubber, _folder) = with_unreadable(MAX_BAD_SECTORS + 1).await;
-        let outcome = scrubber.read_all(STEM, None).await;
+        let outcome = scrubber.verify_stem(STEM, None).await;
         assert!(matches!(outcome, Err(CacheError::Io { .. })), "{outcome:?}");
         assert_eq!(objects_left(&scrubber), 1);
-        assert_eq!(scrubber.read_all(STEM, None).await.expect("a report").damaged, 1);
+        assert_eq!(scrubber.verify_stem(STEM, None).await.expect("a report").damaged, 1);
     }
 }

@@ -7,12 +7,12 @@ use straightway_proxy::redacted;
 
 use super::digests::{self, PartReader, ReadProgress};
 use crate::cluster::{ANSWER_TIMEOUT, CallError, LastCheck, MemberAnswer, MemberCall, StemHolding};
-use crate::keep::members::batches;
+use crate::keep::members::split_into_batches;
 use crate::keep::replicas::{ReplicaSources, StemCensus, is_whole};
 use crate::keep::service::Keeps;
 
 /// Maximum number of slice indices in one request to a member. Keeps the request below the 64 KiB size limit.
-const PARTS_AT_ONCE: usize = 1024;
+const MAX_PARTS_PER_CALL: usize = 1024;
 
 /// The result of verifying all replicas under one stem (key prefix). Members are identified by ID.
 #[derive(Debug, Clone, Default)]
@@ -52,7 +52,7 @@ impl StemCheck {
 impl Keeps {
     /// Asks each reachable member to read its objects under the key prefix `stem` from disk, and to drop objects with bad checksums.
     pub(crate) async fn read_back(&self, stem: &str, progress: &ReadProgress<'_>) -> StemCheck {
-        let members = self.answering();
+        let members = self.reachable_members();
         let outcomes =
             join_all(members.iter().map(|member| self.read_back_at(*member, stem, progress))).await;
         let mut check = StemCheck::default();
@@ -74,7 +74,7 @@ impl Keeps {
         progress: &ReadProgress<'_>,
     ) -> StemCheck {
         let mut check = self.read_back(stem, &|bytes| progress(bytes / 2)).await;
-        let census = self.census(stem).await;
+        let census = self.take_census(stem).await;
         let versions = census.versions();
         check.has_gaps = versions.is_empty() || !versions.iter().all(is_whole);
         check.lacks_replicas = self
@@ -91,14 +91,14 @@ impl Keeps {
                 progress: &|bytes| progress(len.midpoint(bytes)),
             };
             let findings = digests::compare(&reader, &sources).await;
-            self.drop_wrong(&sources, &findings.wrong_parts).await;
+            self.drop_corrupt_parts(&sources, &findings.wrong_parts).await;
             check.is_wrong |= findings.is_undecided;
             check.damaged.extend(findings.wrong_parts.keys());
             for member in findings.unreadable {
                 check.failures.entry(member).or_insert("its copy cannot be read".into());
             }
         }
-        let answering = self.answering();
+        let answering = self.reachable_members();
         for member in answering.iter().filter(|member| !census.0.contains_key(member)) {
             check.failures.entry(*member).or_insert("it cannot tell what it holds now".into());
         }
@@ -110,9 +110,9 @@ impl Keeps {
     #[inline(never)]
     pub fn last_checks<'a>(&'a self, stems: &'a [String]) -> BoxFuture<'a, Vec<Option<u64>>> {
         Box::pin(async move {
-            let mut members = self.answering();
+            let mut members = self.reachable_members();
             let mut all = Vec::new();
-            for stems in batches(stems) {
+            for stems in split_into_batches(stems) {
                 let ask = |member| async move {
                     (
                         member,
@@ -166,10 +166,14 @@ impl Keeps {
     }
 
     /// Lists the replicas that this node and the reachable members have under the key prefix `stem`.
-    pub(in crate::keep) async fn census(&self, stem: &str) -> StemCensus {
+    pub(in crate::keep) async fn take_census(&self, stem: &str) -> StemCensus {
         let stems = [stem.to_owned()];
         if let Some(replicas) = &self.replicas {
-            return replicas.census(&mut replicas.others(), &stems).await.pop().unwrap_or_default();
+            return replicas
+                .take_census(&mut replicas.other_members(), &stems)
+                .await
+                .pop()
+                .unwrap_or_default();
         }
         let responses = &self.storage().responses;
         let holding = |replicas| {
@@ -187,7 +191,7 @@ impl Keeps {
     }
 
     /// Asks each member in `wrong_parts` to drop its corrupt slices. Ignores failures, because the next check finds those slices again.
-    async fn drop_wrong(
+    async fn drop_corrupt_parts(
         &self,
         sources: &ReplicaSources<'_>,
         wrong_parts: &BTreeMap<u64, Vec<u64>>,
@@ -210,7 +214,7 @@ impl Keeps {
         replica: &Replica,
         parts: &[u64],
     ) {
-        for parts in parts.chunks(PARTS_AT_ONCE) {
+        for parts in parts.chunks(MAX_PARTS_PER_CALL) {
             let call = MemberCall::DropWrong(Box::new(replica.clone()), parts.to_vec());
             drop(self.call(member, call, ANSWER_TIMEOUT).await);
         }

@@ -16,7 +16,7 @@ use crate::keep::replicas::{ReplicaSources, is_whole};
 use crate::keep::service::Keeps;
 
 /// The slowest expected hashing speed of a member, in bytes per second. Used to compute request timeouts.
-const MIN_RATE: u64 = 4 << 20;
+const MIN_HASH_BYTES_PER_SEC: u64 = 4 << 20;
 
 /// A callback that receives the number of bytes of a file that have been read. The number may fall, because several copies are read.
 pub(crate) type ReadProgress<'a> = dyn Fn(u64) + Sync + 'a;
@@ -117,7 +117,7 @@ impl PartReader<'_> {
                 piece
             });
             let fingerprint = hasher
-                .read(bytes.boxed())
+                .hash_part(bytes.boxed())
                 .await
                 .filter(|found| found.len == replica.part_len(part));
             parts.push((member, fingerprint.ok_or(member)?));
@@ -130,8 +130,9 @@ impl PartReader<'_> {
         sources: &ReplicaSources<'_>,
         right: &BodyReading,
     ) -> DigestFindings {
-        let checks =
-            sources.iter().map(|(member, replica)| self.wrong_parts(*member, replica, right));
+        let checks = sources
+            .iter()
+            .map(|(member, replica)| self.find_corrupt_parts(*member, replica, right));
         let outcomes = join_all(checks.collect::<Vec<_>>()).await;
         let mut findings = DigestFindings::default();
         for (&(member, _), parts) in sources.iter().zip(outcomes) {
@@ -146,7 +147,7 @@ impl PartReader<'_> {
 
     /// Returns the indices of the slices in a member's replica that differ from `right`, a read that matched the digest. Returns `None` if
     /// the member cannot read a slice.
-    async fn wrong_parts(
+    async fn find_corrupt_parts(
         &self,
         member: u64,
         replica: &Replica,
@@ -157,7 +158,8 @@ impl PartReader<'_> {
             if *sender == member || !replica.has(part) {
                 continue;
             }
-            let timeout = ANSWER_TIMEOUT + Duration::from_secs(expected.len / MIN_RATE);
+            let timeout =
+                ANSWER_TIMEOUT + Duration::from_secs(expected.len / MIN_HASH_BYTES_PER_SEC);
             match self
                 .keeps
                 .call(member, MemberCall::Fingerprint(replica.object(part)), timeout)

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use straightway_ledger::File;
 
-use crate::keep::members::batches;
+use crate::keep::members::split_into_batches;
 use crate::keep::service::Keeps;
 use crate::keep::stored::stored_parts;
 use crate::keep::watch::refetch;
@@ -11,15 +11,15 @@ use crate::keep::watch::refetch;
 impl Keeps {
     /// Repairs kept files: refetches from the origin the files that no member has, and then restores missing replicas. `keeps` maps each
     /// keep's name to its files. Cancel-safe.
-    pub(crate) async fn mend(&self, keeps: &BTreeMap<String, Vec<File>>) {
-        self.notice_absences().await;
+    pub(crate) async fn repair(&self, keeps: &BTreeMap<String, Vec<File>>) {
+        self.detect_unreachable().await;
         let stems = keeps.values().flatten().flat_map(stored_parts).collect();
         refetch(self, stems, |_| true).await;
         self.wait_for_stores().await;
         let Some(replicas) = &self.replicas else { return };
         let names: Vec<_> = keeps.keys().cloned().collect();
-        for names in batches(&names) {
-            replicas.rounds(Some(names), None).await;
+        for names in split_into_batches(&names) {
+            replicas.run_rounds(Some(names), None).await;
         }
     }
 }

@@ -7,9 +7,9 @@ use straightway_proxy::Routes;
 use straightway_proxy::clock::now_ms;
 
 use crate::cluster::Standing;
-use crate::keep::members::READS_AT_ONCE;
+use crate::keep::members::MAX_CONCURRENT_READS;
 use crate::keep::service::Keeps;
-use crate::keep::stored::{StoredStem, place_of, stored_parts};
+use crate::keep::stored::{StoredStem, locate_file, stored_parts};
 use crate::keep::views::HeldItem;
 use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester};
 
@@ -44,7 +44,7 @@ impl ItemDamage {
 
 /// Scans the kept `items` for lost files, and returns the damaged items. Returns `None` if the cache is unreadable or this member is out of
 /// date.
-pub(super) async fn take(
+pub(super) async fn scan_for_damage(
     keeps: &Keeps,
     complete_among: &CompleteAmong<'_>,
     items: &ItemSelection,
@@ -56,15 +56,15 @@ pub(super) async fn take(
     let routes = keeps.routes();
     let mut damaged = BTreeMap::new();
     let mut tags = NewTags::new();
-    let mut next = keeps.held_after(items, None);
+    let mut next = keeps.next_held_item(items, None);
     while let Some(item) = next {
         let damage = damage_of(keeps, &routes, &item, &mut tags).await?;
-        next = keeps.held_after(items, Some(&item.id));
+        next = keeps.next_held_item(items, Some(&item.id));
         if !damage.lost.is_empty() || !damage.unrouted.is_empty() {
             damaged.insert(item.id, damage);
         }
     }
-    note_tags(keeps, tags).await;
+    record_tags(keeps, tags).await;
     let versions = damaged
         .iter()
         .filter(|(id, damage)| id.repository().is_some() && damage.unrouted.is_empty());
@@ -92,14 +92,14 @@ async fn damage_of(
     }
     let mut lost = Vec::new();
     let responses = &keeps.storage().responses;
-    for files in item.files.chunks(READS_AT_ONCE) {
+    for files in item.files.chunks(MAX_CONCURRENT_READS) {
         let parts: Vec<_> =
             files.iter().flat_map(stored_parts).filter(|stored| keeps.owns(stored.stem)).collect();
         let contents = join_all(parts.iter().map(|stored| responses.content_of(stored.stem))).await;
         for (stored, content) in parts.into_iter().zip(contents) {
             let content = content.ok()?;
             let file = stored.file;
-            if !stored.is_in(&content) {
+            if !stored.is_stored_in(&content) {
                 lost.push(stored);
             } else if !stored.is_blob
                 && !content
@@ -117,7 +117,7 @@ async fn damage_of(
         lost = keeps.lost_everywhere(lost).await;
     }
     let is_unrouted = |file: &&File| {
-        !file.url.is_empty() && keeps.owns(&file.key) && place_of(routes, file).is_none()
+        !file.url.is_empty() && keeps.owns(&file.key) && locate_file(routes, file).is_none()
     };
     Some(ItemDamage {
         name: item.name.clone(),
@@ -128,7 +128,7 @@ async fn damage_of(
 }
 
 /// Records the purge tags of kept files in the ledger, so that a purge by tag finds a file even while its disk or member is offline.
-async fn note_tags(keeps: &Keeps, tags: NewTags) {
+async fn record_tags(keeps: &Keeps, tags: NewTags) {
     if tags.is_empty() || keeps.ledger.standing() != Standing::Current {
         return;
     }
@@ -139,7 +139,7 @@ async fn note_tags(keeps: &Keeps, tags: NewTags) {
 }
 
 pub(super) async fn drop_replaced_slices(keeps: &Keeps) {
-    let mut next = keeps.held_after(&ItemSelection::All, None);
+    let mut next = keeps.next_held_item(&ItemSelection::All, None);
     while let Some(item) = next {
         let bodies = item.files.iter().flat_map(File::keys).filter(|(_, bytes)| *bytes > 0);
         for stem in bodies.map(|(stem, _)| stem).collect::<BTreeSet<_>>() {
@@ -148,6 +148,6 @@ pub(super) async fn drop_replaced_slices(keeps: &Keeps) {
             }
             tokio::task::consume_budget().await;
         }
-        next = keeps.held_after(&ItemSelection::All, Some(&item.id));
+        next = keeps.next_held_item(&ItemSelection::All, Some(&item.id));
     }
 }

@@ -27,31 +27,28 @@ use straightway_cluster::timer::next_check;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::census::CompleteAmong;
-use self::plan::{JobOutcome, SiteConditions, TICK, WatchInputs, WatchJob, WatchPlan};
+use self::plan::{JobOutcome, POLL_INTERVAL, SiteConditions, WatchInputs, WatchJob, WatchPlan};
 pub(super) use self::refetch::refetch;
 use super::service::Keeps;
 
 /// The watch loop's polling interval on a cluster member that is idle or keeps nothing.
-const IDLE_TICK: Duration = Duration::from_millis(500);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks kept files, reports and repairs losses, and moves replicas. Runs until the future is dropped.
 pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
     let copy = &keeps.ledger.copy;
-    let mut plan = WatchPlan::new(
-        Instant::now(),
-        circumstances(keeps),
-        keeps.storage().disks.has_been_alone(),
-    );
+    let mut plan =
+        WatchPlan::new(Instant::now(), read_inputs(keeps), keeps.storage().disks.has_been_alone());
     let mut jobs = FuturesUnordered::new();
     let mut refetching = None::<AbortHandle>;
     loop {
-        plan.observe(Instant::now(), circumstances(keeps), copy.take_edited());
-        if let Some(refetching) = refetching.take_if(|_| plan.cancels_refetch()) {
+        plan.observe(Instant::now(), read_inputs(keeps), copy.take_edited());
+        if let Some(refetching) = refetching.take_if(|_| plan.should_cancel_refetch()) {
             refetching.abort();
         }
-        for job in plan.due(Instant::now()) {
+        for job in plan.start_due_jobs(Instant::now()) {
             let is_refetch = matches!(job, WatchJob::Refetch(..));
-            let (running, handle) = abortable(Box::pin(run(keeps, complete_among, job)));
+            let (running, handle) = abortable(Box::pin(run_job(keeps, complete_among, job)));
             if is_refetch {
                 refetching = Some(handle);
             }
@@ -60,9 +57,11 @@ pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
         let is_idle = plan.is_idle_member(Instant::now());
         let pause = async {
             match () {
-                () if copy.protects_any() && !is_idle => sleep(TICK).await,
-                () if keeps.cluster().is_some() => sleep_until(next_check(IDLE_TICK)).await,
-                () => copy.until_protecting().await,
+                () if copy.protects_any() && !is_idle => sleep(POLL_INTERVAL).await,
+                () if keeps.cluster().is_some() => {
+                    sleep_until(next_check(IDLE_POLL_INTERVAL)).await
+                }
+                () => copy.wait_until_protecting().await,
             }
         };
         tokio::select! {
@@ -78,11 +77,11 @@ pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
     }
 }
 
-async fn run(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: WatchJob) -> JobOutcome {
+async fn run_job(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: WatchJob) -> JobOutcome {
     let began = Instant::now();
     match job {
         WatchJob::Census(items) => {
-            let damaged = census::take(keeps, complete_among, &items).await;
+            let damaged = census::scan_for_damage(keeps, complete_among, &items).await;
             JobOutcome::Census { items, damaged, took: began.elapsed() }
         }
         WatchJob::Refetch(id, damage, attempts) => {
@@ -91,7 +90,7 @@ async fn run(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: WatchJob) -
         WatchJob::Replicate => {
             let mut listing = Duration::ZERO;
             let report = match &keeps.replicas {
-                Some(replicas) => replicas.pass(None, &mut listing).await,
+                Some(replicas) => replicas.run_pass(None, &mut listing).await,
                 None => crate::cluster::PassReport::default(),
             };
             JobOutcome::Replicate { report, listing }
@@ -102,7 +101,7 @@ async fn run(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: WatchJob) -
             JobOutcome::AskMembers
         }
         WatchJob::Scrub => {
-            let listing = keeps.scrubber.round(keeps.held_stems()).await;
+            let listing = keeps.scrubber.run_round(keeps.held_stems()).await;
             // A member's passes do this.
             if listing.is_ok() && keeps.cluster().is_none() {
                 census::drop_replaced_slices(keeps).await;
@@ -121,7 +120,7 @@ async fn run(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: WatchJob) -
     }
 }
 
-fn circumstances(keeps: &Keeps) -> WatchInputs {
+fn read_inputs(keeps: &Keeps) -> WatchInputs {
     let copy = &keeps.ledger.copy;
     let disks = &keeps.storage().disks;
     let stats = disks.stats();

@@ -9,34 +9,34 @@ use tokio::time::Instant;
 use super::census::ItemDamage;
 use super::refetch::RefetchAttempts;
 use crate::cluster::PassReport;
-use crate::keep::scrub::ROUND_TIME;
+use crate::keep::scrub::MAX_ROUND_TIME;
 use crate::ledger::ItemSelection;
 use crate::placement::Voter;
 
 /// The polling interval of the loop that monitors kept files. Also the minimum pause between two scans for lost files.
-pub(super) const TICK: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum pause between two replication passes.
-const PASS_REST: Duration = Duration::from_millis(500);
+const MIN_PASS_DELAY: Duration = Duration::from_millis(500);
 /// Minimum interval between periodic scans for lost files, and between periodic replication passes. A change can trigger either sooner.
-const INTERVAL: Duration = Duration::from_secs(10);
-/// Limits periodic scans and replication passes to `1 / TIME_SHARE` of the elapsed time.
-const TIME_SHARE: u32 = 100;
+const MIN_PERIODIC_INTERVAL: Duration = Duration::from_secs(10);
+/// Limits periodic scans and replication passes to `1 / WORK_TIME_DIVISOR` of the elapsed time.
+const WORK_TIME_DIVISOR: u32 = 100;
 /// Estimated time per damaged item to build the health report.
-const REPORT_TIME: Duration = Duration::from_micros(10);
+const REPORT_TIME_PER_ITEM: Duration = Duration::from_micros(10);
 /// How often a member asks the other members for their lists of lost files.
-const MEMBERS_INTERVAL: Duration = Duration::from_secs(3);
+const MEMBER_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// Limits background traffic in an idle cluster: a periodic job contacts at most this many members per base interval, on average. Larger
 /// clusters therefore run the job less often.
 const CALLS_PER_INTERVAL: usize = 4;
 /// How long the set of reachable members must be stable before lost files are refetched. Long enough that a member's restart triggers no
 /// downloads.
-const SETTLE: Duration = Duration::from_secs(3);
-/// The initial backoff between attempts to refetch lost files. It doubles up to [`MAX_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_secs(5);
+const MEMBERS_SETTLE_TIME: Duration = Duration::from_secs(3);
+/// The initial backoff between attempts to refetch lost files. It doubles up to [`MAX_BACKOFF`].
+const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum backoff between attempts to refetch lost files.
-const MAX_PAUSE: Duration = Duration::from_hours(1);
+const MAX_BACKOFF: Duration = Duration::from_hours(1);
 /// The delay between startup and the first scrub round. Also the initial backoff after a failed round.
-const FIRST_SCRUB_PAUSE: Duration = Duration::from_secs(15);
+const FIRST_SCRUB_DELAY: Duration = Duration::from_secs(15);
 
 /// The state of the node that the watch loop can read without I/O.
 #[derive(Debug, Clone, Default)]
@@ -118,7 +118,7 @@ pub(super) struct WatchPlan {
     next_attempts: BTreeSet<(Instant, ItemId)>,
     /// The item whose lost files are being refetched, and a flag that is `true` if that refetch must be cancelled.
     refetch: Option<(ItemId, bool)>,
-    /// The earliest time for a refetch, which is [`SETTLE`] after the set of reachable members last changed.
+    /// The earliest time for a refetch, which is [`MEMBERS_SETTLE_TIME`] after the set of reachable members last changed.
     settled: Instant,
     /// When the ledger, disks, routes or members last changed.
     last_change: Instant,
@@ -127,7 +127,7 @@ pub(super) struct WatchPlan {
     replica_pause: Duration,
     members: Schedule,
     scrub: Schedule,
-    /// The backoff after a failed scrub round. It doubles up to [`ROUND_TIME`].
+    /// The backoff after a failed scrub round. It doubles up to [`MAX_ROUND_TIME`].
     scrub_pause: Duration,
     /// Identifies the set of disks at the last cleanup of obsolete body slices. The cleanup runs again when [`SiteConditions::disks`]
     /// differs.
@@ -156,12 +156,12 @@ impl WatchPlan {
     pub(super) fn new(now: Instant, seen: WatchInputs, has_had_one_disk: bool) -> Self {
         let at_once = Schedule { earliest: Some(now), latest: now };
         // Files that arrive later were just written, so reading them at once would only test the memory of the disk.
-        let first_scrub = now + if seen.protects_any { FIRST_SCRUB_PAUSE } else { ROUND_TIME };
+        let first_scrub = now + if seen.protects_any { FIRST_SCRUB_DELAY } else { MAX_ROUND_TIME };
         Self {
             scrub: Schedule { earliest: Some(now), latest: first_scrub },
-            scrub_pause: FIRST_SCRUB_PAUSE,
+            scrub_pause: FIRST_SCRUB_DELAY,
             tidied_disks: has_had_one_disk.then_some(seen.surroundings.disks),
-            settled: if seen.is_member { now + SETTLE } else { now },
+            settled: if seen.is_member { now + MEMBERS_SETTLE_TIME } else { now },
             seen,
             census: at_once,
             unsure: ItemSelection::All,
@@ -172,7 +172,7 @@ impl WatchPlan {
             last_change: now,
             replicas: at_once,
             has_reason_to_replicate: false,
-            replica_pause: PASS_REST,
+            replica_pause: MIN_PASS_DELAY,
             members: at_once,
             is_tidying: false,
         }
@@ -185,11 +185,11 @@ impl WatchPlan {
         let has_new_members = earlier.surroundings.answering != self.seen.surroundings.answering;
         if let Some((id, is_cancelled)) = &mut self.refetch {
             // It must not store a file that a purge has dropped.
-            *is_cancelled |= has_new_members || edited.has(id);
+            *is_cancelled |= has_new_members || edited.contains(id);
         }
         if has_new_members || !edited.is_empty() {
             for (id, trouble) in
-                self.damaged.iter_mut().filter(|(id, _)| has_new_members || edited.has(id))
+                self.damaged.iter_mut().filter(|(id, _)| has_new_members || edited.contains(id))
             {
                 self.next_attempts.remove(&(trouble.next_attempt, id.clone()));
                 self.next_attempts.insert((now, id.clone()));
@@ -198,7 +198,7 @@ impl WatchPlan {
             }
         }
         if has_new_members {
-            self.settled = now + SETTLE;
+            self.settled = now + MEMBERS_SETTLE_TIME;
         }
         if has_new_surroundings || earlier.short_keeps != self.seen.short_keeps {
             self.unsure = ItemSelection::All;
@@ -209,7 +209,7 @@ impl WatchPlan {
         if has_new_surroundings || earlier.change != self.seen.change {
             self.has_reason_to_replicate = true;
             self.last_change = now;
-            self.members.latest = self.members.latest.min(now + MEMBERS_INTERVAL);
+            self.members.latest = self.members.latest.min(now + MEMBER_POLL_INTERVAL);
         }
         if has_new_surroundings {
             self.replicas.latest = self.replicas.latest.min(now);
@@ -221,11 +221,11 @@ impl WatchPlan {
         self.seen.is_member
             && self.seen.short_keeps == 0
             && self.damaged.is_empty()
-            && now >= self.last_change + INTERVAL
+            && now >= self.last_change + MIN_PERIODIC_INTERVAL
     }
 
     /// Scales `interval` with the cluster size, for a job that calls all members. Returns `interval` unchanged unless this member is idle.
-    fn stretched(&self, now: Instant, interval: Duration) -> Duration {
+    fn scale_interval(&self, now: Instant, interval: Duration) -> Duration {
         let members = self.seen.surroundings.answering.as_ref().map_or(0, Vec::len);
         let factor = members.saturating_sub(1).div_ceil(CALLS_PER_INTERVAL).max(1);
         if self.is_idle_member(now) {
@@ -236,12 +236,12 @@ impl WatchPlan {
     }
 
     /// Whether the running refetch must be cancelled, because its ledger item or the set of reachable members has changed.
-    pub(super) fn cancels_refetch(&self) -> bool {
+    pub(super) fn should_cancel_refetch(&self) -> bool {
         self.refetch.as_ref().is_some_and(|(_, is_cancelled)| *is_cancelled)
     }
 
     /// Returns the jobs to start now, and marks them as running.
-    pub(super) fn due(&mut self, now: Instant) -> Vec<WatchJob> {
+    pub(super) fn start_due_jobs(&mut self, now: Instant) -> Vec<WatchJob> {
         let WatchInputs { is_member, protects_any, is_polled, .. } = self.seen;
         let mut jobs = Vec::new();
         if protects_any && now >= self.census.latest && self.census.earliest.is_some() {
@@ -254,22 +254,25 @@ impl WatchPlan {
             self.unsure.add(ItemSelection::Only(incomplete.map(|(id, _)| id.clone()).collect()));
         }
         let has_reason = !self.unsure.is_empty();
-        if (protects_any || !self.damaged.is_empty()) && has_reason && self.census.begin(now, true)
+        if (protects_any || !self.damaged.is_empty())
+            && has_reason
+            && self.census.begin_if_due(now, true)
         {
             jobs.push(WatchJob::Census(std::mem::take(&mut self.unsure)));
         }
         jobs.extend(self.begin_refetch(now));
         // It would only repeat the work of the passes for which an operator waits.
-        if is_member && self.replicas.begin(now, self.has_reason_to_replicate && !is_polled) {
+        if is_member && self.replicas.begin_if_due(now, self.has_reason_to_replicate && !is_polled)
+        {
             if std::mem::take(&mut self.has_reason_to_replicate) {
-                self.replica_pause = PASS_REST;
+                self.replica_pause = MIN_PASS_DELAY;
             }
             jobs.push(WatchJob::Replicate);
         }
-        if is_member && protects_any && self.members.begin(now, false) {
+        if is_member && protects_any && self.members.begin_if_due(now, false) {
             jobs.push(WatchJob::AskMembers);
         }
-        if self.scrub.begin(now, false) {
+        if self.scrub.begin_if_due(now, false) {
             jobs.push(WatchJob::Scrub);
         }
         let disks = Some(self.seen.surroundings.disks);
@@ -294,7 +297,7 @@ impl WatchPlan {
                 self.refetch = None;
                 let Some(trouble) = self.damaged.get_mut(&id) else { return false };
                 trouble.next_attempt =
-                    now + MAX_PAUSE.min(FIRST_PAUSE * (1 << trouble.attempts.count.min(16)));
+                    now + MAX_BACKOFF.min(INITIAL_BACKOFF * (1 << trouble.attempts.count.min(16)));
                 trouble.attempts = attempts;
                 self.next_attempts.insert((trouble.next_attempt, id.clone()));
                 // The census tells health, for many items at a time.
@@ -302,29 +305,31 @@ impl WatchPlan {
             }
             JobOutcome::Cancelled => self.refetch = None,
             JobOutcome::Replicate { report, listing } => {
-                let longest = INTERVAL.max(listing * TIME_SHARE);
+                let longest = MIN_PERIODIC_INTERVAL.max(listing * WORK_TIME_DIVISOR);
                 self.replica_pause = match report {
-                    PassReport { has_changed: true, .. } => PASS_REST,
+                    PassReport { has_changed: true, .. } => MIN_PASS_DELAY,
                     PassReport { is_unsettled: true, .. } => longest.min(self.replica_pause * 2),
-                    _ => longest.max(self.stretched(now, INTERVAL)),
+                    _ => longest.max(self.scale_interval(now, MIN_PERIODIC_INTERVAL)),
                 };
                 self.replicas = Schedule {
-                    earliest: Some(now + (listing * 4).clamp(PASS_REST, INTERVAL)),
+                    earliest: Some(
+                        now + (listing * 4).clamp(MIN_PASS_DELAY, MIN_PERIODIC_INTERVAL),
+                    ),
                     latest: now + self.replica_pause,
                 };
             }
             JobOutcome::AskMembers => {
-                let latest = now + self.stretched(now, MEMBERS_INTERVAL);
+                let latest = now + self.scale_interval(now, MEMBER_POLL_INTERVAL);
                 self.members = Schedule { earliest: Some(now), latest };
             }
             JobOutcome::Scrub { listing: Some(listing), took } => {
-                self.scrub_pause = FIRST_SCRUB_PAUSE;
-                let rest = ROUND_TIME.max(listing * TIME_SHARE).saturating_sub(took);
+                self.scrub_pause = FIRST_SCRUB_DELAY;
+                let rest = MAX_ROUND_TIME.max(listing * WORK_TIME_DIVISOR).saturating_sub(took);
                 self.scrub = Schedule { earliest: Some(now), latest: now + rest };
             }
             JobOutcome::Scrub { listing: None, .. } => {
                 self.scrub = Schedule { earliest: Some(now), latest: now + self.scrub_pause };
-                self.scrub_pause = ROUND_TIME.min(self.scrub_pause * 2);
+                self.scrub_pause = MAX_ROUND_TIME.min(self.scrub_pause * 2);
             }
             JobOutcome::DropReplacedSlices => self.is_tidying = false,
         }
@@ -362,16 +367,18 @@ impl WatchPlan {
         damaged: Option<BTreeMap<ItemId, ItemDamage>>,
         took: Duration,
     ) -> bool {
-        let cost = took + REPORT_TIME * u32::try_from(self.damaged.len()).unwrap_or(u32::MAX);
-        self.census.earliest = Some(now + (cost * 9).clamp(TICK, INTERVAL.max(cost)));
+        let cost =
+            took + REPORT_TIME_PER_ITEM * u32::try_from(self.damaged.len()).unwrap_or(u32::MAX);
+        self.census.earliest =
+            Some(now + (cost * 9).clamp(POLL_INTERVAL, MIN_PERIODIC_INTERVAL.max(cost)));
         let Some(damaged) = damaged else {
             self.unsure.add(items);
             return false;
         };
         if items == ItemSelection::All {
-            self.census.latest = now + INTERVAL.max(took * TIME_SHARE);
+            self.census.latest = now + MIN_PERIODIC_INTERVAL.max(took * WORK_TIME_DIVISOR);
         }
-        self.damaged.retain(|id, _| !items.has(id) || damaged.contains_key(id));
+        self.damaged.retain(|id, _| !items.contains(id) || damaged.contains_key(id));
         for (id, damage) in damaged {
             let earlier =
                 self.damaged.remove(&id).map(|trouble| (trouble.attempts, trouble.next_attempt));
@@ -386,7 +393,7 @@ impl WatchPlan {
 impl Schedule {
     /// If the job is due, marks it as running and returns `true`. With `has_reason`, the job is due from `earliest` on, without waiting for
     /// `latest`.
-    fn begin(&mut self, now: Instant, has_reason: bool) -> bool {
+    fn begin_if_due(&mut self, now: Instant, has_reason: bool) -> bool {
         let is_wanted = has_reason || now >= self.latest;
         self.earliest.take_if(|earliest| is_wanted && now >= *earliest).is_some()
     }
@@ -413,7 +420,7 @@ mod tests {
     /// A single node whose first census has found that these items lack a file.
     fn after_census(now: Instant, damaged: &[&str]) -> WatchPlan {
         let mut plan = WatchPlan::new(now, keeping(), true);
-        assert_eq!(plan.due(now), [WatchJob::Census(ItemSelection::All)]);
+        assert_eq!(plan.start_due_jobs(now), [WatchJob::Census(ItemSelection::All)]);
         let damage = |name: &&str| {
             (id(name), ItemDamage { lost: vec![(File::default(), false)], ..ItemDamage::default() })
         };
@@ -437,10 +444,10 @@ mod tests {
             let mut questions = 0;
             let mut passes = 0;
             for second in 0..180 {
-                let now = start + INTERVAL + Duration::from_secs(second);
+                let now = start + MIN_PERIODIC_INTERVAL + Duration::from_secs(second);
                 seen.change.0 += u64::from(is_changing);
                 plan.observe(now, seen.clone(), ItemSelection::default());
-                let jobs = plan.due(now);
+                let jobs = plan.start_due_jobs(now);
                 if jobs.contains(&WatchJob::AskMembers) {
                     questions += 1;
                     plan.finish(now, JobOutcome::AskMembers);
@@ -460,20 +467,23 @@ mod tests {
         let now = Instant::now();
         let faulty = SiteConditions { faults: 1, ..SiteConditions::default() };
         for (after, seen, edited, covered) in [
-            (TICK, keeping(), ItemSelection::default(), None),
-            (TICK, WatchInputs { stores: 1, ..keeping() }, ItemSelection::default(), None),
-            (TICK, keeping(), only("a"), Some(only("a"))),
+            (POLL_INTERVAL, keeping(), ItemSelection::default(), None),
+            (POLL_INTERVAL, WatchInputs { stores: 1, ..keeping() }, ItemSelection::default(), None),
+            (POLL_INTERVAL, keeping(), only("a"), Some(only("a"))),
             (
-                TICK,
+                POLL_INTERVAL,
                 WatchInputs { surroundings: faulty, ..keeping() },
                 only("a"),
                 Some(ItemSelection::All),
             ),
-            (INTERVAL, keeping(), ItemSelection::default(), Some(ItemSelection::All)),
+            (MIN_PERIODIC_INTERVAL, keeping(), ItemSelection::default(), Some(ItemSelection::All)),
         ] {
             let mut plan = after_census(now, &[]);
             plan.observe(now + after, seen, edited);
-            assert_eq!(plan.due(now + after), Vec::from_iter(covered.map(WatchJob::Census)));
+            assert_eq!(
+                plan.start_due_jobs(now + after),
+                Vec::from_iter(covered.map(WatchJob::Census))
+            );
         }
     }
 
@@ -481,14 +491,16 @@ mod tests {
     fn a_refetch_delays_no_census_and_ends_with_a_change_of_its_item() {
         let now = Instant::now();
         let mut plan = after_census(now, &["a", "b"]);
-        assert!(matches!(&plan.due(now)[..], [WatchJob::Refetch(item, ..)] if *item == id("a")));
-        plan.observe(now + TICK, keeping(), only("c"));
+        assert!(
+            matches!(&plan.start_due_jobs(now)[..], [WatchJob::Refetch(item, ..)] if *item == id("a"))
+        );
+        plan.observe(now + POLL_INTERVAL, keeping(), only("c"));
         assert_eq!(
-            (plan.due(now + TICK), plan.cancels_refetch()),
+            (plan.start_due_jobs(now + POLL_INTERVAL), plan.should_cancel_refetch()),
             (vec![WatchJob::Census(only("c"))], false)
         );
-        plan.observe(now + TICK, keeping(), only("a"));
-        assert!(plan.cancels_refetch());
+        plan.observe(now + POLL_INTERVAL, keeping(), only("a"));
+        assert!(plan.should_cancel_refetch());
     }
 
     #[test]
@@ -497,15 +509,18 @@ mod tests {
         let mut plan = after_census(now, &[]);
         let minute = Duration::from_mins(1);
         for (pause, listing, took) in [
-            (FIRST_SCRUB_PAUSE, None, minute),
-            (FIRST_SCRUB_PAUSE, None, minute),
-            (2 * FIRST_SCRUB_PAUSE, Some(TICK), minute),
+            (FIRST_SCRUB_DELAY, None, minute),
+            (FIRST_SCRUB_DELAY, None, minute),
+            (2 * FIRST_SCRUB_DELAY, Some(POLL_INTERVAL), minute),
             (59 * minute, Some(minute), 61 * minute),
             (39 * minute, None, minute),
         ] {
             now += pause;
-            assert!(!plan.due(now - TICK).contains(&WatchJob::Scrub), "before {pause:?}");
-            assert!(plan.due(now).contains(&WatchJob::Scrub), "after {pause:?}");
+            assert!(
+                !plan.start_due_jobs(now - POLL_INTERVAL).contains(&WatchJob::Scrub),
+                "before {pause:?}"
+            );
+            assert!(plan.start_due_jobs(now).contains(&WatchJob::Scrub), "after {pause:?}");
             plan.finish(now, JobOutcome::Scrub { listing, took });
         }
     }
@@ -523,8 +538,8 @@ mod tests {
                     RefetchAttempts { count, has_failed: true, has_warned: true },
                 ),
             );
-            now += FIRST_PAUSE * (1 << (count - 1));
-            assert_eq!(plan.begin_refetch(now - TICK), None);
+            now += INITIAL_BACKOFF * (1 << (count - 1));
+            assert_eq!(plan.begin_refetch(now - POLL_INTERVAL), None);
         }
     }
 }

@@ -5,7 +5,7 @@ use straightway_proxy::redacted;
 
 use super::census::ItemDamage;
 use crate::keep::service::Keeps;
-use crate::keep::stored::{StoredStem, place_of};
+use crate::keep::stored::{StoredStem, locate_file};
 
 /// Maximum number of failed requests in one attempt to refetch an item. The remaining files are left for the next attempt.
 const MAX_FAILURES: usize = 64;
@@ -75,8 +75,10 @@ pub(in crate::keep) async fn refetch(
     stems.retain(|stored| keeps.ledger.read().claim(stored.stem).is_some());
     let lost = keeps.lost_everywhere(stems).await;
     let routes = keeps.routes();
-    let mut places: Vec<_> =
-        lost.iter().filter_map(|stored| Some((place_of(&routes, stored.file)?, stored))).collect();
+    let mut places: Vec<_> = lost
+        .iter()
+        .filter_map(|stored| Some((locate_file(&routes, stored.file)?, stored)))
+        .collect();
     places.sort_by_key(|(place, _)| place.is_pointer());
     if places.len() < lost.len() {
         outcome = RefetchOutcome::Failed("no route leads to their origin any more".to_owned());
@@ -86,13 +88,16 @@ pub(in crate::keep) async fn refetch(
     }
     let mut failures = 0;
     for (place, stored) in places {
-        if failures == MAX_FAILURES || !is_duty(stored.stem) || !lacks(keeps, stored).await {
+        if failures == MAX_FAILURES
+            || !is_duty(stored.stem)
+            || !is_missing_locally(keeps, stored).await
+        {
             continue;
         }
         let is_pointer = !stored.is_blob && place.is_pointer();
         let blob = stored.is_blob.then_some(&**stored.stem);
         tracing::debug!(key = &*redacted(stored.stem), "fetching a kept file again");
-        let failure = place.refetch(proxy, stored.part(), blob).await.err();
+        let failure = place.refetch(proxy, stored.part_to_refetch(), blob).await.err();
         failures += usize::from(failure.is_some());
         let has_moved_on = |error: &_| matches!(error, RefetchError::Status(StatusCode::NOT_FOUND));
         let is_at_stake = !is_pointer || !failure.as_ref().is_none_or(has_moved_on);
@@ -104,8 +109,11 @@ pub(in crate::keep) async fn refetch(
     outcome
 }
 
-async fn lacks(keeps: &Keeps, stored: &StoredStem<'_>) -> bool {
+async fn is_missing_locally(keeps: &Keeps, stored: &StoredStem<'_>) -> bool {
     let responses = &keeps.storage().responses;
     responses.is_kept_anywhere(stored.stem)
-        && responses.content_of(stored.stem).await.is_ok_and(|content| !stored.is_in(&content))
+        && responses
+            .content_of(stored.stem)
+            .await
+            .is_ok_and(|content| !stored.is_stored_in(&content))
 }

@@ -6,7 +6,7 @@ use straightway_proxy::Routes;
 
 use super::census::ItemDamage;
 use crate::keep::messages::KeepLoss;
-use crate::keep::stored::place_of;
+use crate::keep::stored::locate_file;
 
 /// Builds the health report entry for a damaged item. Pass `is_unfetched` if the last refetch failed. Returns `None` if there is no loss
 /// that affects clients.
@@ -18,7 +18,8 @@ pub(super) fn loss_of(
     let mut files = BTreeMap::<_, u64>::new();
     let mut lacks_pointer = false;
     for (file, is_blob) in &damage.lost {
-        if let Some(pointer) = place_of(routes, file).filter(|place| !is_blob && place.is_pointer())
+        if let Some(pointer) =
+            locate_file(routes, file).filter(|place| !is_blob && place.is_pointer())
         {
             // Otherwise its branch or tag may only have moved on.
             lacks_pointer |= is_unfetched || pointer.is_offline();

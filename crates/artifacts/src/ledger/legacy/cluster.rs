@@ -13,11 +13,11 @@ use crate::cluster::{ClusterLink, NewLogRecord, RecordEntry};
 use crate::error::KeepError;
 
 /// Maximum number of attempts at a purge when other members modify the same records concurrently.
-const ATTEMPTS: usize = 8;
+const MAX_PURGE_ATTEMPTS: usize = 8;
 /// How long a purge waits for the cluster to have a quorum.
-const LOG_TIMEOUT: Duration = Duration::from_secs(5);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Concurrency limit for removing records.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_REMOVALS: usize = 32;
 
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct LegacyRecords {
@@ -33,7 +33,7 @@ impl LegacyRecords {
     /// Initializes the records from their copies in the local cache. This avoids fetching them from the cluster, which may have lost their
     /// bodies.
     pub(in crate::ledger) fn new(notes: LegacyNotes) -> Self {
-        if !notes.is_of_cluster() {
+        if !notes.is_from_cluster() {
             return Self::default();
         }
         let known: Vec<_> = notes
@@ -50,7 +50,7 @@ impl LegacyRecords {
 
     /// Whether the cache's legacy keeps came from a cluster other than `cluster`. Such keeps were never in this cluster's Raft log, so
     /// their absence there must not be taken for a release.
-    pub(in crate::ledger) fn are_of_other_cluster(&self, cluster: Option<&str>) -> bool {
+    pub(in crate::ledger) fn is_from_other_cluster(&self, cluster: Option<&str>) -> bool {
         self.cluster.as_deref().zip(cluster).is_some_and(|(earlier, present)| earlier != present)
     }
 
@@ -63,7 +63,7 @@ impl LegacyRecords {
     }
 
     /// Reloads the keep records from the applied Raft log. Returns whether they have changed since the last call.
-    pub(in crate::ledger) async fn follow(
+    pub(in crate::ledger) async fn reload(
         &mut self,
         cluster: &dyn ClusterLink,
     ) -> Result<bool, KeepError> {
@@ -72,7 +72,7 @@ impl LegacyRecords {
         Ok(std::mem::replace(&mut self.followed, digests) != self.followed)
     }
 
-    /// Returns the records that the last call to [`Self::follow`] loaded.
+    /// Returns the records that the last call to [`Self::reload`] loaded.
     pub(in crate::ledger) fn records(&self) -> Vec<Arc<KeepRecord>> {
         self.followed.iter().filter_map(|digest| self.known.get(digest).cloned()).collect()
     }
@@ -87,8 +87,8 @@ impl LegacyRecords {
         for what in purges {
             purged.add(what);
         }
-        for _ in 0..ATTEMPTS {
-            let mut is_done = cluster.may_serve() || cluster.ready(LOG_TIMEOUT).await;
+        for _ in 0..MAX_PURGE_ATTEMPTS {
+            let mut is_done = cluster.may_serve() || cluster.ready(QUORUM_TIMEOUT).await;
             for (entry, record) in self.read_all(cluster).await? {
                 let rest = record.is_touched_by(&purged).then(|| record.without(&purged));
                 if let Some(rest) = rest.filter(|rest| rest.as_ref() != Some(&*record)) {
@@ -127,7 +127,7 @@ impl LegacyRecords {
 }
 
 pub(in crate::ledger) async fn remove_all(cluster: &dyn ClusterLink) -> Result<(), KeepError> {
-    for some in cluster.records().chunks(AT_ONCE) {
+    for some in cluster.records().chunks(MAX_CONCURRENT_REMOVALS) {
         let removing: Vec<_> =
             some.iter().map(|entry| cluster.write_record(&entry.name, entry.index, None)).collect();
         try_join_all(removing).await?;

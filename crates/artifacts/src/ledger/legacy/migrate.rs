@@ -34,16 +34,16 @@ pub(in crate::ledger) fn migrate<'a>(
     let now_ms = now_ms();
     let mut by_name = HashMap::<_, Vec<_>>::new();
     for record in shelves.iter().flat_map(|shelf| &shelf.artifacts) {
-        by_name.entry(comparable(&record.artifact.name())).or_default().push(record);
+        by_name.entry(normalize_name(&record.artifact.name())).or_default().push(record);
     }
     let mut additions = Vec::new();
     for keep in keeps {
-        let recorded = by_name.get(&comparable(&keep.name)).map_or(&[][..], Vec::as_slice);
+        let recorded = by_name.get(&normalize_name(&keep.name)).map_or(&[][..], Vec::as_slice);
         // Several mirrors may have the version, and the files of a package may lie on another server.
         let is_at_mirror =
             |record: &&&ShelfRecord| keep.paths.keys().any(|stem| stem.starts_with(&record.root));
         let record = recorded.iter().find(is_at_mirror).or(recorded.first());
-        additions.extend(of_keep(
+        additions.extend(additions_from_keep(
             keep,
             &record
                 .map_or_else(|| ItemId::Paths(keep.name.as_str().into()), |record| item_of(record)),
@@ -75,7 +75,7 @@ pub(in crate::ledger) fn migrate<'a>(
     }
     drop(ledger.apply(Change { stamp: Stamp::default(), action: Action::Branch(new_id()) }));
     for (time_ms, additions) in [(now_ms, additions)].into_iter().chain(tags_by_time) {
-        let addresses: BTreeSet<_> = additions.iter().filter_map(address_in).collect();
+        let addresses: BTreeSet<_> = additions.iter().filter_map(infer_address).collect();
         let command = Command::Add {
             additions,
             as_of: Position::default(),
@@ -91,7 +91,7 @@ pub(in crate::ledger) fn migrate<'a>(
 
 /// Infers the route path and origin that a mirror had before the upgrade, by comparing a kept file's URL with its cache key. The current
 /// routes cannot be used, because they may have changed with the upgrade.
-fn address_in(addition: &Addition) -> Option<(MirrorId, Address)> {
+fn infer_address(addition: &Addition) -> Option<(MirrorId, Address)> {
     let mirror = &addition.item.repository()?.mirror;
     let path = addition.files.iter().find_map(|file| {
         file.host_and_path().1.strip_suffix(file.key.strip_prefix(&*mirror.root)?)
@@ -101,7 +101,7 @@ fn address_in(addition: &Addition) -> Option<(MirrorId, Address)> {
 }
 
 /// Converts a legacy keep into ledger additions, one for each name under which the keep was requested.
-fn of_keep(keep: &KeepRecord, item: &ItemId, now_ms: u64) -> Vec<Addition> {
+fn additions_from_keep(keep: &KeepRecord, item: &ItemId, now_ms: u64) -> Vec<Addition> {
     let length_ms = (keep.until_ms != Keep::FOREVER).then(|| keep.until_ms.saturating_sub(now_ms));
     let typed_names = keep.typed_names.iter().map(|typed| Text::from(typed.as_str()));
     let owners: Vec<(_, BTreeSet<_>)> = if keep.is_imported || keep.typed_names.is_empty() {
@@ -185,7 +185,7 @@ fn item_of(record: &ShelfRecord) -> ItemId {
 }
 
 /// Normalizes a version's name, so that all its spellings compare equal.
-fn comparable(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     let Ok(name) = name.parse::<ArtifactName>() else { return name.to_owned() };
     let repository =
         name.kind.short_name(&name.repository).unwrap_or(&name.repository).to_ascii_lowercase();

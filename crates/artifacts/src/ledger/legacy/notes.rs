@@ -58,7 +58,7 @@ impl LegacyNotes {
     }
 
     /// Whether all keeps were copied from a cluster.
-    pub(in crate::ledger) fn is_of_cluster(&self) -> bool {
+    pub(in crate::ledger) fn is_from_cluster(&self) -> bool {
         self.records.iter().all(|(_, digest)| digest.is_some())
     }
 

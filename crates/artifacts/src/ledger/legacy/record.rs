@@ -111,7 +111,7 @@ impl KeepRecord {
     }
 
     /// Removes the expired entries from `artifacts`, and the `pointers` whose tags are gone. Returns `None` if no artifact remains.
-    fn tidied(mut self) -> Option<Self> {
+    fn without_expired(mut self) -> Option<Self> {
         let now_ms = now_ms();
         self.artifacts.retain(|record| record.until_ms() > now_ms);
         let tags = self
@@ -147,7 +147,7 @@ impl KeepRecord {
             for ShelfRecord { artifact, root, tags, .. } in &mut rest.artifacts {
                 tags.retain(|tag, _| artifact.is_own || !ended.contains(&(root, tag)));
             }
-            return rest.tidied();
+            return rest.without_expired();
         }
         let version = self.name.rsplit(['@', ':']).next().filter(|_| !self.name.starts_with('/'));
         let rank = |(stem, kept): (&String, &KeptPath)| {

@@ -32,7 +32,8 @@ fn musl_causes_one_warning_unless_it_is_named() {
         ("linux/amd64/musl", 2, "pypi:a@2 has no file"),
     ] {
         let packages = read("a==2\nb==2", platform).unwrap().packages;
-        let gaps: Vec<_> = packages.iter().filter_map(|package| package.gap(&[WHEEL])).collect();
+        let gaps: Vec<_> =
+            packages.iter().filter_map(|package| package.find_wheel_gap(&[WHEEL])).collect();
         let warnings = WheelGap::warnings(&gaps);
         assert!(warnings.len() == count && warnings[0].contains(words), "{warnings:?}");
     }

@@ -12,7 +12,7 @@ use serde_json::json;
 use straightway_mirrors::Digest;
 
 use self::formats::{BERRY, PNPM_5, PNPM_9, POETRY_1, POETRY_2, YARN};
-use super::marker::may_hold;
+use super::marker::may_match;
 use super::{Lock, LockFormat, Machine};
 
 const REQUIREMENTS: &str = r#"# generated
@@ -177,8 +177,8 @@ fn wheels_are_chosen_by_their_tags() {
         ("py2.py3-none-macosx_10_9_universal2", "macos/arm64 3.12.1", "linux/arm64"),
         ("pp310-pypy310_pp73-win32", "windows/386", "/ 3.10"),
     ] {
-        let runs =
-            [fits, other].map(|platform| machine(platform).runs_wheel(&format!("a-1-{tags}.whl")));
+        let runs = [fits, other]
+            .map(|platform| machine(platform).supports_wheel(&format!("a-1-{tags}.whl")));
         assert_eq!(runs, [true, false], "{tags}");
     }
 }
@@ -222,9 +222,9 @@ fn markers() -> impl Strategy<Value = (String, bool)> {
 proptest! {
     #[test]
     fn knowing_less_about_a_machine_drops_no_package((marker, value) in markers()) {
-        prop_assert_eq!(may_hold(Some(&marker), &machine("linux/amd64 3.12")), Ok(value));
+        prop_assert_eq!(may_match(Some(&marker), &machine("linux/amd64 3.12")), Ok(value));
         for vaguer in ["linux/amd64", "/ 3.12", "/"] {
-            prop_assert!(may_hold(Some(&marker), &machine(vaguer)).unwrap() || !value);
+            prop_assert!(may_match(Some(&marker), &machine(vaguer)).unwrap() || !value);
         }
     }
 

@@ -36,7 +36,7 @@ impl WarmItem {
     }
 
     /// The reason that the node has given for not storing the response.
-    pub(super) fn reason(&self) -> Option<Reason> {
+    pub(super) fn not_stored_reason(&self) -> Option<Reason> {
         self.wanted.receipts.iter().find_map(|receipt| match receipt.outcome {
             CacheOutcome::NotStored(reason) => reason,
             CacheOutcome::Present | CacheOutcome::Fetched => None,
@@ -45,7 +45,7 @@ impl WarmItem {
 
     /// Whether fetching the response again might succeed in caching it.
     pub(super) fn may_be_stored(&self) -> bool {
-        self.reason().is_none_or(|reason| {
+        self.not_stored_reason().is_none_or(|reason| {
             use Reason::{CannotStore, NoRoom, OtherMember, Superseded, Unusable, Unverified};
             matches!(
                 reason,

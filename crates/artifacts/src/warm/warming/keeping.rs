@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use straightway_mirrors::ArtifactName;
 use tokio::time::{sleep, timeout};
 
-use super::needed::owner_of_needed;
+use super::needed::dependency_owner;
 use super::{WarmItem, Warming};
 use crate::keep::RENEWAL_INTERVAL;
 use crate::keep::messages::{KeepRequest, KeepSummary, LeaseRequest, WantedFile, WantedKeep};
@@ -21,7 +21,7 @@ use crate::warm::target::WarmTarget;
 /// How long the end of a run waits for the release of its lease.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of keeps listed in an error message.
-const MAX_NAMED: usize = 5;
+const MAX_NAMES_IN_ERROR: usize = 5;
 
 /// A lease that protects the files of one `warm --keep` run from eviction while they are being fetched.
 pub(super) struct KeepLease<'a> {
@@ -47,14 +47,14 @@ impl Warming<'_> {
                 KeepTime::Forever => None,
             };
             self.prepare(true).await?;
-            if self.chosen(|_| true).is_empty() {
+            if self.select_items(|_| true).is_empty() {
                 return Ok(());
             }
             let lease = KeepLease { keeper, id: Mutex::default() };
             let fetched = tokio::select! {
                 biased;
                 () = stop => Err(WarmError::Stopped),
-                fetched = self.fetch_under(&lease) => fetched,
+                fetched = self.fetch_with_lease(&lease) => fetched,
             };
             // The node finishes a request whose sender leaves, so a stop from here on could not prevent the keeps.
             let result = match fetched {
@@ -68,7 +68,7 @@ impl Warming<'_> {
         })
     }
 
-    async fn fetch_under(&mut self, lease: &KeepLease<'_>) -> Result<(), WarmError> {
+    async fn fetch_with_lease(&mut self, lease: &KeepLease<'_>) -> Result<(), WarmError> {
         // This refusal goes first, because the size that it names also holds the files.
         self.renew(lease).await?;
         let request = self.lease_request();
@@ -93,7 +93,7 @@ impl Warming<'_> {
     }
 
     fn lease_request(&self) -> LeaseRequest {
-        let files = self.chosen(|_| true).into_iter().flat_map(|at| self.items[at].files());
+        let files = self.select_items(|_| true).into_iter().flat_map(|at| self.items[at].files());
         LeaseRequest { host: self.host(), lease: None, files: files.collect() }
     }
 
@@ -137,7 +137,7 @@ impl Warming<'_> {
                     && self.targets[*at].target.folder().is_none()
             });
             if is_plain
-                && let Ok(Some(report)) = self.requests.check(&item.wanted.request).await
+                && let Ok(Some(report)) = self.requests.check_cached(&item.wanted.request).await
                 && report.stored.is_some_and(|stored| stored.needs_origin)
             {
                 self.observer.warn(&format!(
@@ -155,9 +155,9 @@ impl Warming<'_> {
         let mut all = Vec::new();
         for (at, state) in self.targets.iter().enumerate().filter(|(_, state)| state.is_named) {
             all.push(keeps[at].clone());
-            for needed in self.needed_by(at) {
+            for needed in self.dependencies_of(at) {
                 all.push(WantedKeep {
-                    typed_name: owner_of_needed(&state.target),
+                    typed_name: dependency_owner(&state.target),
                     ..keeps[needed].clone()
                 });
             }
@@ -172,7 +172,8 @@ impl Warming<'_> {
         for (at, state) in self.targets.iter().enumerate() {
             let name = keep_name(&state.target);
             let mut ended = keeper.end(&name, lock_of(&state.target)).await?.keeps;
-            if let Some(owner) = owner_of_needed(&state.target).filter(|_| self.options.with_needed)
+            if let Some(owner) =
+                dependency_owner(&state.target).filter(|_| self.options.with_needed)
             {
                 ended.extend(keeper.end(&owner, None).await?.keeps);
             }
@@ -195,7 +196,7 @@ impl Warming<'_> {
             };
             self.observer.warn(&format!("{}{others} kept for another name, lock file or bundle; name the exact version to end all its holds", first.name));
         }
-        for owner in self.targets.iter().filter_map(|state| owner_of_needed(&state.target)) {
+        for owner in self.targets.iter().filter_map(|state| dependency_owner(&state.target)) {
             for keep in left.iter().filter(|keep| keep.typed_names.contains(&owner)) {
                 self.observer.warn(&format!(
                     "{} stays kept as {owner}; add --with-needed to release it",
@@ -204,7 +205,7 @@ impl Warming<'_> {
             }
         }
         for at in unknown {
-            self.fail(&[at], &not_kept(&self.targets[at].target, &left), true);
+            self.fail(&[at], &not_kept_error(&self.targets[at].target, &left), true);
         }
         self.still_kept = still_kept.iter().map(|keep| keep.name.clone()).collect();
         self.released = Some(released);
@@ -258,7 +259,7 @@ fn keep_name(target: &WarmTarget) -> String {
 }
 
 /// Builds the error for releasing a target that is not kept. For an artifact name, the message lists the repository's kept versions.
-fn not_kept(target: &WarmTarget, keeps: &[KeepSummary]) -> WarmError {
+fn not_kept_error(target: &WarmTarget, keeps: &[KeepSummary]) -> WarmError {
     // Advice to name a version would end the holds of other locks.
     if lock_of(target).is_some() {
         let reason = "has no keep to release for this lock file; it was released or removed before, or another lock file has kept it";
@@ -268,7 +269,7 @@ fn not_kept(target: &WarmTarget, keeps: &[KeepSummary]) -> WarmError {
         let both = target.name().zip(keep.name.parse::<ArtifactName>().ok());
         both.is_some_and(|(name, other)| name.kind == other.kind && name.selects(&other.repository))
     };
-    let related = keeps.iter().filter(is_related).take(MAX_NAMED);
+    let related = keeps.iter().filter(is_related).take(MAX_NAMES_IN_ERROR);
     let advice = match related.map(|keep| &*keep.name).collect::<Vec<_>>().join(", ") {
         none if none.is_empty() => "the admin listener lists all keeps at /api/keeps".to_owned(),
         names => format!("name a version that has one: {names}"),

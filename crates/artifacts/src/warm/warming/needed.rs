@@ -7,7 +7,9 @@ use futures_util::FutureExt as _;
 use straightway_mirrors::{ArtifactName, HubRequest};
 
 use super::{TargetState, WarmItem, Warming};
-use crate::needs::{MAX_CONFIGURATION_BYTES, MAX_TAKEN, ModelDependency, ModelNeeds, unread_text};
+use crate::needs::{
+    MAX_CONFIGURATION_BYTES, MAX_DEPENDENCIES, ModelDependency, ModelNeeds, unreadable_warning,
+};
 use crate::warm::error::WarmError;
 use crate::warm::requests::CacheOutcome;
 use crate::warm::target::WarmTarget;
@@ -22,14 +24,14 @@ struct Reading {
 
 impl Warming<'_> {
     /// Adds the repositories that the targets depend on, transitively, and lists their files.
-    pub(super) async fn list_needed(
+    pub(super) async fn list_dependencies(
         &mut self,
         mirrors: &HashMap<&'static str, String>,
     ) -> Result<(), WarmError> {
-        let max_targets = self.targets.len() + MAX_TAKEN;
+        let max_targets = self.targets.len() + MAX_DEPENDENCIES;
         let mut unread = 0..self.targets.len();
         while !unread.is_empty() {
-            self.read_needs(unread.clone()).await?;
+            self.read_dependencies(unread.clone()).await?;
             for at in unread.clone() {
                 for need in self.targets[at].needs.clone() {
                     if self.target_for(&need).is_none()
@@ -43,7 +45,7 @@ impl Warming<'_> {
                 }
                 if self.targets.len() > max_targets {
                     let why = format!(
-                        "leads to more than {MAX_TAKEN} other repositories; name those that you want, without --with-needed"
+                        "leads to more than {MAX_DEPENDENCIES} other repositories; name those that you want, without --with-needed"
                     );
                     return Err(WarmError::unusable(&self.targets[at].target.to_string(), why));
                 }
@@ -55,9 +57,9 @@ impl Warming<'_> {
     }
 
     /// Warns about each model dependency that this run did not warm.
-    pub(super) async fn warn_of_needs(&mut self) -> Result<(), WarmError> {
+    pub(super) async fn warn_of_dependencies(&mut self) -> Result<(), WarmError> {
         if !self.options.with_needed {
-            self.read_needs(0..self.targets.len()).await?;
+            self.read_dependencies(0..self.targets.len()).await?;
         }
         for need in self.targets.iter().flat_map(|state| &state.needs) {
             let advice = match self.target_for(need) {
@@ -71,7 +73,7 @@ impl Warming<'_> {
     }
 
     /// Returns the indices of the targets that the target `first` depends on, directly or transitively.
-    pub(super) fn needed_by(&self, first: usize) -> BTreeSet<usize> {
+    pub(super) fn dependencies_of(&self, first: usize) -> BTreeSet<usize> {
         let mut needed = BTreeSet::new();
         let mut pending = vec![first];
         while let Some(at) = pending.pop() {
@@ -95,7 +97,7 @@ impl Warming<'_> {
             .position(|state| state.target.name().into_iter().chain(&state.version).any(is_needed))
     }
 
-    async fn read_needs(&mut self, targets: Range<usize>) -> Result<(), WarmError> {
+    async fn read_dependencies(&mut self, targets: Range<usize>) -> Result<(), WarmError> {
         let read = |at: usize| self.read_model(at).boxed();
         for (at, reading) in self.for_each(targets.collect(), |at| vec![at], read).await? {
             self.targets[at].needs = reading.needs;
@@ -126,7 +128,7 @@ impl Warming<'_> {
                     fetched.extend((outcome != CacheOutcome::Present).then_some(at));
                 }
                 Err(error) if is_required || error.is_fatal() => return Err(error),
-                Ok(None) | Err(_) => self.observer.warn(&unread_text(model, file)),
+                Ok(None) | Err(_) => self.observer.warn(&unreadable_warning(model, file)),
             }
         }
         Ok(Reading { needs: needs.finish(), fetched })
@@ -156,7 +158,7 @@ impl Warming<'_> {
 
 /// Returns the label under which a model's dependencies are kept: `needed by MODEL@REVISION`. The separate label ensures that keeping an
 /// adapter briefly does not shorten an existing keep of its base model. The format is persisted, so it must not change.
-pub(super) fn owner_of_needed(target: &WarmTarget) -> Option<String> {
+pub(super) fn dependency_owner(target: &WarmTarget) -> Option<String> {
     let WarmTarget::Model(model) = target else { return None };
     Some(format!("needed by {}@{}", model.repository.to_ascii_lowercase(), revision(model)))
 }
