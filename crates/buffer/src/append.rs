@@ -74,7 +74,7 @@ impl AppendBuffer {
 impl From<PooledBuffer> for AppendBuffer {
     fn from(buffer: PooledBuffer) -> Self {
         let (block, start, len) = buffer.into_parts();
-        Self { block: block.append_from(start + len), start }
+        Self { block: block.into_append_only(start + len), start }
     }
 }
 

@@ -8,11 +8,11 @@ pub(crate) struct SizeClasses {
     align: usize,
 }
 
-const LINE: usize = 64;
+const CACHE_LINE_BYTES: usize = 64;
 /// The size in bytes of the bookkeeping header that common allocators place before each allocation.
-const HEADER: usize = 16;
+const ALLOCATOR_HEADER_BYTES: usize = 16;
 /// Blocks of at least this many cache lines are padded to an odd number of lines, to spread them over the CPU cache's sets.
-const SPREAD_LINES: usize = 8;
+const MIN_PADDED_LINES: usize = 8;
 
 impl SizeClasses {
     pub(crate) fn new(mut sizes: Vec<usize>, align: usize) -> Result<Self, BufferError> {
@@ -50,13 +50,13 @@ impl SizeClasses {
     /// The size is padded to an odd number of cache lines, unless the block is small or is aligned to more than a cache line. This prevents
     /// the headers of consecutive packets from competing for the same L1 cache sets. Accessing 64 headers was measured to be 40 times
     /// slower with a stride of 4096 bytes than with 4160.
-    pub(crate) fn bytes_for(&self, len: usize) -> Option<usize> {
-        if self.align > LINE {
+    pub(crate) fn allocation_size(&self, len: usize) -> Option<usize> {
+        if self.align > CACHE_LINE_BYTES {
             return len.checked_next_multiple_of(self.align);
         }
-        let lines = len.checked_add(HEADER)?.div_ceil(LINE);
-        let lines = if lines < SPREAD_LINES { lines } else { lines | 1 };
-        lines.checked_mul(LINE).map(|bytes| bytes - HEADER)
+        let lines = len.checked_add(ALLOCATOR_HEADER_BYTES)?.div_ceil(CACHE_LINE_BYTES);
+        let lines = if lines < MIN_PADDED_LINES { lines } else { lines | 1 };
+        lines.checked_mul(CACHE_LINE_BYTES).map(|bytes| bytes - ALLOCATOR_HEADER_BYTES)
     }
 }
 
@@ -79,15 +79,21 @@ mod tests {
     #[test]
     fn packets_lie_an_odd_number_of_lines_apart_small_ones_close_and_pages_on_pages() {
         let packets = SizeClasses::new(vec![1500], 64).expect("classes");
-        assert_eq!((packets.bytes_for(1), packets.bytes_for(240)), (Some(48), Some(240)));
+        assert_eq!(
+            (packets.allocation_size(1), packets.allocation_size(240)),
+            (Some(48), Some(240))
+        );
         for len in [512, 1500, 2048, 4096, 9000, 65_536] {
-            let bytes = packets.bytes_for(len).expect("some");
-            assert!(bytes >= len && ((bytes + HEADER) / LINE) % 2 == 1, "{len}: {bytes}");
+            let bytes = packets.allocation_size(len).expect("some");
+            assert!(
+                bytes >= len && ((bytes + ALLOCATOR_HEADER_BYTES) / CACHE_LINE_BYTES) % 2 == 1,
+                "{len}: {bytes}"
+            );
         }
         let pages = SizeClasses::new(vec![4096], 4096).expect("classes");
-        assert_eq!(pages.bytes_for(4096), Some(4096));
-        assert_eq!(pages.bytes_for(4097), Some(8192));
-        assert_eq!(pages.bytes_for(usize::MAX), None);
-        assert_eq!(packets.bytes_for(usize::MAX), None);
+        assert_eq!(pages.allocation_size(4096), Some(4096));
+        assert_eq!(pages.allocation_size(4097), Some(8192));
+        assert_eq!(pages.allocation_size(usize::MAX), None);
+        assert_eq!(packets.allocation_size(usize::MAX), None);
     }
 }

@@ -76,7 +76,7 @@ impl MemoryPool {
     pub fn get_stats(&self) -> MemoryPoolStats {
         let stats = self.pool.stats();
         let (total_allocated, total_freed) = self.pool.store().lifetime_bytes();
-        let total_pooled = self.pool.store().blocks().saturating_sub(stats.outstanding);
+        let total_pooled = self.pool.store().block_count().saturating_sub(stats.outstanding);
         MemoryPoolStats { total_allocated, total_freed, pool_count: self.classes, total_pooled }
     }
 }

@@ -22,8 +22,8 @@ pub enum Reason {
     Gather,
 }
 
-const REASONS: usize = 7;
-static COPIED: [AtomicU64; REASONS] = [const { AtomicU64::new(0) }; REASONS];
+const REASON_COUNT: usize = 7;
+static COPIED: [AtomicU64; REASON_COUNT] = [const { AtomicU64::new(0) }; REASON_COUNT];
 
 /// Bytes copied in this process since it started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

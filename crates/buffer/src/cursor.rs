@@ -44,7 +44,7 @@ impl ZeroCopyBuffer {
         Self { buffer, size, read_at: 0 }
     }
 
-    pub(crate) fn exactly(buffer: PooledBuffer, size: usize) -> Self {
+    pub(crate) fn with_exact_size(buffer: PooledBuffer, size: usize) -> Self {
         Self { size, ..Self::new(buffer) }
     }
 

@@ -36,6 +36,6 @@ impl MemoryPool {
     /// [`BufferError::OutOfMemory`].
     #[cfg_attr(debug_assertions, track_caller)]
     pub fn allocate(&self, size: usize) -> Result<ZeroCopyBuffer, BufferError> {
-        self.pool.acquire(size).map(|buffer| ZeroCopyBuffer::exactly(buffer, size))
+        self.pool.acquire(size).map(|buffer| ZeroCopyBuffer::with_exact_size(buffer, size))
     }
 }

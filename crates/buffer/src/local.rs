@@ -55,7 +55,7 @@ pub(crate) fn take(pool: &Arc<BlockStore>, len: usize) -> Option<IdleBlock> {
 /// the cache nor the store has an idle block of `class`.
 #[cold]
 pub(crate) fn refill(pool: &Arc<BlockStore>, class: usize) -> Result<Option<IdleBlock>, NoCache> {
-    if !pool.is_cached() {
+    if !pool.has_thread_caches() {
         return Err(NoCache);
     }
     // Registers `END`, which empties the caches. It fails in a thread that is ending and has emptied them already.
@@ -85,7 +85,7 @@ pub(crate) fn put(block: IdleBlock) -> Result<(), IdleBlock> {
         let mut caches = caches.try_borrow_mut().ok()?;
         let pool = block.as_ref()?.pool().map_or(ptr::null(), Arc::as_ptr);
         let cache = caches.iter_mut().find(|cache| ptr::eq(Arc::as_ptr(&cache.pool), pool))?;
-        if cache.pool.is_careful() {
+        if cache.pool.needs_slow_return() {
             return None;
         }
         let magazine = cache.magazines.get_mut(block.as_ref()?.class())?;
@@ -104,7 +104,7 @@ pub(crate) fn put(block: IdleBlock) -> Result<(), IdleBlock> {
 /// The slow path of [`put`]: if the thread's cache is full, first moves blocks to the shared store. The caller has already zeroed `block`
 /// if the pool requires that.
 #[cold]
-pub(crate) fn put_with_care(pool: &Arc<BlockStore>, block: IdleBlock) -> Result<(), IdleBlock> {
+pub(crate) fn put_slow(pool: &Arc<BlockStore>, block: IdleBlock) -> Result<(), IdleBlock> {
     let mut block = Some(block);
     let put = CACHES.try_with(|caches| {
         let mut caches = caches.try_borrow_mut().ok()?;
@@ -149,12 +149,13 @@ impl Drop for End {
 impl Cache {
     /// Creates this thread's cache for a pool. Returns `None` if other threads have used up the pool's budget for thread caches.
     fn new(pool: &Arc<BlockStore>) -> Option<Self> {
-        if !pool.lease() {
+        if !pool.reserve_cache_budget() {
             return None;
         }
         let magazine = |size: &usize| {
-            let room = pool.cache_room(*size);
-            let counts = ClassCounts::of_blocks(pool.classes.bytes_for(*size).unwrap_or(0));
+            let room = pool.thread_cache_capacity(*size);
+            let counts =
+                ClassCounts::with_block_size(pool.classes.allocation_size(*size).unwrap_or(0));
             let counts = Arc::new(counts);
             Magazine { size: *size, blocks: Vec::with_capacity(room), room, counts }
         };
@@ -198,7 +199,7 @@ impl Magazine {
         // The newer half stays, because it may still be in the processor's cache.
         for spilled in self.blocks.drain(..self.room.div_ceil(2)) {
             add_unshared(&self.counts.spilled, 1);
-            if !pool.keep(spilled) {
+            if !pool.add_idle(spilled) {
                 add_unshared(&self.counts.unkept, 1);
             }
         }
@@ -210,12 +211,12 @@ impl Drop for Cache {
         let pool = &self.pool;
         // Counted as the store's before the lease ends, so that the bytes are counted at every moment.
         let blocks = || self.magazines.iter().flat_map(|magazine| &magazine.blocks);
-        pool.hold(blocks().map(|block| block.bytes() as u64).sum());
-        pool.end_lease();
+        pool.add_idle_bytes(blocks().map(|block| block.size_bytes() as u64).sum());
+        pool.release_cache_budget();
         for magazine in &mut self.magazines {
             for block in magazine.blocks.drain(..) {
                 add_unshared(&magazine.counts.spilled, 1);
-                if !pool.keep_counted(block) {
+                if !pool.add_idle_counted(block) {
                     add_unshared(&magazine.counts.unkept, 1);
                 }
             }

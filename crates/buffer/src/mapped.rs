@@ -60,7 +60,7 @@ enum Memory {
 }
 
 /// The smallest page size of any supported system, in bytes. Writing one byte at this stride touches every page.
-const PAGE: usize = 4096;
+const MIN_PAGE_BYTES: usize = 4096;
 
 impl MappedBuffer {
     /// Maps `len` zeroed bytes with the page kind in `pages`. Falls back to the next best kind if the system lacks it.
@@ -71,7 +71,7 @@ impl MappedBuffer {
         if len == 0 {
             return Self::on_heap(len);
         }
-        Self::mapped(len, pages).map_or_else(|| Self::on_heap(len), Ok)
+        Self::try_map(len, pages).map_or_else(|| Self::on_heap(len), Ok)
     }
 
     fn on_heap(len: usize) -> Result<Self, BufferError> {
@@ -81,7 +81,7 @@ impl MappedBuffer {
         Ok(Self { memory: Memory::Heap(memory), backing: Backing::Heap, len })
     }
 
-    fn mapped(len: usize, pages: HugePages) -> Option<Self> {
+    fn try_map(len: usize, pages: HugePages) -> Option<Self> {
         let found = |map, backing| Some(Self { memory: Memory::Mapped(map), backing, len });
         if pages == HugePages::Explicit
             && let Some(memory) = sys::map_huge_pages(len)
@@ -102,7 +102,7 @@ impl MappedBuffer {
 
     /// Touches every page on this thread, so that later writes cause no page faults. The contents do not change.
     pub fn prefault(&mut self) {
-        for page in self.chunks_mut(PAGE) {
+        for page in self.chunks_mut(MIN_PAGE_BYTES) {
             if let Some(first) = page.first_mut() {
                 // Read and written back, or the compiler would see that nothing changes.
                 *first = std::hint::black_box(*first);

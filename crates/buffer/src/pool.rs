@@ -81,7 +81,7 @@ impl BufferPool {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn acquire(&self, len: usize) -> Result<PooledBuffer, BufferError> {
-        self.lend(len, AcquireMode::Acquire)
+        self.acquire_with_mode(len, AcquireMode::Acquire)
     }
 
     /// Acquires an empty buffer with room for `len` bytes, but never waits if the pool is exhausted. Use this instead of [`Self::acquire`]
@@ -92,7 +92,7 @@ impl BufferPool {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn try_acquire(&self, len: usize) -> Result<PooledBuffer, BufferError> {
-        self.lend(len, AcquireMode::TryAcquire)
+        self.acquire_with_mode(len, AcquireMode::TryAcquire)
     }
 
     /// Acquires a buffer to be filled with [`PooledBuffer::append_reserved`], without waiting. If `len` exceeds the largest size class,
@@ -101,19 +101,26 @@ impl BufferPool {
     #[cfg_attr(debug_assertions, track_caller)]
     pub fn try_reserve(&self, len: usize, slack: usize) -> Result<PooledBuffer, BufferError> {
         let has_class = self.store().classes.for_len(len).is_some();
-        self.lend(if has_class { len } else { len.saturating_add(slack) }, AcquireMode::TryReserve)
+        self.acquire_with_mode(
+            if has_class { len } else { len.saturating_add(slack) },
+            AcquireMode::TryReserve,
+        )
     }
 
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
-    fn lend(&self, len: usize, request: AcquireMode) -> Result<PooledBuffer, BufferError> {
+    fn acquire_with_mode(
+        &self,
+        len: usize,
+        request: AcquireMode,
+    ) -> Result<PooledBuffer, BufferError> {
         let store = &self.0.0;
         let block = match local::take(store, len) {
             Some(block) => block,
-            None => find(store, len, request)?,
+            None => take_or_allocate(store, len, request)?,
         };
         store.watch.lent(&block);
-        Ok(PooledBuffer::new(block.lend()))
+        Ok(PooledBuffer::new(block.into_unique()))
     }
 
     /// Counters of the pool.
@@ -162,7 +169,7 @@ impl Drop for Handle {
 
 /// Takes an idle block from the shared store, or allocates a new block.
 #[cold]
-fn find(
+fn take_or_allocate(
     store: &Arc<BlockStore>,
     len: usize,
     request: AcquireMode,
@@ -185,20 +192,20 @@ impl HomePool for BlockStore {
             pool.watch.back(&block);
         }
         if let Err(block) = local::put(block) {
-            give_back_further(block);
+            recycle_slow(block);
         }
     }
 }
 
 #[cold]
-fn give_back_further(mut block: IdleBlock) {
+fn recycle_slow(mut block: IdleBlock) {
     // Cloned, because the block may be freed below, with its reference to the pool.
     let Some(pool) = block.pool().cloned() else { return };
     if pool.config.wipe {
         block.wipe();
     }
-    if let Err(block) = local::put_with_care(&pool, block) {
-        pool.take_back(block);
+    if let Err(block) = local::put_slow(&pool, block) {
+        pool.recycle(block);
     }
 }
 

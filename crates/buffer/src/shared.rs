@@ -109,7 +109,7 @@ impl PooledBuffer {
     /// Shares the filled bytes without copying or allocating.
     pub fn share(self) -> SharedPacket {
         let (block, start, len) = self.into_parts();
-        SharedPacket::new(block.share(), start, len)
+        SharedPacket::new(block.into_shared(), start, len)
     }
 }
 
@@ -118,7 +118,7 @@ impl From<Vec<u8>> for SharedPacket {
     fn from(vec: Vec<u8>) -> Self {
         let len = vec.len();
         UniqueBlock::from_vec(vec)
-            .map_or_else(Self::default, |block| Self::new(block.share(), 0, len))
+            .map_or_else(Self::default, |block| Self::new(block.into_shared(), 0, len))
     }
 }
 

@@ -98,7 +98,7 @@ impl SharedCounts {
 
 impl ClassCounts {
     /// Creates zeroed counters for a size class whose blocks are `bytes` long.
-    pub(crate) fn of_blocks(bytes: usize) -> Self {
+    pub(crate) fn with_block_size(bytes: usize) -> Self {
         Self { bytes: bytes as u64, ..Self::default() }
     }
 

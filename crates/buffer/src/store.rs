@@ -94,8 +94,8 @@ impl BlockStore {
         if store.config.exhaustion == Exhaustion::Allocate && store.config.thread_cache > 0 {
             let half = store.config.max_bytes_held / 2;
             let all = store.classes.sizes().iter().try_fold(0_usize, |sum, size| {
-                let room = store.cache_room(*size);
-                sum.checked_add(store.classes.bytes_for(*size)?.checked_mul(room)?)
+                let room = store.thread_cache_capacity(*size);
+                sum.checked_add(store.classes.allocation_size(*size)?.checked_mul(room)?)
             });
             store.cache_bytes = all.filter(|all| *all <= half).map_or(0, |all| all as u64);
         }
@@ -128,7 +128,7 @@ impl BlockStore {
     }
 
     /// Blocks that exist, in use and idle.
-    pub(crate) fn blocks(&self) -> u64 {
+    pub(crate) fn block_count(&self) -> u64 {
         self.blocks.load(Ordering::Relaxed)
     }
 
@@ -141,7 +141,7 @@ impl BlockStore {
     /// Takes an idle block of a class from the store.
     pub(crate) fn take_shared(&self, class: usize) -> Option<IdleBlock> {
         let block = with(self.idle.get(class)?, Vec::pop)?;
-        self.held.fetch_sub(block.bytes() as u64, Ordering::SeqCst);
+        self.held.fetch_sub(block.size_bytes() as u64, Ordering::SeqCst);
         add(&self.common.hits, 1);
         Some(block)
     }
@@ -151,7 +151,7 @@ impl BlockStore {
         let Some(idle) = self.idle.get(class) else { return 0 };
         let (taken, bytes) = with(idle, |idle| {
             let from = idle.len().saturating_sub(n);
-            let bytes: u64 = idle[from..].iter().map(|block| block.bytes() as u64).sum();
+            let bytes: u64 = idle[from..].iter().map(|block| block.size_bytes() as u64).sum();
             let taken = idle.len() - from;
             into.extend(idle.drain(from..));
             (taken, bytes)
@@ -168,24 +168,24 @@ impl BlockStore {
         request: AcquireMode,
     ) -> Result<IdleBlock, BufferError> {
         let no_memory = BufferError::OutOfMemory { len: capacity };
-        let bytes = store.classes.bytes_for(capacity).ok_or(no_memory)?;
+        let bytes = store.classes.allocation_size(capacity).ok_or(no_memory)?;
         if isize::try_from(bytes).is_err() {
             return Err(no_memory);
         }
-        let (admitted, drained) = store.admit(bytes as u64);
+        let (admitted, drained) = store.try_reserve(bytes as u64);
         if drained {
             // Waiting threads may use the memory that was freed and is not needed here.
             store.waiting.wake();
         }
         if !admitted {
             match store.config.exhaustion {
-                Exhaustion::Allocate => store.exist(bytes as u64),
-                Exhaustion::Fail => return Err(store.exhausted()),
+                Exhaustion::Allocate => store.add_existing_bytes(bytes as u64),
+                Exhaustion::Fail => return Err(store.exhausted_error()),
                 // Waiting is pointless if the limit can never admit this many bytes.
                 Exhaustion::Wait(_)
                     if request != AcquireMode::Acquire || bytes > store.config.max_bytes =>
                 {
-                    return Err(store.exhausted());
+                    return Err(store.exhausted_error());
                 }
                 Exhaustion::Wait(at_most) => {
                     if let Some(block) = store.wait_for(class, bytes as u64, at_most)? {
@@ -203,7 +203,7 @@ impl BlockStore {
         };
         let slab = store.slab.as_ref().filter(|_| class != NO_CLASS);
         let block = slab
-            .and_then(|slab| IdleBlock::cut(slab, bytes, align, usable, class, store.clone()))
+            .and_then(|slab| IdleBlock::from_slab(slab, bytes, align, usable, class, store.clone()))
             .or_else(|| IdleBlock::allocate(bytes, align, usable, class, store.clone()));
         let Some(block) = block else {
             store.existing.fetch_sub(bytes as u64, Ordering::SeqCst);
@@ -219,7 +219,7 @@ impl BlockStore {
 
     /// Reserves `bytes` under the pool's `max_bytes` limit before an allocation. If there is no room, frees the store's idle blocks and
     /// retries. Returns `(reserved, freed_any)`.
-    fn admit(&self, bytes: u64) -> (bool, bool) {
+    fn try_reserve(&self, bytes: u64) -> (bool, bool) {
         let limit = self.config.max_bytes as u64;
         let fits = || {
             let fit = |existing: u64| existing.checked_add(bytes).filter(|sum| *sum <= limit);
@@ -235,11 +235,11 @@ impl BlockStore {
         (fits().is_ok(), freed > 0)
     }
 
-    fn exist(&self, bytes: u64) {
+    fn add_existing_bytes(&self, bytes: u64) {
         self.existing.fetch_add(bytes, Ordering::SeqCst);
     }
 
-    fn exhausted(&self) -> BufferError {
+    fn exhausted_error(&self) -> BufferError {
         let existing = self.existing.load(Ordering::Relaxed);
         BufferError::Exhausted {
             existing: usize::try_from(existing).unwrap_or(usize::MAX),
@@ -248,8 +248,8 @@ impl BlockStore {
     }
 
     /// Returns a block to the store, or frees it if the store holds enough.
-    pub(crate) fn take_back(&self, block: IdleBlock) {
-        if self.keep(block) {
+    pub(crate) fn recycle(&self, block: IdleBlock) {
+        if self.add_idle(block) {
             add(&self.common.returns, 1);
         } else {
             add(&self.common.drops, 1);
@@ -259,8 +259,8 @@ impl BlockStore {
 
     /// Adds an idle block to the store for reuse. Frees the block and returns `false` if the store is full or closed, or does not pool this
     /// kind of block.
-    pub(crate) fn keep(&self, block: IdleBlock) -> bool {
-        let bytes = block.bytes() as u64;
+    pub(crate) fn add_idle(&self, block: IdleBlock) -> bool {
+        let bytes = block.size_bytes() as u64;
         // Counted before it is kept, so that the limit holds at every moment.
         let limit = self.store_limit();
         let fit = |held: u64| held.checked_add(bytes).filter(|sum| *sum <= limit);
@@ -277,11 +277,11 @@ impl BlockStore {
     }
 
     /// Adds an idle block to the store, or frees it and returns `false` if the store cannot take it. The caller must already have accounted
-    /// for the block's size with [`Self::hold`].
-    pub(crate) fn keep_counted(&self, block: IdleBlock) -> bool {
+    /// for the block's size with [`Self::add_idle_bytes`].
+    pub(crate) fn add_idle_counted(&self, block: IdleBlock) -> bool {
         let over = self.held.load(Ordering::SeqCst) > self.store_limit();
         if over || self.is_closed() || self.idle.get(block.class()).is_none() {
-            self.held.fetch_sub(block.bytes() as u64, Ordering::SeqCst);
+            self.held.fetch_sub(block.size_bytes() as u64, Ordering::SeqCst);
             self.free(block);
             return false;
         }
@@ -290,7 +290,7 @@ impl BlockStore {
     }
 
     /// Adds `bytes` to the idle total, for blocks that are about to enter the store.
-    pub(crate) fn hold(&self, bytes: u64) {
+    pub(crate) fn add_idle_bytes(&self, bytes: u64) {
         self.held.fetch_add(bytes, Ordering::SeqCst);
     }
 
@@ -313,7 +313,7 @@ impl BlockStore {
 
     /// Frees a block's memory.
     pub(crate) fn free(&self, block: IdleBlock) {
-        let bytes = block.bytes() as u64;
+        let bytes = block.size_bytes() as u64;
         // Freed before it is subtracted, so that the count is never too low.
         drop(block);
         self.blocks.fetch_sub(1, Ordering::Relaxed);
@@ -325,15 +325,15 @@ impl BlockStore {
         let mut freed = 0;
         for idle in &self.idle {
             for block in with(idle, std::mem::take) {
-                freed += block.bytes();
-                self.held.fetch_sub(block.bytes() as u64, Ordering::SeqCst);
+                freed += block.size_bytes();
+                self.held.fetch_sub(block.size_bytes() as u64, Ordering::SeqCst);
                 self.free(block);
             }
         }
         freed
     }
 
-    pub(crate) fn is_careful(&self) -> bool {
+    pub(crate) fn needs_slow_return(&self) -> bool {
         self.careful.load(Ordering::SeqCst)
     }
 
@@ -343,7 +343,7 @@ impl BlockStore {
 
     /// Reserves part of the idle-memory budget for one thread's cache. Returns `false` if all thread caches together would exceed
     /// `max_bytes_held / 2`.
-    pub(crate) fn lease(&self) -> bool {
+    pub(crate) fn reserve_cache_budget(&self) -> bool {
         let half = self.config.max_bytes_held as u64 / 2;
         let fit = |leased: u64| Some(leased + self.cache_bytes).filter(|sum| *sum <= half);
         let leased = self.leased.fetch_update(Ordering::SeqCst, Ordering::SeqCst, fit).is_ok();
@@ -353,12 +353,12 @@ impl BlockStore {
         leased
     }
 
-    pub(crate) fn end_lease(&self) {
+    pub(crate) fn release_cache_budget(&self) {
         self.leased.fetch_sub(self.cache_bytes, Ordering::SeqCst);
     }
 
     /// Number of idle buffers of a class that a thread's cache may hold.
-    pub(crate) fn cache_room(&self, size: usize) -> usize {
+    pub(crate) fn thread_cache_capacity(&self, size: usize) -> usize {
         if size > CACHED_CLASS_BYTES {
             return 0;
         }
@@ -366,7 +366,7 @@ impl BlockStore {
     }
 
     /// Whether threads have caches for this pool.
-    pub(crate) fn is_cached(&self) -> bool {
+    pub(crate) fn has_thread_caches(&self) -> bool {
         self.cache_bytes > 0
     }
 
@@ -375,7 +375,7 @@ impl BlockStore {
         for idle in self.idle.iter().rev() {
             while self.held.load(Ordering::SeqCst) > self.store_limit() {
                 let Some(block) = with(idle, Vec::pop) else { break };
-                self.held.fetch_sub(block.bytes() as u64, Ordering::SeqCst);
+                self.held.fetch_sub(block.size_bytes() as u64, Ordering::SeqCst);
                 self.free(block);
             }
         }
@@ -390,9 +390,9 @@ impl BlockStore {
     ) -> Result<Option<IdleBlock>, BufferError> {
         let try_take = || {
             let block = self.take_shared(class);
-            (block.is_some() || self.admit(bytes).0).then_some(block)
+            (block.is_some() || self.try_reserve(bytes).0).then_some(block)
         };
-        self.waiting.until(at_most, try_take).ok_or_else(|| self.exhausted())
+        self.waiting.wait_until(at_most, try_take).ok_or_else(|| self.exhausted_error())
     }
 
     #[cfg(loom)]
@@ -402,7 +402,7 @@ impl BlockStore {
         _bytes: u64,
         _at_most: std::time::Duration,
     ) -> Result<Option<IdleBlock>, BufferError> {
-        Err(self.exhausted())
+        Err(self.exhausted_error())
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) struct WaitQueue {
 impl WaitQueue {
     /// Calls `attempt` until it succeeds or the timeout expires. Each returned buffer wakes all waiting threads, because they need
     /// different sizes and a large buffer may make room for several of them.
-    pub(crate) fn until<T>(
+    pub(crate) fn wait_until<T>(
         &self,
         at_most: Duration,
         mut attempt: impl FnMut() -> Option<T>,

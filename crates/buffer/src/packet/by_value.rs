@@ -1,7 +1,7 @@
 //! Access to the thread-local pool with plain `BytesMut` values, which the caller must return explicitly.
 use bytes::BytesMut;
 
-use super::pool::{ThreadBufferPool, allocate, class_of, give_back, has_room, with_local};
+use super::pool::{ThreadBufferPool, allocate, class_of, has_room, recycle, with_local};
 
 /// Takes an empty [`BytesMut`] with room for `size` bytes from this thread's pool. Pass it to [`return_buffer`] for reuse; dropping it
 /// frees the memory. [`take_buffer`](crate::packet::take_buffer) is faster, and recycles its buffer on drop.
@@ -54,5 +54,5 @@ pub fn return_buffer(mut buffer: BytesMut) {
 
 #[cold]
 fn return_in_new_box(buffer: BytesMut) {
-    give_back(Box::new(buffer));
+    recycle(Box::new(buffer));
 }

@@ -15,7 +15,7 @@ pub const SIZES: [usize; 3] = [256, 512, 1500];
 /// Maximum number of idle buffers that a thread keeps per size class.
 pub const PER_CLASS: usize = 32;
 /// Maximum capacity of a pooled buffer, in bytes. A buffer that has grown larger is freed on return, to avoid wasting memory.
-const LARGEST_KEPT: usize = 2 * SIZES[2];
+const MAX_POOLED_BYTES: usize = 2 * SIZES[2];
 
 /// A stack of idle buffers. They are boxed so that only a pointer moves. Moving a [`BytesMut`] loads two words at a time, which stalls
 /// store forwarding if one of its fields was just written.
@@ -74,7 +74,7 @@ pub(crate) fn allocate(size: usize) -> BytesMut {
 }
 
 #[inline]
-pub(crate) fn give_back(mut boxed: Box<BytesMut>) {
+pub(crate) fn recycle(mut boxed: Box<BytesMut>) {
     boxed.clear();
     let class = class_of(&mut boxed);
     let mut boxed = Some(boxed);
@@ -85,14 +85,14 @@ pub(crate) fn give_back(mut boxed: Box<BytesMut>) {
         Some(())
     });
     if let Some(boxed) = boxed {
-        give_back_further(boxed, class);
+        recycle_slow(boxed, class);
     }
 }
 
 /// The slow path of returning a buffer. Sets up the thread's stacks on first use, and frees the
 /// buffer if it has no class or its stack is full.
 #[cold]
-fn give_back_further(boxed: Box<BytesMut>, class: Option<usize>) {
+fn recycle_slow(boxed: Box<BytesMut>, class: Option<usize>) {
     let mut boxed = Some(boxed);
     with_local(|local| {
         let is_set_up = class.is_some() && local.set_up();
@@ -139,21 +139,21 @@ impl ThreadBufferPool {
 #[inline]
 pub(crate) fn class_of(buffer: &mut BytesMut) -> Option<usize> {
     // The buffer may have more memory than its capacity shows, if it was split or advanced over.
-    if buffer.try_reclaim(LARGEST_KEPT + 1) {
+    if buffer.try_reclaim(MAX_POOLED_BYTES + 1) {
         return None;
     }
     let capacity = buffer.capacity();
-    SIZES.iter().position(|size| *size == capacity).or_else(|| class_of_changed(buffer))
+    SIZES.iter().position(|size| *size == capacity).or_else(|| reclaim_and_classify(buffer))
 }
 
 /// Finds the size class of a buffer whose capacity has changed, by reclaiming its memory without allocating. Returns `None` if the memory
 /// is shared, too small or too large.
 #[cold]
-fn class_of_changed(buffer: &mut BytesMut) -> Option<usize> {
+fn reclaim_and_classify(buffer: &mut BytesMut) -> Option<usize> {
     (0..SIZES.len())
         .rev()
         .find(|class| buffer.try_reclaim(SIZES[*class]))
-        .filter(|_| buffer.capacity() <= LARGEST_KEPT)
+        .filter(|_| buffer.capacity() <= MAX_POOLED_BYTES)
 }
 
 /// Takes an empty buffer of at least `size` bytes from this thread's pool, in the smallest size class that fits. A buffer above 1500 bytes
@@ -246,7 +246,7 @@ impl Drop for PacketBuffer {
     #[inline]
     fn drop(&mut self) {
         if let Some(boxed) = self.0.take() {
-            give_back(boxed);
+            recycle(boxed);
         }
     }
 }

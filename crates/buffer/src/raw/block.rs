@@ -109,12 +109,12 @@ impl<H: HomePool> IdleBlock<H> {
         let allocate = if capacity == 0 { alloc } else { alloc_zeroed };
         // SAFETY: the size is at least one byte.
         let memory = NonNull::new(unsafe { allocate(layout) })?;
-        Some(Self::of(memory, layout, capacity, class, Some(pool), None))
+        Some(Self::from_raw_parts(memory, layout, capacity, class, Some(pool), None))
     }
 
     /// Allocates a block of `bytes` zeroed bytes from `slab`, of which the first `capacity` are usable. Returns `None` if the slab is
     /// exhausted.
-    pub(crate) fn cut(
+    pub(crate) fn from_slab(
         slab: &std::sync::Arc<Slab>,
         bytes: usize,
         align: usize,
@@ -123,11 +123,11 @@ impl<H: HomePool> IdleBlock<H> {
         pool: Arc<H>,
     ) -> Option<Self> {
         let layout = Layout::from_size_align(bytes.max(1), align).ok()?;
-        let memory = slab.cut(layout.size(), align)?;
-        Some(Self::of(memory, layout, capacity, class, Some(pool), Some(slab.clone())))
+        let memory = slab.allocate(layout.size(), align)?;
+        Some(Self::from_raw_parts(memory, layout, capacity, class, Some(pool), Some(slab.clone())))
     }
 
-    fn of(
+    fn from_raw_parts(
         memory: NonNull<u8>,
         layout: Layout,
         capacity: usize,
@@ -148,7 +148,7 @@ impl<H: HomePool> IdleBlock<H> {
         Self(NonNull::from(Box::leak(Box::new(record))))
     }
 
-    pub(crate) fn lend(self) -> UniqueBlock<H> {
+    pub(crate) fn into_unique(self) -> UniqueBlock<H> {
         UniqueBlock(ManuallyDrop::new(self).0)
     }
 
@@ -163,7 +163,7 @@ impl<H: HomePool> IdleBlock<H> {
     }
 
     /// Size of the memory in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         record(&self.0).layout.size()
     }
 
@@ -205,7 +205,7 @@ impl<H: HomePool> UniqueBlock<H> {
         // A vector's bytes are only initialised up to its length.
         let len = vec.len();
         let memory = NonNull::new(vec.as_mut_ptr())?;
-        Some(IdleBlock::of(memory, layout, len, NO_CLASS, None, None).lend())
+        Some(IdleBlock::from_raw_parts(memory, layout, len, NO_CLASS, None, None).into_unique())
     }
 
     pub(crate) fn capacity(&self) -> usize {
@@ -240,13 +240,13 @@ impl<H: HomePool> UniqueBlock<H> {
         true
     }
 
-    pub(crate) fn share(self) -> SharedBlock<H> {
+    pub(crate) fn into_shared(self) -> SharedBlock<H> {
         SharedBlock(ManuallyDrop::new(self).0)
     }
 
     /// Makes the block append-only, so that its first `filled` bytes can no longer be written.
-    pub(crate) fn append_from(self, filled: usize) -> AppendBlock<H> {
-        AppendBlock { filled: filled.min(self.capacity()), block: self.share() }
+    pub(crate) fn into_append_only(self, filled: usize) -> AppendBlock<H> {
+        AppendBlock { filled: filled.min(self.capacity()), block: self.into_shared() }
     }
 }
 

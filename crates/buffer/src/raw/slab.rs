@@ -13,7 +13,7 @@ const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// A memory region for bump allocation: each part is handed out once, in order. Pages become resident on first use.
 ///
 /// Invariant: `start` points to `len` zeroed bytes of `_memory`, which is not used in any other way. The first `taken` of them belong to
-/// the callers of [`Self::cut`].
+/// the callers of [`Self::allocate`].
 #[derive(Debug)]
 pub(crate) struct Slab {
     _memory: MappedBuffer,
@@ -44,7 +44,7 @@ impl Slab {
 
     /// Allocates `bytes` zeroed bytes from the slab, aligned to `align`. The range overlaps no other allocation, and is valid while the
     /// slab lives. Returns `None` if the slab is used up.
-    pub(super) fn cut(&self, bytes: usize, align: usize) -> Option<NonNull<u8>> {
+    pub(super) fn allocate(&self, bytes: usize, align: usize) -> Option<NonNull<u8>> {
         let end = |taken: usize| {
             let end = taken.checked_next_multiple_of(align)?.checked_add(bytes)?;
             (end <= self.len && align <= HUGE_PAGE_BYTES).then_some(end)
