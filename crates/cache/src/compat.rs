@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use rustix::fd::{AsFd, OwnedFd, RawFd};
 
-use crate::cache::transfer::SENDING;
+use crate::cache::transfer::SEND_OPERATION;
 use crate::config::CacheBuilder;
 use crate::error::CacheError;
 use crate::sys::socket::duplicate_raw;
@@ -85,7 +85,8 @@ impl RawDiskCache {
         key: &str,
         socket: impl Socket<Kind>,
     ) -> Result<Option<u64>, CacheError> {
-        let socket = socket.into_descriptor().map_err(|source| self.io_error(SENDING, source))?;
+        let socket =
+            socket.into_descriptor().map_err(|source| self.io_error(SEND_OPERATION, source))?;
         self.0.0.sendfile_to_socket(key, socket).await
     }
 

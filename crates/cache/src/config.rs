@@ -41,7 +41,7 @@ pub struct CacheBuilder {
 }
 
 /// The lower bound on the default memory limit of the index, in bytes.
-pub(crate) const LEAST_INDEX_MEMORY: u64 = 64 << 20;
+pub(crate) const MIN_DEFAULT_INDEX_MEMORY: u64 = 64 << 20;
 /// The default size of a new cache, in bytes.
 pub(crate) const DEFAULT_SIZE: u64 = 1 << 30;
 
@@ -54,7 +54,7 @@ pub(crate) fn default_index_memory(size: u64) -> u64 {
 /// The limit is capped at a quarter of `system_memory`, so that a small machine with a large disk evicts objects rather than running out of
 /// memory.
 fn index_memory_for(size: u64, system_memory: Option<u64>) -> u64 {
-    (size / 2048).min(system_memory.unwrap_or(u64::MAX) / 4).max(LEAST_INDEX_MEMORY)
+    (size / 2048).min(system_memory.unwrap_or(u64::MAX) / 4).max(MIN_DEFAULT_INDEX_MEMORY)
 }
 
 impl CacheBuilder {

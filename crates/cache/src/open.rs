@@ -9,7 +9,7 @@ use straightway_buffer::LargeBufferPool;
 use crate::check::presence::FileAtPath;
 use crate::config::{CacheBuilder, DEFAULT_SIZE};
 use crate::device::file::{self, FileAccess};
-use crate::device::size::{beyond_limit, reachable, share_of_space};
+use crate::device::size::{clamp_to_max_size, share_of_space, too_large_message};
 use crate::device::{CacheFile, Device};
 use crate::durable::checkpoint;
 use crate::durable::queue::Committer;
@@ -23,7 +23,7 @@ use crate::format::{BLOCK_BYTES as BLOCK, FormatError};
 use crate::frames::pools::MemoryPools;
 use crate::info::CacheInfo;
 use crate::io::pool::BlockingPool;
-use crate::io::probe::{RewriteSafety, rewrite_hazard};
+use crate::io::probe::{RewriteSafety, probe_rewrite_safety};
 use crate::io::standard::StandardEngine;
 use crate::io::{IoEngine, IoMode};
 use crate::keys::KeyIndex;
@@ -69,7 +69,7 @@ pub(crate) fn open(
     device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
 ) -> Result<UnstartedCache, CacheError> {
     let started = Instant::now();
-    let (size, planned) = plan(&builder)?;
+    let (size, planned) = plan_layout(&builder)?;
     let portable = builder.io == IoMode::Portable;
     let opened = CacheFile::open(&builder.path, size, FileAccess { portable })?;
     let mut file = opened.file;
@@ -82,16 +82,17 @@ pub(crate) fn open(
         Some(found) => found,
         None => format(&file, planned, &builder, &buffers)?,
     };
-    let share = || builder.size_share.map(|_| reachable(size, &superblock.layout, &builder.path));
+    let share =
+        || builder.size_share.map(|_| clamp_to_max_size(size, &superblock.layout, &builder.path));
     if let Some(size) = builder.size.or_else(share).filter(|size| *size > superblock.layout.size) {
         grow(&mut file, &mut superblock, size, &builder, &buffers)?;
     }
     let hazard = probe(&mut file, &buffers, superblock.layout.probe, portable);
     if !portable && hazard.coherent {
-        file.map().map_err(failed(&builder, "mapping the cache file"))?;
+        file.map().map_err(map_io_error(&builder, "mapping the cache file"))?;
     }
     let recovered = restore(&file, &mut superblock, &builder, &buffers, formatted)?;
-    let backend = Backend::of_file(&builder, file, hazard, device)?;
+    let backend = Backend::from_file(&builder, file, hazard, device)?;
     assemble(builder, backend, memory, &superblock, recovered, started)
 }
 
@@ -104,14 +105,14 @@ pub(crate) fn open_on(
     let started = Instant::now();
     let memory = builder.memory.clone().map_or_else(MemoryPools::new, Ok)?;
     let buffers = memory.short.clone();
-    let (_, planned) = plan(&builder)?;
+    let (_, planned) = plan_layout(&builder)?;
     let found = existing_superblock(&*device, &builder, &planned, false, &buffers)?;
     let formatted = found.is_none();
     let mut superblock = found.map_or_else(|| format(&*device, planned, &builder, &buffers), Ok)?;
     let recovered = restore(&*device, &mut superblock, &builder, &buffers, formatted)?;
     // With the usual low priority, a busy machine would hold up every step of a simulation.
     let blocking = Arc::new(
-        BlockingPool::with_start(2, || {}).map_err(failed(&builder, "starting a thread"))?,
+        BlockingPool::with_start(2, || {}).map_err(map_io_error(&builder, "starting a thread"))?,
     );
     let io = Arc::new(StandardEngine::new("portable", device.clone(), blocking.clone()));
     let backend =
@@ -129,23 +130,27 @@ struct Backend {
 }
 
 impl Backend {
-    fn of_file(
+    fn from_file(
         builder: &CacheBuilder,
         file: CacheFile,
         hazard: RewriteSafety,
         device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
     ) -> Result<Self, CacheError> {
-        let place = FileAtPath::of(&builder.path, &file)
-            .map_err(failed(builder, "measuring the cache file"))?;
+        let place = FileAtPath::from_file(&builder.path, &file)
+            .map_err(map_io_error(builder, "measuring the cache file"))?;
         let file = Arc::new(file);
-        let blocking =
-            Arc::new(BlockingPool::new(IO_THREADS).map_err(failed(builder, "starting a thread"))?);
+        let blocking = Arc::new(
+            BlockingPool::new(IO_THREADS).map_err(map_io_error(builder, "starting a thread"))?,
+        );
         let io = start_engine(builder.io, &file, &blocking)?;
         Ok(Self { device: device(file), io, blocking, place, sendfile_safe: hazard.sendfile_safe })
     }
 }
 
-fn failed(builder: &CacheBuilder, what: &'static str) -> impl FnOnce(io::Error) -> CacheError {
+fn map_io_error(
+    builder: &CacheBuilder,
+    what: &'static str,
+) -> impl FnOnce(io::Error) -> CacheError {
     move |source| CacheError::Io { what, path: builder.path.clone(), source }
 }
 
@@ -160,11 +165,11 @@ fn existing_superblock(
     let Some((found, differs)) = read_superblock(device, builder, planned, fresh)? else {
         return Ok(None);
     };
-    let found = matching(found, builder)?;
+    let found = check_superblock(found, builder)?;
     if differs {
         tracing::warn!(path = %builder.path.display(), "one copy of the superblock was damaged or stale; writing it anew");
         write_superblock(device, &found, buffers)
-            .map_err(failed(builder, "writing the superblock"))?;
+            .map_err(map_io_error(builder, "writing the superblock"))?;
     }
     Ok(Some(found))
 }
@@ -180,7 +185,7 @@ fn restore(
     let Superblock { layout, secret, epoch, .. } = *superblock;
     let has_keeps = |index: &_| !keeps::used_slots(index, &layout, &secret).is_empty();
     let mut recovered = recover(device, &layout, epoch, builder.index_memory, has_keeps)
-        .map_err(failed(builder, "recovering the index"))?;
+        .map_err(map_io_error(builder, "recovering the index"))?;
     for what in recovered.damage.iter().filter(|_| !formatted) {
         tracing::warn!(path = %builder.path.display(), what, "damaged metadata");
     }
@@ -198,31 +203,31 @@ fn restore(
     }
     if upgraded || recovered.journal.lost && !formatted {
         write_superblock(device, superblock, buffers)
-            .map_err(failed(builder, "writing the superblock"))?;
+            .map_err(map_io_error(builder, "writing the superblock"))?;
     }
     Ok(recovered)
 }
 
 /// The default size of a new cache: a whole block device, or [`DEFAULT_SIZE`].
-fn usual_size(builder: &CacheBuilder) -> u64 {
+fn default_size(builder: &CacheBuilder) -> u64 {
     let device = file::block_device_len(&builder.path).unwrap_or(0);
     let whole = device / u64::from(builder.block_size.max(1)) * u64::from(builder.block_size);
     if whole > 0 { whole } else { DEFAULT_SIZE }
 }
 
 /// The size and layout that a new cache would have.
-pub(crate) fn plan(builder: &CacheBuilder) -> Result<(u64, FileLayout), CacheError> {
+pub(crate) fn plan_layout(builder: &CacheBuilder) -> Result<(u64, FileLayout), CacheError> {
     let size = match (builder.size, builder.size_share) {
         (Some(size), _) => size,
         (None, Some(percent)) => share_of_space(&builder.path, percent)
-            .map_err(failed(builder, "measuring the free space for the cache file"))?,
-        (None, None) => usual_size(builder),
+            .map_err(map_io_error(builder, "measuring the free space for the cache file"))?,
+        (None, None) => default_size(builder),
     };
     let layout = FileLayout::plan(size, builder.block_size, builder.average_object);
-    Ok((size, layout.map_err(|error| geometry(&error))?))
+    Ok((size, layout.map_err(|error| geometry_error(&error))?))
 }
 
-fn geometry(error: &FormatError) -> CacheError {
+fn geometry_error(error: &FormatError) -> CacheError {
     match error {
         FormatError::Field { what, value, reason } => {
             CacheError::Geometry { what, value: *value, reason: (*reason).to_owned() }
@@ -259,7 +264,7 @@ fn read_superblock(
             continue;
         }
         blank &= block.iter().all(|byte| *byte == 0);
-        ours |= Superblock::is_ours(&block);
+        ours |= Superblock::has_magic(&block);
         match Superblock::decode(&block) {
             Ok(superblock) => sound.push(superblock),
             Err(
@@ -303,7 +308,7 @@ fn is_all_zero(file: &dyn Device) -> io::Result<bool> {
 }
 
 /// Checks the superblock against the settings. Fails if the block size differs, or if the existing cache is larger than the requested size.
-fn matching(found: Superblock, builder: &CacheBuilder) -> Result<Superblock, CacheError> {
+fn check_superblock(found: Superblock, builder: &CacheBuilder) -> Result<Superblock, CacheError> {
     let differs = |what, value: u64, on_disk: u64| {
         let path = builder.path.display();
         let reason = format!(
@@ -332,15 +337,16 @@ fn grow(
 ) -> Result<(), CacheError> {
     let limit = superblock.layout.max_size();
     if size > limit {
-        let reason = beyond_limit(&builder.path, size, limit);
+        let reason = too_large_message(&builder.path, size, limit);
         return Err(CacheError::Geometry { what: "cache size", value: size, reason });
     }
-    let layout = superblock.layout.grown(size).map_err(|error| geometry(&error))?;
+    let layout = superblock.layout.grown_to(size).map_err(|error| geometry_error(&error))?;
     file.grow(&builder.path, size)?;
     let from = superblock.layout.size;
     tracing::info!(path = %builder.path.display(), from, to = size, "the cache file is larger now; its objects stay");
     superblock.layout = layout;
-    write_superblock(file, superblock, buffers).map_err(failed(builder, "writing the superblock"))
+    write_superblock(file, superblock, buffers)
+        .map_err(map_io_error(builder, "writing the superblock"))
 }
 
 /// Writes the superblocks of an empty cache.
@@ -409,14 +415,14 @@ fn probe(
     let probe_len = usize::try_from(PROBE_BYTES).unwrap_or(BLOCK);
     let attempt = |file: &CacheFile| {
         let mut buffer = buffers.acquire(probe_len).map_err(io::Error::other)?;
-        rewrite_hazard(file, &mut buffer, scratch)
+        probe_rewrite_safety(file, &mut buffer, scratch)
     };
     match attempt(file) {
         Ok(hazard) => hazard,
         // Some network and overlay file systems accept `O_DIRECT` and then refuse each write.
         Err(error) if file.is_direct() => {
             tracing::warn!(%error, "direct writes are refused here; writing through the page cache");
-            file.give_up_direct();
+            file.disable_direct_io();
             attempt(file).unwrap_or(none)
         }
         Err(error) => {
@@ -455,7 +461,7 @@ fn start_uring(file: &Arc<CacheFile>) -> io::Result<Arc<dyn IoEngine>> {
         .map(|engine| Arc::new(engine) as Arc<dyn IoEngine>)
 }
 
-fn pin_words(map: &SpaceMap, regions: u32) -> PinTable {
+fn build_pin_table(map: &SpaceMap, regions: u32) -> PinTable {
     let pins = PinTable::new(regions);
     for segment in map.segments() {
         pins.open(segment.first, segment.regions, segment.seq);
@@ -483,13 +489,13 @@ fn assemble(
     let sendfile = mapped && sendfile_safe;
     let orphans = Arc::new(OrphanQueue::default());
     if let Some(search) = recovered.separated {
-        orphans.search(search);
+        orphans.start_search(search);
     }
     let recovered_objects = recovered.index.client_objects();
     let index_limit = recovered.index_memory;
     let max_entries = layout.max_entries().min(table::entries_in(index_limit));
     let RecoveredPurges { generation, rules } = recovered.purges;
-    let pins = pin_words(&recovered.map, layout.regions);
+    let pins = build_pin_table(&recovered.map, layout.regions);
     let counters = Arc::new(CacheCounters::default());
     let disk = Arc::new(Disk {
         pack_tail: Arc::default(),
@@ -509,7 +515,7 @@ fn assemble(
         index: recovered.index,
         max_entries,
         segments: SegmentAllocator::new(recovered.map, pins, layout.regions),
-        rules: PurgeRules::new(generation, rules, layout.rule_bytes()),
+        rules: PurgeRules::new(generation, rules, layout.max_rule_bytes()),
         descriptions: DescriptionCache::new(builder.metadata_cache),
         dropped: DroppedEntries::default(),
         claims: BodyClaims::new(orphans.clone()),

@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::sys::residency::{lock, unlock};
 
 /// Maximum program size to lock in memory. A larger program is a debug build, or is not mainly a cache.
-const MOST_BYTES: usize = 64 << 20;
+const MAX_LOCKED_BYTES: usize = 64 << 20;
 
 /// Locks the code and constants of the calling program and its libraries in memory, and reads missing pages. Returns
 /// their size in bytes, which is 22 MiB for the node.
@@ -18,9 +18,9 @@ const MOST_BYTES: usize = 64 << 20;
 /// the program, or the process needs the capability `CAP_IPC_LOCK`. Programs above 64 MiB are not locked either.
 pub fn lock_program() -> io::Result<usize> {
     let maps = std::fs::read_to_string("/proc/self/maps")?;
-    let ranges: Vec<_> = program(&maps).collect();
+    let ranges: Vec<_> = parse_program_ranges(&maps).collect();
     let len = ranges.iter().map(Range::len).sum();
-    if len > MOST_BYTES {
+    if len > MAX_LOCKED_BYTES {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     for (count, range) in ranges.iter().enumerate() {
@@ -43,7 +43,7 @@ pub fn limit_huge_pages() -> io::Result<()> {
 }
 
 /// Parses the text of `/proc/self/maps`, and yields the address ranges that hold code and constants of the program and its libraries.
-fn program(maps: &str) -> impl Iterator<Item = Range<usize>> + '_ {
+fn parse_program_ranges(maps: &str) -> impl Iterator<Item = Range<usize>> + '_ {
     maps.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
         let addresses = fields.next()?;
@@ -73,7 +73,7 @@ mod tests {
 7f0070000000-7f0070010000 r--p 00000000 00:00 0
 7ffd6a5f0000-7ffd6a5f2000 r-xp 00000000 00:00 0                          [vdso]
 ";
-        let found: Vec<_> = program(maps).collect();
+        let found: Vec<_> = parse_program_ranges(maps).collect();
         assert_eq!(found, [0x55d0_c000_0000..0x55d0_c010_0000, 0x55d0_c010_0000..0x55d0_c100_0000]);
     }
 }

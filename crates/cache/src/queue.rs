@@ -24,15 +24,15 @@ struct Queue<T> {
 
 struct State<T> {
     items: VecDeque<T>,
-    /// Whether [`Receiver::gather`] must return immediately instead of waiting for a larger batch.
+    /// Whether [`Receiver::wait_for_batch`] must return immediately instead of waiting for a larger batch.
     urgent: bool,
-    /// Whether a receiver waits in [`Receiver::gather`] for more items.
+    /// Whether a receiver waits in [`Receiver::wait_for_batch`] for more items.
     gathering: bool,
     closed: bool,
 }
 
-/// The number of queued items at which [`Receiver::gather`] stops waiting.
-const ENOUGH: usize = 64;
+/// The number of queued items at which [`Receiver::wait_for_batch`] stops waiting.
+const FULL_BATCH_ITEMS: usize = 64;
 
 /// Creates a queue that holds at most `limit` items.
 pub(crate) fn bounded<T>(limit: usize) -> (Sender<T>, Receiver<T>) {
@@ -61,7 +61,7 @@ impl<T> Queue<T> {
         }
         state.items.push_back(item);
         state.urgent |= is_urgent;
-        let sleeps_on = state.gathering && !state.urgent && state.items.len() < ENOUGH;
+        let sleeps_on = state.gathering && !state.urgent && state.items.len() < FULL_BATCH_ITEMS;
         drop(state);
         if !sleeps_on {
             self.filled.notify_one();
@@ -73,12 +73,12 @@ impl<T> Queue<T> {
 impl<T> Sender<T> {
     /// Enqueues `item`, blocking while the queue is full. Returns the item as an error if the queue is closed.
     pub(crate) fn send(&self, item: T) -> Result<(), T> {
-        self.send_as(item, true)
+        self.send_with_urgency(item, true)
     }
 
     /// Enqueues `item`, blocking while the queue is full. If `is_urgent`, the receiver stops waiting for a larger batch in
-    /// [`Receiver::gather`]. Returns the item as an error if the queue is closed.
-    pub(crate) fn send_as(&self, item: T, is_urgent: bool) -> Result<(), T> {
+    /// [`Receiver::wait_for_batch`]. Returns the item as an error if the queue is closed.
+    pub(crate) fn send_with_urgency(&self, item: T, is_urgent: bool) -> Result<(), T> {
         let mut state = self.0.state.lock();
         while state.items.len() >= self.0.limit && !state.closed {
             self.0.emptied.wait(&mut state);
@@ -109,8 +109,8 @@ impl<T> Sender<T> {
         self.0.add(self.0.state.lock(), item, true)
     }
 
-    /// Makes the current or next [`Receiver::gather`] call return immediately instead of waiting for a larger batch.
-    pub(crate) fn hurry(&self) {
+    /// Makes the current or next [`Receiver::wait_for_batch`] call return immediately instead of waiting for a larger batch.
+    pub(crate) fn end_batch_wait(&self) {
         let mut state = self.0.state.lock();
         state.urgent = true;
         if state.gathering {
@@ -144,11 +144,12 @@ impl<T> Receiver<T> {
         self.take(self.0.state.lock())
     }
 
-    /// Waits for a batch to build up: until the deadline `until`, an urgent item, or [`ENOUGH`] items. Requires a single receiver.
-    pub(crate) fn gather(&self, until: Instant) {
+    /// Waits for a batch to build up: until the deadline `until`, an urgent item, or [`FULL_BATCH_ITEMS`] items. Requires a single
+    /// receiver.
+    pub(crate) fn wait_for_batch(&self, until: Instant) {
         let mut state = self.0.state.lock();
         state.gathering = true;
-        while !state.urgent && !state.closed && state.items.len() < ENOUGH {
+        while !state.urgent && !state.closed && state.items.len() < FULL_BATCH_ITEMS {
             if self.0.filled.wait_until(&mut state, until).timed_out() {
                 break;
             }
@@ -213,22 +214,25 @@ mod tests {
 
     #[test]
     fn a_receiver_waits_for_more_unless_something_is_urgent() {
-        let (sender, receiver) = bounded(ENOUGH);
+        let (sender, receiver) = bounded(FULL_BATCH_ITEMS);
         let hour = || Instant::now() + std::time::Duration::from_hours(1);
-        sender.send_as(1, false).expect("open");
+        sender.send_with_urgency(1, false).expect("open");
         sender.send(2).expect("open");
-        receiver.gather(hour());
+        receiver.wait_for_batch(hour());
         assert_eq!((receiver.recv(), receiver.recv()), (Some(1), Some(2)));
-        sender.hurry();
-        receiver.gather(hour());
+        sender.end_batch_wait();
+        receiver.wait_for_batch(hour());
         std::thread::scope(|scope| {
-            scope.spawn(|| (0..ENOUGH).for_each(|item| sender.send_as(item, false).expect("open")));
-            receiver.gather(hour());
-            assert_eq!(sender.len(), ENOUGH);
+            scope.spawn(|| {
+                (0..FULL_BATCH_ITEMS)
+                    .for_each(|item| sender.send_with_urgency(item, false).expect("open"))
+            });
+            receiver.wait_for_batch(hour());
+            assert_eq!(sender.len(), FULL_BATCH_ITEMS);
         });
-        receiver.gather(Instant::now());
+        receiver.wait_for_batch(Instant::now());
         sender.close();
-        receiver.gather(hour());
+        receiver.wait_for_batch(hour());
     }
 
     #[test]

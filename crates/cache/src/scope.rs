@@ -17,7 +17,7 @@ pub enum Purge {
 
 impl Purge {
     /// Converts a stored purge rule's scope back to the public type.
-    pub(crate) fn of(scope: &RuleScope) -> Self {
+    pub(crate) fn from_scope(scope: &RuleScope) -> Self {
         match scope {
             RuleScope::Prefix(prefix) if prefix.is_empty() => Self::All,
             RuleScope::Prefix(prefix) => Self::Prefix(prefix.to_string()),

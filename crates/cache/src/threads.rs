@@ -74,7 +74,7 @@ impl CacheThreads {
                 })?,
                 sweeper: spawn("sw-sweep", &engine.purging, sweep::run)?,
                 keys: spawn("sw-keys", &engine.listing, names::run)?,
-                missing_keys: spawn("sw-keys-missing", &engine.listing, names::collect)?,
+                missing_keys: spawn("sw-keys-missing", &engine.listing, names::run_rebuilder)?,
                 collector: spawn("sw-parts", &engine.eviction, orphans::run)?,
                 memory: None,
             })
@@ -83,7 +83,7 @@ impl CacheThreads {
             Ok(running) => Ok(Self { running: Mutex::new(Some(running)), scrub }),
             Err(source) => {
                 scrub.stop();
-                signal(engine);
+                signal_stop(engine);
                 Err(engine.disk.io_error("starting a thread", source))
             }
         }
@@ -93,7 +93,7 @@ impl CacheThreads {
     pub(crate) fn watch_memory(&self, engine: &Engine) -> io::Result<()> {
         if let Some(Running { memory: memory @ None, .. }) = &mut *self.running.lock() {
             *memory = Some(spawn("sw-memory", &engine.disk, |disk| {
-                while disk.frames().budget.wait(disk.frames().follow_budget()) {}
+                while disk.frames().budget.wait(disk.frames().update_limit()) {}
             })?);
         }
         Ok(())
@@ -123,15 +123,15 @@ impl CacheThreads {
         join(running.collector);
         engine.committer.stop();
         join(running.committer);
-        orphans::settle(&engine.eviction);
+        orphans::drain_at_shutdown(&engine.eviction);
         engine.committer.journal.stop();
         join(running.checkpointer);
-        checkpoint::write_last(&engine.durable)
+        checkpoint::write_final(&engine.durable)
             .map_err(|source| engine.disk.io_error("writing the last checkpoint", source))
     }
 }
 
-fn signal(engine: &Engine) {
+fn signal_stop(engine: &Engine) {
     engine.writes.packer.stop();
     engine.catalog.segments.demand.stop();
     engine.catalog.rules.stop();

@@ -124,7 +124,7 @@ impl ZeroCopyManager {
 
     /// Chooses how to send a body of `len` bytes.
     pub fn choose(&self, len: u64) -> ReadPath {
-        self.choose_by(self.config(), len)
+        self.choose_with_config(self.config(), len)
     }
 
     /// Chooses how to send a body of `len` bytes. Equivalent to [`Self::choose`], since `_local` is ignored. Use
@@ -135,16 +135,16 @@ impl ZeroCopyManager {
 
     /// Whether `sendfile` is safe, and the settings select it for `len` bytes. Ignores measured costs.
     pub(crate) fn prefers_sendfile(&self, len: u64) -> bool {
-        self.sendfile_safe && self.prefers_reference(len)
+        self.sendfile_safe && self.prefers_zero_copy(len)
     }
 
     /// Whether the settings select zero-copy sending for `len` bytes: `enable_sendfile && len >= mmap_threshold`.
-    pub(crate) fn prefers_reference(&self, len: u64) -> bool {
+    pub(crate) fn prefers_zero_copy(&self, len: u64) -> bool {
         let config = self.config();
         config.enable_sendfile && len >= config.mmap_threshold as u64
     }
 
-    pub(crate) fn choose_by(&self, config: ZeroCopyConfig, len: u64) -> ReadPath {
+    pub(crate) fn choose_with_config(&self, config: ZeroCopyConfig, len: u64) -> ReadPath {
         if !self.mapped {
             return ReadPath::Pread;
         }
@@ -155,7 +155,9 @@ impl ZeroCopyManager {
             (true, true) => ReadPath::Sendfile,
             (true, false) => ReadPath::Mapped,
         };
-        let chosen = if config.adaptive && !(opening == ReadPath::Sendfile && len >= LONG_BYTES) {
+        let chosen = if config.adaptive
+            && !(opening == ReadPath::Sendfile && len >= ALWAYS_SENDFILE_BYTES)
+        {
             self.class(len).choose(opening, [!above, true, sendfile])
         } else {
             opening
@@ -241,11 +243,11 @@ impl ZeroCopyManager {
 
 /// From this body length on, the adaptive mode tries no alternatives to `sendfile`, because a copy costs far more than the extra system
 /// call.
-const LONG_BYTES: u64 = 256 * 1024;
+const ALWAYS_SENDFILE_BYTES: u64 = 256 * 1024;
 /// The number of size classes, which cover bodies of up to 2^47 bytes.
 const SIZE_CLASSES: usize = 48;
 /// Number of transfers that use the initial [`ReadPath`] before alternatives are tried.
-const WARM_UP: u64 = 64;
+const WARM_UP_TRANSFERS: u64 = 64;
 /// One in this many transfers tries an alternative [`ReadPath`] to measure its cost.
 const EXPLORE_EVERY: u64 = 64;
 /// Each new sample has the weight `1 / 2^AVERAGE_SHIFT` (1/16) in the moving average.
@@ -263,7 +265,7 @@ const PATHS: [ReadPath; 3] = [ReadPath::Pread, ReadPath::Mapped, ReadPath::Sendf
 impl SizeClass {
     fn choose(&self, opening: ReadPath, allowed: [bool; 3]) -> ReadPath {
         let turn = self.choices.fetch_add(1, Ordering::Relaxed);
-        if turn < WARM_UP {
+        if turn < WARM_UP_TRANSFERS {
             return opening;
         }
         let candidates = || PATHS.into_iter().filter(|path| allowed[*path as usize]);
@@ -360,8 +362,8 @@ mod tests {
         m.observe(ReadPath::Mapped, 100_000, 2000);
         let by_reference = (0..1000).filter(|_| m.choose_for(100_000, true) == ReadPath::Sendfile);
         assert!(by_reference.count() > 950);
-        m.observe(ReadPath::Mapped, LONG_BYTES, 1);
-        assert!((0..1000).all(|_| m.choose_for(LONG_BYTES, true) == ReadPath::Sendfile));
+        m.observe(ReadPath::Mapped, ALWAYS_SENDFILE_BYTES, 1);
+        assert!((0..1000).all(|_| m.choose_for(ALWAYS_SENDFILE_BYTES, true) == ReadPath::Sendfile));
     }
 
     #[test]

@@ -25,11 +25,11 @@ impl RawDiskCache {
         let bytes = if mapped { object.bytes() } else { None };
         let Some(bytes) = bytes else {
             manager.count_skipped();
-            return object.or_miss(object.read(0..object.len(), Reason::SmallRead).await);
+            return object.damage_to_miss(object.read(0..object.len(), Reason::SmallRead).await);
         };
         // Verified whole before it is handed out, because no later step checks it.
         let prepared = object.prepare(0..object.len()).await;
-        object.or_miss(prepared.map(|()| {
+        object.damage_to_miss(prepared.map(|()| {
             manager.count_mapped(object.len());
             bytes
         }))

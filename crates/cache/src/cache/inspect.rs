@@ -6,7 +6,7 @@ use crate::check::read_back::ReadBack;
 use crate::error::CacheError;
 use crate::format::location::ExtentRole;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
-use crate::list::measure::each_key;
+use crate::list::measure::for_each_key;
 use crate::read::Object;
 
 impl RawDiskCache {
@@ -15,7 +15,7 @@ impl RawDiskCache {
     /// Includes expired and purged objects that are still in the index. Returns `false` if a disk error caused keys to be missed.
     #[doc(hidden)]
     pub fn each_key(&self, prefixes: &[String], visit: impl FnMut(&str)) -> bool {
-        each_key(&self.engine().listing, prefixes, visit)
+        for_each_key(&self.engine().listing, prefixes, visit)
     }
 
     /// An upper bound on the length of a key's body in bytes, from the index alone. `None`: the key has no object.
@@ -31,7 +31,7 @@ impl RawDiskCache {
     /// not in the index.
     #[doc(hidden)]
     pub fn read_back(&self, key: &str) -> Option<ReadBack> {
-        ReadBack::of(&self.engine().reads, key)
+        ReadBack::for_key(&self.engine().reads, key)
     }
 
     /// Whether the object under `key` was evicted recently. Evictions before the last restart are not remembered.
@@ -59,7 +59,7 @@ impl RawDiskCache {
         if !(1..=max_len).contains(&object.len()) {
             return Some((object, None));
         }
-        let object = object.holding();
+        let object = object.with_pinned_parts();
         let body = object.read_blocking(&(0..object.len())).ok()?;
         Some((object, Some(body)))
     }

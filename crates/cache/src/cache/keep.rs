@@ -22,12 +22,12 @@ impl RawDiskCache {
     /// not a valid key.
     #[doc(hidden)]
     pub async fn keep(&self, keep: Keep) -> Result<(), CacheError> {
-        self.keep_within(keep, self.keep_limit()).await
+        self.keep_with_limit(keep, self.keep_limit()).await
     }
 
     /// Creates or replaces a [`Keep`], which protects objects from eviction. `limit` is the maximum number of bytes that all keeps together
     /// may reserve.
-    pub(crate) async fn keep_within(&self, keep: Keep, limit: u64) -> Result<(), CacheError> {
+    pub(crate) async fn keep_with_limit(&self, keep: Keep, limit: u64) -> Result<(), CacheError> {
         self.with_records(move |records, writes| records.put(writes, &keep, limit)).await
     }
 
@@ -54,7 +54,10 @@ impl RawDiskCache {
     }
 
     /// Reads the [`Keep`] called `name` after all keep updates in progress have finished, including updates whose callers were cancelled.
-    pub(crate) async fn settled_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
+    pub(crate) async fn read_keep_after_updates(
+        &self,
+        name: &str,
+    ) -> Result<Option<Keep>, CacheError> {
         let name = name.to_owned();
         self.with_records(move |_, writes| KeepRecords::read(writes, &name)).await
     }

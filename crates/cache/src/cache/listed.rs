@@ -9,7 +9,7 @@ impl RawDiskCache {
     /// Returns the metadata of the object under `key`. Unlike [`Self::stat`], also finds expired objects that still appear in listings.
     #[doc(hidden)]
     pub async fn listed(&self, key: &str) -> Result<Option<ObjectMeta>, CacheError> {
-        Ok(self.engine().reads.listed(key).await?.map(|description| description.meta.clone()))
+        Ok(self.engine().reads.find_listed(key).await?.map(|description| description.meta.clone()))
     }
 
     /// Iterates over the objects tagged `tag`, starting at `cursor`. The iterator may also yield objects without the tag, so the caller
@@ -18,8 +18,11 @@ impl RawDiskCache {
     pub async fn iter_tag(&self, tag: &str, cursor: u64) -> ObjectIter {
         let listing = self.engine().listing.clone();
         let scope = RuleScope::Tag(tag.into());
-        let walk =
-            self.engine().disk.blocking.run(move || ObjectIter::within(&listing, &scope, cursor));
+        let walk = self
+            .engine()
+            .disk
+            .blocking
+            .run(move || ObjectIter::with_scope(&listing, &scope, cursor));
         walk.await.unwrap_or_else(|| self.iter_from(cursor))
     }
 }

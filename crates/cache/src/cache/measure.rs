@@ -12,7 +12,7 @@ impl RawDiskCache {
     pub fn bytes_hit_within(&self, time: Duration) -> u64 {
         let segments = &self.engine().catalog.segments;
         let has_keeps = self.kept_bytes() > 0;
-        let was_hit = segments.last_hits.within(time);
+        let was_hit = segments.last_hits.hit_within(time);
         let space = segments.space.lock();
         let ordinary =
             space.map.segments().filter(|segment| !(has_keeps && segment.kind.is_kept()));

@@ -1,8 +1,8 @@
 //! Settings and statistics of the in-memory cache for large bodies.
 use crate::cache::RawDiskCache;
 use crate::frames::buffer::BodyBuffer;
-use crate::memory::default_setting;
-use crate::memory::system::{group_limit, usable_memory};
+use crate::memory::default_memory_limit;
+use crate::memory::system::{cgroup_limit, usable_memory};
 use crate::sys::memory::memory_bytes;
 
 /// Statistics of the in-memory cache for bodies of 64 KiB or more. All values are in bytes.
@@ -41,7 +41,7 @@ impl RawDiskCache {
         }
         let frames = self.engine().disk.frames();
         frames.budget.set(bytes);
-        frames.follow_budget();
+        frames.update_limit();
     }
 
     /// Suggests a size in bytes for the in-memory body cache ([`Self::set_memory`]) on a server. The result is the cache file's size,
@@ -68,8 +68,8 @@ impl RawDiskCache {
         MemoryStats {
             setting: frames.budget.setting(),
             limit: frames.limit(),
-            resident: frames.resident(),
-            lent: frames.lent(),
+            resident: frames.resident_bytes(),
+            lent: frames.bytes_in_use(),
             bytes_from_memory: frames.bytes_from_memory.read(),
             bytes_from_disk: frames.bytes_from_disk.read(),
         }
@@ -98,7 +98,11 @@ impl RawDiskCache {
 
 /// Suggests a size in bytes for the in-memory body cache, given cache files that total `size` bytes.
 pub(crate) fn suggested_memory(size: u64) -> u64 {
-    default_setting(size, usable_memory().unwrap_or_else(|| memory_bytes() as u64), group_limit())
+    default_memory_limit(
+        size,
+        usable_memory().unwrap_or_else(|| memory_bytes() as u64),
+        cgroup_limit(),
+    )
 }
 
 #[cfg(test)]

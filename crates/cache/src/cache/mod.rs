@@ -35,7 +35,7 @@ use crate::info::{CacheInfo, SegmentInfo, SegmentKind};
 use crate::list::iter::ObjectIter;
 use crate::list::names;
 use crate::meta::{ObjectMeta, check_key};
-use crate::open::{UnstartedCache, open, plan};
+use crate::open::{UnstartedCache, open, plan_layout};
 use crate::purge::{Purged, overdue};
 use crate::read::{Known, Object};
 use crate::scope::Purge;
@@ -46,7 +46,7 @@ use crate::write::object::{Expect, ObjectWriter, StoreOptions, Stored};
 use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
 /// Maximum number of removals that [`RawDiskCache::discard`] commits in one batch.
-const DISCARDED_TOGETHER: usize = 64;
+const MAX_DISCARD_BATCH: usize = 64;
 
 /// A cache in one preallocated file or block device. Clones share it; the last one dropped stops its threads.
 #[derive(Debug, Clone)]
@@ -68,7 +68,7 @@ impl CacheBuilder {
     /// # Errors
     /// [`CacheError::Geometry`] names the value that does not fit.
     pub fn check(&self) -> Result<(), CacheError> {
-        plan(self).map(drop)
+        plan_layout(self).map(drop)
     }
 
     /// Opens the cache, creating the file when it does not exist.
@@ -210,7 +210,7 @@ impl RawDiskCache {
     ) -> Result<ObjectWriter, CacheError> {
         check_key(key)?;
         if self.engine().catalog.rules.has_overdue() {
-            Box::pin(overdue::settle_for(&self.engine().purging, key, &options.tags)).await?;
+            Box::pin(overdue::retry_matching(&self.engine().purging, key, &options.tags)).await?;
         }
         let limit = limit.min(self.largest_possible());
         ObjectWriter::new(self.0.engine.writes.clone(), key, len, limit, options)
@@ -219,14 +219,16 @@ impl RawDiskCache {
     /// Returns a copy of the body stored under `key`, or `None` on a miss.
     pub async fn lookup(&self, key: &str) -> Result<Option<Bytes>, CacheError> {
         match self.open(key).await? {
-            Some(object) => object.or_miss(object.read(0..object.len(), Reason::SmallRead).await),
+            Some(object) => {
+                object.damage_to_miss(object.read(0..object.len(), Reason::SmallRead).await)
+            }
             None => Ok(None),
         }
     }
 
     /// Writes the queued objects now, instead of waiting to batch them with more objects (see [`ObjectWriter::share_writes`]).
     pub fn hurry(&self) {
-        self.0.engine.writes.packer.hurry();
+        self.0.engine.writes.packer.end_batch_wait();
     }
 
     /// Opens the object under `key` for streaming or range reads. Records a hit or a miss in the statistics.
@@ -256,14 +258,14 @@ impl RawDiskCache {
     /// # }
     /// ```
     pub fn open_known(&self, known: &Known) -> Option<Object> {
-        self.engine().reads.open_known(&known.0)
+        self.engine().reads.reopen(&known.0)
     }
 
     /// Whether this object is still the current version of its key.
     pub fn is_current(&self, known: &Known) -> bool {
         let catalog = &self.engine().catalog;
         let description = &known.0;
-        let is_there = |now: Location| now.same_place(description.location());
+        let is_there = |now: Location| now.is_same_extent(description.location());
         !catalog.rules.is_purged(description)
             && catalog.index.find(description.hash).is_some_and(is_there)
     }
@@ -289,7 +291,7 @@ impl RawDiskCache {
     /// observers. That saves a read and a flush for each object.
     pub async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
         let engine = &self.0.engine;
-        for some in keys.chunks(DISCARDED_TOGETHER) {
+        for some in keys.chunks(MAX_DISCARD_BATCH) {
             let change = |key: &String| IndexChange::Remove {
                 hash: engine.catalog.hash(key),
                 current: ExpectedExtent::Any,
@@ -342,14 +344,14 @@ impl RawDiskCache {
     /// Retries failed removals and purges, to make them durable.
     #[doc(hidden)]
     pub async fn settle_purges(&self) -> Result<(), CacheError> {
-        overdue::settle(&self.engine().purging).await
+        overdue::retry_all(&self.engine().purging).await
     }
 
     /// Whether `key` may have a stored object or an upload in progress. Never waits for the disk.
     #[doc(hidden)]
     pub fn may_hold(&self, key: &str) -> bool {
         let catalog = &self.engine().catalog;
-        catalog.may_hold(catalog.hash(key))
+        catalog.has_object_or_upload(catalog.hash(key))
     }
 
     /// Returns a random secret that is specific to this cache file and stable across restarts.
@@ -427,7 +429,7 @@ impl RawDiskCache {
         let listing = self.0.engine.listing.clone();
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
-        let sorted = move || names::sorted(&listing, &prefix, after.as_deref(), at_most);
+        let sorted = move || names::sorted_keys(&listing, &prefix, after.as_deref(), at_most);
         self.0.engine.disk.blocking.run(sorted).await.flatten()
     }
 
@@ -489,7 +491,7 @@ impl RawDiskCache {
     /// usable, but its objects are lost when the cache is closed.
     pub async fn presence(&self) -> Result<Presence, CacheError> {
         let place = self.0.place.clone();
-        let looking = tokio::task::spawn_blocking(move || place.look());
+        let looking = tokio::task::spawn_blocking(move || place.check());
         let found = looking.await.map_err(io::Error::other).and_then(|found| found);
         found.map_err(|source| {
             let path = self.0.engine.disk.path.clone();
@@ -507,10 +509,10 @@ impl RawDiskCache {
     #[doc(hidden)]
     pub fn probe_disk(&self) {
         let disk = &self.engine().disk;
-        if self.disk_watch().oldest().is_none() {
+        if self.disk_watch().oldest_age().is_none() {
             let device = disk.device.clone();
             disk.blocking
-                .try_run(move || device.file().into_iter().for_each(CacheFile::write_nothing));
+                .try_run(move || device.file().into_iter().for_each(CacheFile::probe_frozen_fs));
         }
     }
 

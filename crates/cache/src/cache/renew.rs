@@ -51,7 +51,7 @@ impl RawDiskCache {
         let description = object.description();
         crate::write::object::check_tags_and_attributes(&tags, &attributes)?;
         let changed = || CacheError::PreconditionFailed { key: description.meta.key.clone() };
-        let mut upload = engine.catalog.rules.begin(description.hash);
+        let mut upload = engine.catalog.rules.begin_upload(description.hash);
         upload.retags = tags != description.meta.tags;
         // Purges that cover the stored object must cover the renewed one. With other tags they would not, so there must be none.
         if upload.retags && engine.catalog.rules.is_purged(description) {
@@ -63,7 +63,7 @@ impl RawDiskCache {
             None if object.len() < CHUNK_BYTES as u64 => {
                 (object.read(0..object.len(), Reason::Relocate).await?, None)
             }
-            None => (Bytes::new(), Some(divide(engine, object).await?)),
+            None => (Bytes::new(), Some(copy_into_parts(engine, object).await?)),
         };
         let divided = claim.as_ref().map(|claim| claim.divided).or(description.annex.divided);
         let mut meta = ObjectMeta { tags, ..description.meta.clone() };
@@ -112,7 +112,7 @@ impl RawDiskCache {
 }
 
 /// Copies a large, contiguously stored body into separately stored parts, so that a new header can refer to it.
-async fn divide(engine: &Engine, object: &Object) -> Result<BodyClaim, CacheError> {
+async fn copy_into_parts(engine: &Engine, object: &Object) -> Result<BodyClaim, CacheError> {
     let description = object.description();
     let mut parts =
         PartWriter::new(&engine.writes, description.hash, description.generation, Arc::default())?;

@@ -8,7 +8,7 @@ use crate::error::CacheError;
 use crate::list::walk::walk;
 
 /// Maximum number of removals that are committed in one batch.
-const BATCH: usize = 1024;
+const MAX_REMOVAL_BATCH: usize = 1024;
 
 /// A predicate that gets an object's key and tags, and returns `true` if the object stays.
 #[doc(hidden)]
@@ -24,7 +24,7 @@ impl RawDiskCache {
     pub async fn retain(&self, why: &str, is_spared: SpareTest) -> Result<(), CacheError> {
         self.sync().await?;
         let cache = self.clone();
-        let dropped = tokio::task::spawn_blocking(move || cache.drop_others(&is_spared)).await;
+        let dropped = tokio::task::spawn_blocking(move || cache.remove_unspared(&is_spared)).await;
         let dropped = dropped.unwrap_or_else(|error| Err(io::Error::other(error)));
         let (objects, bytes) =
             dropped.map_err(|source| self.io_error("dropping outdated objects", source))?;
@@ -37,7 +37,7 @@ impl RawDiskCache {
     }
 
     /// Removes every object for which `is_spared` returns `false`. Returns `(objects, bytes)` removed. Blocks.
-    fn drop_others(&self, is_spared: &SpareTest) -> io::Result<(u64, u64)> {
+    fn remove_unspared(&self, is_spared: &SpareTest) -> io::Result<(u64, u64)> {
         let engine = self.engine();
         let commit = |hashes: &mut Vec<u64>| -> io::Result<()> {
             let removal = |hash| IndexChange::Remove {
@@ -46,7 +46,7 @@ impl RawDiskCache {
                 why: RemovalCause::Discarded,
             };
             let changes = hashes.drain(..).map(|hash| (removal(hash), None)).collect();
-            for outcome in engine.committer.try_commit_together(changes) {
+            for outcome in engine.committer.try_commit_batch_blocking(changes) {
                 match outcome {
                     Ok(true) => {}
                     Ok(false) => return Err(io::Error::other("an object has changed meanwhile")),
@@ -66,7 +66,7 @@ impl RawDiskCache {
                 objects += 1;
                 bytes += header.body_len;
             }
-            if hashes.len() >= BATCH {
+            if hashes.len() >= MAX_REMOVAL_BATCH {
                 committed = commit(&mut hashes);
             }
             committed.is_ok()

@@ -15,12 +15,12 @@ use crate::sys::socket::send_slices;
 use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
 /// The usual maximum number of cache file bytes per send call. Before each call, callers check that those bytes are in the page cache.
-pub(crate) const PART_BYTES: usize = 256 * 1024;
-/// Maximum length of one `sendfile` call, enough for a whole stored part of a large body. Under memory pressure [`PART_BYTES`] applies
+pub(crate) const SEND_BYTES: usize = 256 * 1024;
+/// Maximum length of one `sendfile` call, enough for a whole stored part of a large body. Under memory pressure [`SEND_BYTES`] applies
 /// instead, because the kernel might drop verified pages before a long call reaches them.
-const WHOLE_PART_BYTES: usize = 2 << 20;
+const MAX_SENDFILE_BYTES: usize = 2 << 20;
 /// Maximum number of slices in a vectored write that includes memory-mapped bytes.
-const MOST_SLICES: usize = 16;
+const MAX_IO_SLICES: usize = 16;
 
 /// The outcome of [`RawDiskCache::send_verified`].
 #[doc(hidden)]
@@ -59,9 +59,9 @@ impl RawDiskCache {
         slices: &[IoSlice<'_>],
         way: ReadPath,
     ) -> io::Result<SendOutcome> {
-        let mapped = self.first_mapped_within(slices, WHOLE_PART_BYTES);
-        if self.engine().disk.frames().is_on()
-            && let Some(sending) = self.send_framed(
+        let mapped = self.first_mapped_within(slices, MAX_SENDFILE_BYTES);
+        if self.engine().disk.frames().is_enabled()
+            && let Some(sending) = self.send_from_frames(
                 socket,
                 &slices[..mapped.map_or(slices.len(), |(index, _)| index)],
                 way,
@@ -78,13 +78,13 @@ impl RawDiskCache {
         let part = if way == ReadPath::Sendfile && !reads.is_memory_short() {
             whole
         } else {
-            FileRange { len: whole.len.min(PART_BYTES as u64), ..whole }
+            FileRange { len: whole.len.min(SEND_BYTES as u64), ..whole }
         };
         if !reads.joined.resolve(part).is_some_and(|part| reads.may_send(part)) {
-            let sending = self.send_later(object.cloned(), socket, slices, way);
+            let sending = self.send_in_background(object.cloned(), socket, slices, way);
             return Ok(SendOutcome::FromDisk(Box::pin(sending)));
         }
-        let sent = self.send_watched(socket, slices, (index, part), way)?;
+        let sent = self.send_detecting_disk_wait(socket, slices, (index, part), way)?;
         if is_counted {
             let before: usize = slices[..index].iter().map(|slice| slice.len()).sum();
             if sent > before {
@@ -96,7 +96,7 @@ impl RawDiskCache {
 
     /// Finds the first run of `slices` that points into the in-memory body cache, and sends it without copying. Any preceding slices are
     /// sent first with an ordinary write. Returns `None`, with nothing sent, if the caller should copy instead.
-    fn send_framed(
+    fn send_from_frames(
         &self,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
@@ -104,11 +104,11 @@ impl RawDiskCache {
     ) -> Option<io::Result<usize>> {
         let frames = self.engine().disk.frames();
         let zero_copy = self.zero_copy();
-        let run = frames.first_run(slices)?;
+        let run = frames.first_spliceable_run(slices)?;
         let before = &slices[..run.start];
         let run = &slices[run];
         let len = |slices: &[IoSlice<'_>]| slices.iter().map(|slice| slice.len()).sum::<usize>();
-        let is_counted = way == ReadPath::Pread && zero_copy.prefers_reference(len(run) as u64);
+        let is_counted = way == ReadPath::Pread && zero_copy.prefers_zero_copy(len(run) as u64);
         if way != ReadPath::Sendfile && !is_counted {
             return None;
         }
@@ -156,12 +156,12 @@ impl RawDiskCache {
         let Some((index, part)) = self.first_mapped(slices) else {
             return send_slices(socket, slices, false);
         };
-        self.send_watched(socket, slices, (index, part), way)
+        self.send_detecting_disk_wait(socket, slices, (index, part), way)
     }
 
     /// Sends `slices` up to and including the memory-mapped range `next`; may send less. Records in the statistics if the send blocked on
     /// the disk.
-    fn send_watched(
+    fn send_detecting_disk_wait(
         &self,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
@@ -170,7 +170,7 @@ impl RawDiskCache {
     ) -> io::Result<usize> {
         let by_reference = way == ReadPath::Sendfile && self.info().sendfile;
         let send = || send_part(&self.engine().reads, socket, slices, next, by_reference);
-        let (sent, blocked) = stall::watched(send);
+        let (sent, blocked) = stall::detect_disk_wait(send);
         if blocked {
             ZeroCopyManager::count_blocked_send();
         }
@@ -188,10 +188,10 @@ impl RawDiskCache {
         slices: &[IoSlice<'_>],
         way: ReadPath,
     ) -> impl Future<Output = io::Result<usize>> + Send + use<> {
-        self.send_later(Some(object.clone()), socket, slices, way)
+        self.send_in_background(Some(object.clone()), socket, slices, way)
     }
 
-    fn send_later(
+    fn send_in_background(
         &self,
         object: Option<Object>,
         socket: BorrowedFd<'_>,
@@ -240,14 +240,14 @@ impl RawDiskCache {
         let reads = self.engine().reads.clone();
         let job = self.engine().disk.blocking.run(move || {
             let place = reads.joined.resolve(range).ok_or(CacheError::Closed)?;
-            reads.owner_of(object.as_ref(), place).ok_or(CacheError::Closed)?.copy_place(place)
+            reads.owner_of(object.as_ref(), place).ok_or(CacheError::Closed)?.copy_file_range(place)
         });
         async move { job.await.ok_or(CacheError::Closed)? }
     }
 
-    /// Finds the first slice that points into the memory-mapped cache file. Returns its index and its file range, capped at [`PART_BYTES`].
+    /// Finds the first slice that points into the memory-mapped cache file. Returns its index and its file range, capped at [`SEND_BYTES`].
     fn first_mapped(&self, slices: &[IoSlice<'_>]) -> Option<(usize, FileRange)> {
-        self.first_mapped_within(slices, PART_BYTES)
+        self.first_mapped_within(slices, SEND_BYTES)
     }
 
     fn first_mapped_within(
@@ -285,11 +285,11 @@ fn send_part(
             Err(error) => Err(error),
         };
     }
-    let mut run = [IoSlice::new(&[]); MOST_SLICES];
+    let mut run = [IoSlice::new(&[]); MAX_IO_SLICES];
     let (Some(head), Some(mapped)) = (run.get_mut(..=index), rest.first()) else {
         return send_slices(socket, before, true);
     };
-    let len = usize::try_from(part.len).unwrap_or(PART_BYTES);
+    let len = usize::try_from(part.len).unwrap_or(SEND_BYTES);
     head[..index].copy_from_slice(before);
     head[index] = IoSlice::new(&mapped[..len]);
     send_slices(socket, head, false)
@@ -326,17 +326,17 @@ impl FromDisk {
         owner.page_in_blocking(place).map_err(io::Error::other)?;
         let len = usize::try_from(place.len).map_err(io::Error::other)?;
         let file = reads.disk.mapped_file().ok_or(io::ErrorKind::Unsupported)?;
-        file.forget_use(place);
+        file.clear_accessed(place);
         let mapped = file.slice(place.offset, len);
         let (Some(mapped), Some(socket)) = (mapped, self.socket) else { return Ok(0) };
         let slices = [IoSlice::new(&self.before), IoSlice::new(mapped.as_ref())];
         match send_part(reads, socket.as_fd(), &slices, (1, place), self.by_reference) {
-            Err(error) if is_passing(&error) => Ok(0),
+            Err(error) if is_transient(&error) => Ok(0),
             sent => sent,
         }
     }
 }
 
-fn is_passing(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }

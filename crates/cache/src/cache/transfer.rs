@@ -15,7 +15,7 @@ use rustix::net::sockopt;
 use straightway_buffer::Reason;
 
 use crate::cache::RawDiskCache;
-use crate::cache::send::PART_BYTES;
+use crate::cache::send::SEND_BYTES;
 use crate::error::CacheError;
 use crate::io::reactor::Reactor;
 use crate::read::Object;
@@ -25,11 +25,11 @@ use crate::zero_copy::ReadPath;
 /// Maximum number of bytes copied at a time when zero-copy is not possible. Equals the largest tier of the buffer pool.
 const COPY_BYTES: u64 = 64 * 1024;
 /// The minimum number of bytes that a writable socket is assumed to accept, however small its send buffer is.
-const LEAST_ROOM_BYTES: usize = 1024;
+const MIN_WRITABLE_BYTES: usize = 1024;
 /// How long `sendfile` is avoided on blocking sockets after a call has blocked.
 const SENDFILE_PAUSE: Duration = Duration::from_secs(1);
 /// The operation name used in error messages.
-pub(crate) const SENDING: &str = "sending an object";
+pub(crate) const SEND_OPERATION: &str = "sending an object";
 
 /// The state that the transfers of a cache share.
 #[derive(Debug, Default)]
@@ -77,7 +77,7 @@ impl<'a> SocketTransfer<'a> {
             cache,
             object,
             socket,
-            way: way_of(cache),
+            way: choose_read_path(cache),
             sent: 0,
             copy: Bytes::new(),
             sendfile_bytes: 0,
@@ -88,7 +88,7 @@ impl<'a> SocketTransfer<'a> {
     /// Sends the body, and returns its length.
     pub(super) async fn run(mut self) -> Result<u64, CacheError> {
         let cache = self.cache;
-        let failed = |source| cache.io_error(SENDING, source);
+        let failed = |source| cache.io_error(SEND_OPERATION, source);
         while self.sent < self.object.len() {
             match self.send_next().await? {
                 Ok(bytes) => {
@@ -105,7 +105,7 @@ impl<'a> SocketTransfer<'a> {
                 Err(error) => return Err(failed(error)),
             }
         }
-        self.record();
+        self.record_stats();
         Ok(self.sent)
     }
 
@@ -115,7 +115,7 @@ impl<'a> SocketTransfer<'a> {
             if let Some(mapped) = self.verified_slice().await? {
                 return Ok(self.send_mapped(&mapped));
             }
-            self.copy = self.object.read(self.next(COPY_BYTES), Reason::SmallRead).await?;
+            self.copy = self.object.read(self.next_range(COPY_BYTES), Reason::SmallRead).await?;
         }
         Ok(self.send(&self.copy, ReadPath::Pread).inspect(|bytes| self.copy.advance(*bytes)))
     }
@@ -126,7 +126,7 @@ impl<'a> SocketTransfer<'a> {
         if self.way == ReadPath::Pread {
             return Ok(None);
         }
-        let next = self.next(PART_BYTES as u64);
+        let next = self.next_range(SEND_BYTES as u64);
         if !self.object.is_ready(next.clone()) {
             self.object.prepare(next.clone()).await?;
             if !self.object.is_ready(next.clone()) {
@@ -138,7 +138,7 @@ impl<'a> SocketTransfer<'a> {
 
     /// Returns the next body range to send. It has at most `most_bytes` bytes, and stays within the current read window
     /// ([`Object::window_at`]).
-    fn next(&self, most_bytes: u64) -> Range<u64> {
+    fn next_range(&self, most_bytes: u64) -> Range<u64> {
         self.sent..self.object.window_at(self.sent).end.min(self.sent + most_bytes)
     }
 
@@ -160,7 +160,7 @@ impl<'a> SocketTransfer<'a> {
             return send(bytes);
         }
         // `O_NONBLOCK` is not set for the call, because it would also fail the reads of other threads.
-        let offered = bytes.len().min(room_bytes(self.socket)?);
+        let offered = bytes.len().min(writable_bytes(self.socket)?);
         let sent = with_least_timeout(self.socket, || send(&bytes[..offered]));
         let has_waited = match &sent {
             Ok(sent) => *sent < offered,
@@ -174,7 +174,7 @@ impl<'a> SocketTransfer<'a> {
 
     /// Adds the bytes sent by `sendfile` and from the memory mapping to the statistics. Copied bytes were already counted when they were
     /// read.
-    fn record(&self) {
+    fn record_stats(&self) {
         let is_empty = self.object.is_empty();
         for (way, bytes) in
             [(ReadPath::Sendfile, self.sendfile_bytes), (ReadPath::Mapped, self.mapped_bytes)]
@@ -187,7 +187,7 @@ impl<'a> SocketTransfer<'a> {
 }
 
 /// Chooses how `cache` sends bodies: by `sendfile`, from the memory mapping, or by copying.
-fn way_of(cache: &RawDiskCache) -> ReadPath {
+fn choose_read_path(cache: &RawDiskCache) -> ReadPath {
     if !cache.engine().reads.tracks_pages() {
         return ReadPath::Pread;
     }
@@ -198,12 +198,12 @@ fn way_of(cache: &RawDiskCache) -> ReadPath {
 /// Estimates how many bytes `socket` accepts without blocking. Fails with [`io::ErrorKind::WouldBlock`] if its send buffer is full.
 ///
 /// A writable socket has a third of its buffer free, unless `TCP_NOTSENT_LOWAT` or a lack of memory limits it further.
-fn room_bytes(socket: BorrowedFd<'_>) -> io::Result<usize> {
+fn writable_bytes(socket: BorrowedFd<'_>) -> io::Result<usize> {
     let buffer_bytes = sockopt::socket_send_buffer_size(socket)?;
     if poll(&mut [PollFd::new(&socket, PollFlags::OUT)], Some(&Timespec::default()))? == 0 {
         return Err(io::ErrorKind::WouldBlock.into());
     }
-    Ok((buffer_bytes / 4).max(LEAST_ROOM_BYTES))
+    Ok((buffer_bytes / 4).max(MIN_WRITABLE_BYTES))
 }
 
 #[cfg(test)]

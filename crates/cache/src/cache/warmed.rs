@@ -3,7 +3,7 @@ use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 
 /// The maximum value of an index entry's use count.
-const ALL_MARKS: u64 = 3;
+const MAX_USE_COUNT: u64 = 3;
 
 impl RawDiskCache {
     /// Sets the object's use count to the maximum, so that other objects are evicted first. Never waits for the disk.
@@ -12,7 +12,7 @@ impl RawDiskCache {
         let catalog = &self.engine().catalog;
         let hash = catalog.hash(key);
         if let Some(location) = catalog.index.find(hash) {
-            catalog.index.set_marks(hash, location, ALL_MARKS);
+            catalog.index.set_use_count(hash, location, MAX_USE_COUNT);
         }
     }
 

@@ -98,7 +98,7 @@ pub fn fsck(
     let failed =
         |what| move |source: io::Error| CacheError::Io { what, path: path.to_path_buf(), source };
     let file = CacheFile::open_existing(path, FileAccess { portable: false })?;
-    let (superblock, metadata_damage) = superblock(&file, path)?;
+    let (superblock, metadata_damage) = read_superblock(&file, path)?;
     // Twice the memory that the entries need, so that none is left out.
     let index_memory = superblock.layout.max_entries().saturating_mul(32);
     let recovered =
@@ -123,17 +123,17 @@ pub fn fsck(
     // Parts before the objects that need them, both in the order of the file, so that the disk reads ahead.
     entries.sort_unstable_by_key(|(_, location)| (!location.is_internal(), location.unit()));
     for (done, (hash, location)) in (1..).zip(entries) {
-        if let Err(error) = check.extent(hash, location) {
+        if let Err(error) = check.check_extent(hash, location) {
             // An unreadable sector counts as a damaged object, as in a node, and the check continues.
             let offset = location.unit() * UNIT_BYTES;
-            check.damaged(None, offset, format!("cannot be read: {error}"));
+            check.report_damage(None, offset, format!("cannot be read: {error}"));
         }
         progress(FsckProgress { done, total, bytes: check.report.bytes });
     }
     Ok(check.report)
 }
 
-fn superblock(file: &CacheFile, path: &Path) -> Result<(Superblock, Vec<String>), CacheError> {
+fn read_superblock(file: &CacheFile, path: &Path) -> Result<(Superblock, Vec<String>), CacheError> {
     let mut damage = Vec::new();
     let mut found = None;
     let mut ours = false;
@@ -143,7 +143,7 @@ fn superblock(file: &CacheFile, path: &Path) -> Result<(Superblock, Vec<String>)
             damage.push(format!("superblock {copy}: {error}"));
             continue;
         }
-        ours |= Superblock::is_ours(&block);
+        ours |= Superblock::has_magic(&block);
         match Superblock::decode(&block) {
             Ok(superblock) => found = found.or(Some(superblock)),
             Err(
@@ -175,12 +175,12 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    fn extent(&mut self, hash: u64, location: Location) -> io::Result<()> {
+    fn check_extent(&mut self, hash: u64, location: Location) -> io::Result<()> {
         let offset = location.unit() * UNIT_BYTES;
         let left = self.superblock.layout.size - offset;
         let mut head = vec![0; usize::try_from(left.min(BLOCK_BYTES)).unwrap_or(BLOCK)];
         self.file.read_at(&mut head, offset)?;
-        let len = ExtentHeader::len_of(&head).unwrap_or(0).min(MAX_HEADER_BYTES);
+        let len = ExtentHeader::peek_len(&head).unwrap_or(0).min(MAX_HEADER_BYTES);
         if len > head.len() && len as u64 <= left {
             head.resize(len, 0);
             self.file.read_at(&mut head, offset)?;
@@ -191,7 +191,7 @@ impl Check<'_> {
             Ok(view) => view,
             Err(error) => {
                 if is_object {
-                    self.damaged(None, offset, error.to_string());
+                    self.report_damage(None, offset, error.to_string());
                 }
                 return Ok(());
             }
@@ -201,24 +201,24 @@ impl Check<'_> {
             && Location::seq_low(view.seq()) == location.seq_bits();
         if !genuine && is_object {
             let what = "the header does not match the index entry".to_owned();
-            self.damaged(Some(view.key()), offset, what);
+            self.report_damage(Some(view.key()), offset, what);
         }
         let purged = |rule: &PurgeRule| rule.covers(view.generation(), view.key(), view.tags());
         if !genuine || is_object && self.rules.iter().any(purged) {
             // Readers cannot find a purged object, even if the sweep has not removed it yet.
             return Ok(());
         }
-        let sound = self.body(&view, offset)?;
+        let sound = self.check_body(&view, offset)?;
         if !is_object {
             if sound {
                 self.parts.insert(hash);
             }
         } else if !sound {
             let what = "the body fails its checksum".to_owned();
-            self.damaged(Some(view.key()), offset, what);
+            self.report_damage(Some(view.key()), offset, what);
         } else if !self.has_all_parts(&view) {
             let what = "a part of the body is missing or fails its checksum".to_owned();
-            self.damaged(Some(view.key()), offset, what);
+            self.report_damage(Some(view.key()), offset, what);
         } else {
             self.report.objects += 1;
             self.report.bytes += view.body_len();
@@ -228,14 +228,14 @@ impl Check<'_> {
 
     fn has_all_parts(&self, view: &ExtentView<'_>) -> bool {
         view.divided().is_none_or(|divided| {
-            (0..divided.parts(view.body_len())).all(|part| {
+            (0..divided.part_count(view.body_len())).all(|part| {
                 let key = part::key(divided.body, part);
                 self.parts.contains(&hash_bytes(&self.superblock.secret, &key))
             })
         })
     }
 
-    fn body(&mut self, view: &ExtentView<'_>, offset: u64) -> io::Result<bool> {
+    fn check_body(&mut self, view: &ExtentView<'_>, offset: u64) -> io::Result<bool> {
         let body = offset + u64::from(view.body_offset());
         let mut sums = vec![0; CHUNK_BYTES / 4];
         let chunks = view.inline_len().div_ceil(CHUNK_BYTES as u64);
@@ -262,11 +262,11 @@ impl Check<'_> {
             vec![0; 4 * usize::try_from(chunks).map_err(io::Error::other)? + STAMP_BYTES];
         self.file.read_at(&mut trailer, offset + view.trailer_offset())?;
         let (sums, found) = trailer.split_at(trailer.len() - STAMP_BYTES);
-        Ok(ChecksumStamp { hash: view.key_hash(), stored_ms: view.stored_ms() }.after(sums)
+        Ok(ChecksumStamp { hash: view.key_hash(), stored_ms: view.stored_ms() }.compute(sums)
             == found)
     }
 
-    fn damaged(&mut self, key: Option<&str>, offset: u64, what: String) {
+    fn report_damage(&mut self, key: Option<&str>, offset: u64, what: String) {
         self.report.damaged.push(FsckDamage { key: key.map(str::to_owned), offset, what });
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct FileAtPath {
 impl FileAtPath {
     /// Records the path, identity and length of an open file. The identity is read from the descriptor, because `path` may already refer to
     /// a different file.
-    pub(crate) fn of(path: &Path, file: &CacheFile) -> io::Result<Self> {
+    pub(crate) fn from_file(path: &Path, file: &CacheFile) -> io::Result<Self> {
         // The program may change its working directory later.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         let found = file.metadata()?;
@@ -55,7 +55,7 @@ impl FileAtPath {
     }
 
     /// Checks whether the file at the path has been deleted, replaced or truncated since it was opened. Blocks.
-    pub(crate) fn look(&self) -> io::Result<Presence> {
+    pub(crate) fn check(&self) -> io::Result<Presence> {
         use io::ErrorKind::{NotADirectory, NotFound};
         let (identity, len) = match identity_and_len(&self.path) {
             Ok(found) => found,
@@ -95,8 +95,8 @@ mod tests {
         let file = open(&path);
         fs::rename(&path, &aside).expect("moved");
         fs::copy(&aside, &path).expect("copied");
-        let place = FileAtPath::of(&path, &file).expect("a place");
-        assert_eq!(place.look().expect("a look"), Presence::Replaced);
+        let place = FileAtPath::from_file(&path, &file).expect("a place");
+        assert_eq!(place.check().expect("a look"), Presence::Replaced);
     }
 
     #[test]
@@ -105,8 +105,8 @@ mod tests {
         let [path, aside] = ["cache", "aside"].map(|name| dir.path().join(name));
         let file = File::create(&path).expect("made");
         file.set_len(8192).expect("filled");
-        let place = FileAtPath::of(&path, &open(&path)).expect("a place");
-        let look = || place.look().expect("a look");
+        let place = FileAtPath::from_file(&path, &open(&path)).expect("a place");
+        let look = || place.check().expect("a look");
         assert_eq!(look(), Presence::InPlace);
         fs::rename(&path, &aside).expect("moved");
         assert_eq!(look(), Presence::Missing);

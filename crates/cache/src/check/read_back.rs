@@ -61,7 +61,7 @@ struct ExtentReader<'a> {
 
 impl ReadBack {
     /// Begins the check of a key's object. `None`: the index has no object for the key.
-    pub(crate) fn of(reads: &Arc<ReadSide>, key: &str) -> Option<Self> {
+    pub(crate) fn for_key(reads: &Arc<ReadSide>, key: &str) -> Option<Self> {
         let hash = reads.catalog.hash(key);
         let location = reads.catalog.index.find(hash)?;
         Some(Self {
@@ -120,7 +120,7 @@ impl ReadBack {
     }
 
     fn step_blocking(&mut self) -> Result<u64, CacheError> {
-        let trusts_disk = self.drops_unreadable && self.reads.reads_superblock();
+        let trusts_disk = self.drops_unreadable && self.reads.can_read_superblock();
         let outcome = self.try_step();
         let key = || self.key.to_string();
         match outcome {
@@ -135,7 +135,9 @@ impl ReadBack {
             Err(StepFailure::Damaged | StepFailure::Unreadable(_)) => {
                 let catalog = &self.reads.catalog;
                 match &self.description {
-                    Some(known) => drop(catalog.drop_found(known, self.location, Removal::Corrupt)),
+                    Some(known) => {
+                        drop(catalog.drop_unusable(known, self.location, Removal::Corrupt))
+                    }
                     None => catalog.forget_unreadable(self.hash, self.location),
                 }
                 Err(CacheError::Corrupt { key: key() })
@@ -146,14 +148,14 @@ impl ReadBack {
     fn try_step(&mut self) -> Result<u64, StepFailure> {
         let Some(position) = self.position else { return Ok(0) };
         let reads = self.reads.clone();
-        let pinned = reads.catalog.pin_now(self.hash).ok_or(StepFailure::Gone)?;
+        let pinned = reads.catalog.find_and_pin(self.hash).ok_or(StepFailure::Gone)?;
         let mut extent = ExtentReader::new(&reads, pinned)?;
-        if !pinned.0.same_place(self.location) {
+        if !pinned.0.is_same_extent(self.location) {
             return Err(StepFailure::Gone);
         }
         let object = match self.description.clone() {
             Some(known) => known,
-            None => self.description.insert(extent.header(self.hash)?).clone(),
+            None => self.description.insert(extent.read_header(self.hash)?).clone(),
         };
         let len = object.meta.len;
         let checked = match object.annex.divided {
@@ -178,15 +180,18 @@ impl ReadBack {
     ) -> Result<Range<u64>, StepFailure> {
         let catalog = &self.reads.catalog;
         let hash = catalog.part_hash(divided.body, part);
-        let Some(pinned) = catalog.pin_now(hash) else {
+        let Some(pinned) = catalog.find_and_pin(hash) else {
             // Eviction takes the parts of other bodies one by one.
             let is_kept = catalog.kept_until(&self.key).is_some()
-                && catalog.index.find(self.hash).is_some_and(|now| now.same_place(self.location));
+                && catalog
+                    .index
+                    .find(self.hash)
+                    .is_some_and(|now| now.is_same_extent(self.location));
             return Err(if is_kept { StepFailure::Damaged } else { StepFailure::Gone });
         };
         let mut extent = ExtentReader::new(&self.reads, pinned)?;
-        let description = extent.header(hash)?;
-        let range = divided.range(part, len);
+        let description = extent.read_header(hash)?;
+        let range = divided.part_range(part, len);
         if description.meta.len != range.end - range.start {
             return Err(StepFailure::Damaged);
         }
@@ -210,13 +215,13 @@ impl<'a> ExtentReader<'a> {
     }
 
     /// Reads and parses the stored header. Fails if the header is damaged or its key hash differs from `hash`.
-    fn header(&mut self, hash: u64) -> Result<Arc<Description>, StepFailure> {
+    fn read_header(&mut self, hash: u64) -> Result<Arc<Description>, StepFailure> {
         let reads = self.reads;
         let version = self.version;
         let offset = version.unit * UNIT_BYTES;
-        let beginning = self.bytes(offset..offset + UNIT_BYTES, 0)?;
-        let len = ExtentHeader::len_of(beginning).ok_or(StepFailure::Damaged)?;
-        let header = self.bytes(offset..offset + len as u64, 0)?;
+        let beginning = self.read_range(offset..offset + UNIT_BYTES, 0)?;
+        let len = ExtentHeader::peek_len(beginning).ok_or(StepFailure::Damaged)?;
+        let header = self.read_range(offset..offset + len as u64, 0)?;
         let description = reads.parse_header(header, version);
         description.filter(|description| description.hash == hash).ok_or(StepFailure::Damaged)
     }
@@ -234,21 +239,21 @@ impl<'a> ExtentReader<'a> {
         let mut sums = Vec::new();
         for start in range.clone().step_by(CHUNK_BYTES) {
             let chunk = extent.body + start..extent.body + range.end.min(start + CHUNK);
-            sums.extend(crc32c(self.bytes(chunk, ahead)?).to_le_bytes());
+            sums.extend(crc32c(self.read_range(chunk, ahead)?).to_le_bytes());
         }
         let is_sound = if is_whole {
-            let stored = extent.sums_in(self.bytes(extent.trailer..end_of_trailer, 0)?);
+            let stored = extent.parse_sums(self.read_range(extent.trailer..end_of_trailer, 0)?);
             stored.is_some_and(|stored| stored.as_flattened() == sums)
         } else {
             let first = extent.trailer + range.start / CHUNK * 4;
-            self.bytes(first..first + sums.len() as u64, 0)? == sums
+            self.read_range(first..first + sums.len() as u64, 0)? == sums
         };
         if is_sound { Ok(range) } else { Err(StepFailure::Damaged) }
     }
 
     /// Reads `range` of the file, at most 64 KiB. Read-ahead stops at the offset `ahead`, so that a bad sector in the next object does not
     /// count as damage to this object.
-    fn bytes(&mut self, range: Range<u64>, ahead: u64) -> Result<&[u8], StepFailure> {
+    fn read_range(&mut self, range: Range<u64>, ahead: u64) -> Result<&[u8], StepFailure> {
         let index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
         if range.start < self.start || range.end - self.start > self.blocks.len() as u64 {
             self.start = range.start / BLOCK_BYTES * BLOCK_BYTES;
@@ -324,17 +329,17 @@ mod tests {
         cache.store("key", body.clone().into()).await.expect("stored");
 
         let sector = offset_of(&path, &body[20_000..20_032]);
-        device.refuse_reads(sector..sector + 1);
+        device.fail_reads(sector..sector + 1);
         let mut check = cache.read_back("key").expect("an object");
         assert!(matches!(check.step().await, Err(CacheError::Io { .. })));
 
         check.drop_if_unreadable();
-        device.refuse_reads(0..u64::MAX);
+        device.fail_reads(0..u64::MAX);
         assert!(matches!(check.step().await, Err(CacheError::Io { .. })));
-        device.refuse_reads(0..0);
+        device.fail_reads(0..0);
         assert_eq!(read_back(&cache, "key").await.expect("sound"), 300_000);
 
-        device.refuse_reads(sector..sector + 1);
+        device.fail_reads(sector..sector + 1);
         assert!(matches!(check.step().await, Err(CacheError::Corrupt { .. })));
         assert!(cache.read_back("key").is_none());
     }

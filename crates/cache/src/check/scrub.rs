@@ -15,7 +15,7 @@ pub(crate) struct ScrubControl {
 }
 
 /// How long the scrubber sleeps before each scan of all objects.
-const REST: Duration = Duration::from_mins(1);
+const SCAN_DELAY: Duration = Duration::from_mins(1);
 
 impl ScrubControl {
     pub(crate) fn stop(&self) {
@@ -24,7 +24,7 @@ impl ScrubControl {
     }
 
     /// Sleeps for `length` or until stopped. Returns `false` if the scrubber must stop.
-    fn pause(&self, length: Duration) -> bool {
+    fn sleep(&self, length: Duration) -> bool {
         let mut stopped = self.stopped.lock();
         if !*stopped && !length.is_zero() {
             self.changed.wait_for(&mut stopped, length);
@@ -39,7 +39,7 @@ pub(crate) fn run(reads: &Arc<ReadSide>, scrub: &ScrubControl, rate: u64) {
     if rate == 0 {
         return;
     }
-    while scrub.pause(REST) {
+    while scrub.sleep(SCAN_DELAY) {
         let mut walk = ObjectIter::new(reads.clone(), 0);
         let started = Instant::now();
         let mut done = 0u64;
@@ -52,7 +52,7 @@ pub(crate) fn run(reads: &Arc<ReadSide>, scrub: &ScrubControl, rate: u64) {
                 done += bytes;
                 reads.catalog.counters.scrubbed_bytes.add(bytes);
                 let due = Duration::from_secs_f64(done as f64 / rate as f64);
-                keep_on = scrub.pause(due.saturating_sub(started.elapsed()));
+                keep_on = scrub.sleep(due.saturating_sub(started.elapsed()));
                 // Stops if a writer waits for the object's space.
                 keep_on && !object.is_revoked() && !reads.catalog.is_short_of_space()
             };

@@ -30,22 +30,22 @@ impl FaultyDevice {
     }
 
     /// Fails writes that begin in this range, and no others.
-    pub(crate) fn refuse(&self, range: Range<u64>) {
+    pub(crate) fn fail_writes(&self, range: Range<u64>) {
         *self.refused.lock() = range;
     }
 
     /// Fails reads that touch this range, and no others.
-    pub(crate) fn refuse_reads(&self, range: Range<u64>) {
+    pub(crate) fn fail_reads(&self, range: Range<u64>) {
         *self.unreadable.lock() = range;
     }
 
     /// Blocks writes that begin in `range`. Replaces the previous range, and resumes any blocked writes outside the new range.
-    pub(crate) fn hold(&self, range: Range<u64>) {
+    pub(crate) fn block_writes(&self, range: Range<u64>) {
         *self.held.lock() = (range, false);
         self.released.notify_all();
     }
 
-    pub(crate) fn is_holding(&self) -> bool {
+    pub(crate) fn has_blocked_write(&self) -> bool {
         self.held.lock().1
     }
 }

@@ -68,7 +68,7 @@ pub(crate) trait Device: Send + Sync + 'static {
 }
 
 /// How long opening waits for a file that another process has locked.
-const LOCK_WAIT: Duration = Duration::from_secs(3);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How to open the file.
 #[derive(Debug, Clone, Copy)]
@@ -190,7 +190,7 @@ impl CacheFile {
             allocate(&self.buffered, len, size).map_err(|source| {
                 // Releases the blocks that were allocated before the error.
                 drop(self.buffered.set_len(len));
-                refused(path, size, "enlarging the cache file", source)
+                allocation_error(path, size, "enlarging the cache file", source)
             })?;
         }
         self.size = self.size.max(size);
@@ -207,7 +207,7 @@ impl CacheFile {
     }
 
     /// Issues a zero-length write to detect a frozen file system. The write changes nothing, but blocks while the file system is frozen.
-    pub(crate) fn write_nothing(&self) {
+    pub(crate) fn probe_frozen_fs(&self) {
         let _watched = self.watch.begin();
         // Errors show in real writes.
         drop(self.buffered.write_at(&[], 0));
@@ -244,12 +244,12 @@ impl CacheFile {
     }
 
     /// Writes through the page cache from now on.
-    pub(crate) fn give_up_direct(&mut self) {
+    pub(crate) fn disable_direct_io(&mut self) {
         self.direct = None;
     }
 
     /// The whole file as a slice of the mapping. `None`: the file is not mapped.
-    pub(crate) fn whole(&self) -> Option<MappedSlice> {
+    pub(crate) fn full_slice(&self) -> Option<MappedSlice> {
         self.slice(0, usize::try_from(self.size).ok()?)
     }
 
@@ -259,7 +259,7 @@ impl CacheFile {
     }
 
     /// Maps several file ranges side by side, so that they form one contiguous slice.
-    pub(crate) fn join(&self, ranges: &[FileRange]) -> io::Result<JoinedMapping> {
+    pub(crate) fn map_contiguous(&self, ranges: &[FileRange]) -> io::Result<JoinedMapping> {
         JoinedMapping::new(&self.buffered, ranges)
     }
 
@@ -306,9 +306,9 @@ impl CacheFile {
 
     /// Tells the kernel to treat the pages of `range` as not yet accessed. The kernel favours pages that were accessed twice, so verifying
     /// and then sending an object once could otherwise displace hot objects.
-    pub(crate) fn forget_use(&self, range: FileRange) {
+    pub(crate) fn clear_accessed(&self, range: FileRange) {
         if let Some(verified) = &self.verified {
-            verified.forget_use(&offsets(range));
+            verified.clear_accessed(&offsets(range));
         }
     }
 
@@ -328,7 +328,7 @@ impl CacheFile {
         }
         let _watched = self.watch.begin();
         let folio = offsets(FileRange { offset: start, len: FOLIO_BYTES });
-        verified.between_checks(&self.buffered, &folio, || {
+        verified.with_checks_blocked(&self.buffered, &folio, || {
             // Another reader may have been first.
             self.is_resident(wanted)
                 // The system marks the folio, so that its first reader starts to read the next one. That is skipped if the reader
@@ -354,11 +354,11 @@ impl CacheFile {
                 "sendfile is not safe on this cache file: send the bytes from the mapping, or copy them",
             ));
         }
-        self.queue_by_reference(socket, range)
+        self.sendfile_unchecked(socket, range)
     }
 
     /// As [`Self::sendfile`], but without the safety check. Used by the startup test that decides whether `sendfile` is safe.
-    pub(crate) fn queue_by_reference(
+    pub(crate) fn sendfile_unchecked(
         &self,
         socket: BorrowedFd<'_>,
         range: FileRange,
@@ -442,16 +442,16 @@ impl Device for CacheFile {
     }
 }
 
-/// Locks the file exclusively, retrying for up to [`LOCK_WAIT`]. A conflicting lock may be temporary: a killed process holds its lock until
-/// its `io_uring` reads finish, and udev briefly locks a block device after each change.
+/// Locks the file exclusively, retrying for up to [`LOCK_TIMEOUT`]. A conflicting lock may be temporary: a killed process holds its lock
+/// until its `io_uring` reads finish, and udev briefly locks a block device after each change.
 fn lock(file: &File, path: &Path) -> Result<(), CacheError> {
-    let deadline = Instant::now() + LOCK_WAIT;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file::try_lock(file) {
             Ok(()) => return Ok(()),
             // `flock` has no time limit of its own.
             Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
-                std::thread::sleep(LOCK_WAIT / 300);
+                std::thread::sleep(LOCK_TIMEOUT / 300);
             }
             Err(TryLockError::WouldBlock) => {
                 return Err(CacheError::InUse { path: path.to_path_buf() });
@@ -478,10 +478,10 @@ fn preallocate(file: &File, path: &Path, size: u64, created: bool) -> Result<(),
     } else {
         drop(file.set_len(0));
     }
-    Err(refused(path, size, "preallocating the cache file", source))
+    Err(allocation_error(path, size, "preallocating the cache file", source))
 }
 
-fn refused(path: &Path, size: u64, what: &'static str, source: io::Error) -> CacheError {
+fn allocation_error(path: &Path, size: u64, what: &'static str, source: io::Error) -> CacheError {
     let path = path.to_path_buf();
     match source.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::FileTooLarge | io::ErrorKind::QuotaExceeded => {

@@ -8,30 +8,30 @@ use crate::format::location::MAX_FILE_BYTES;
 use crate::sys::file::{allocated_bytes, free_bytes};
 
 /// Computed sizes are rounded down to a multiple of this many bytes, which every block size divides.
-const STEP: u64 = 1 << 20;
+const SIZE_STEP_BYTES: u64 = 1 << 20;
 
 /// Computes `percent` of the block device at `path`, or of the free space on its file system, in bytes. Space that the cache file already
 /// occupies counts as free, so the result is the same after a restart.
 pub(crate) fn share_of_space(path: &Path, percent: u8) -> io::Result<u64> {
     let space = match block_device_len(path) {
         Some(len) => len,
-        None => free_space_with(path)?,
+        None => space_available_to(path)?,
     };
-    Ok(whole_steps((space / 100).saturating_mul(u64::from(percent)).min(MAX_FILE_BYTES)))
+    Ok(round_down_to_step((space / 100).saturating_mul(u64::from(percent)).min(MAX_FILE_BYTES)))
 }
 
 /// Caps the desired size `share`, in bytes, at the size to which the existing file can grow. Logs a warning if the cap applies.
-pub(crate) fn reachable(share: u64, layout: &FileLayout, path: &Path) -> u64 {
-    let limit = whole_steps(layout.max_size());
+pub(crate) fn clamp_to_max_size(share: u64, layout: &FileLayout, path: &Path) -> u64 {
+    let limit = round_down_to_step(layout.max_size());
     if share > limit {
-        let reason = beyond_limit(path, share, limit);
+        let reason = too_large_message(path, share, limit);
         tracing::warn!("the cache stays below its share of the free space: {reason}");
     }
     share.min(limit)
 }
 
 /// Builds the error message for a requested `size` above `limit`, the size to which the file at `path` can grow.
-pub(crate) fn beyond_limit(path: &Path, size: u64, limit: u64) -> String {
+pub(crate) fn too_large_message(path: &Path, size: u64, limit: u64) -> String {
     let limit_mib = limit >> 20;
     let path = path.display();
     let rest = (size - (limit_mib << 20)).div_ceil(1 << 30);
@@ -41,12 +41,12 @@ pub(crate) fn beyond_limit(path: &Path, size: u64, limit: u64) -> String {
     )
 }
 
-/// Rounds `bytes` down to a multiple of [`STEP`], so that it is valid for every block size.
-fn whole_steps(bytes: u64) -> u64 {
-    bytes - bytes % STEP
+/// Rounds `bytes` down to a multiple of [`SIZE_STEP_BYTES`], so that it is valid for every block size.
+fn round_down_to_step(bytes: u64) -> u64 {
+    bytes - bytes % SIZE_STEP_BYTES
 }
 
-fn free_space_with(path: &Path) -> io::Result<u64> {
+fn space_available_to(path: &Path) -> io::Result<u64> {
     let (place, allocated) = match std::fs::metadata(path) {
         Ok(file) => (path, allocated_bytes(&file)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -67,9 +67,9 @@ mod tests {
     fn free_space_is_found_for_a_file_and_for_its_folder_alone() {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("cache");
-        assert!(free_space_with(&path).expect("measured") > 0);
+        assert!(space_available_to(&path).expect("measured") > 0);
         std::fs::write(&path, [1; 4096]).expect("written");
-        assert!(free_space_with(&path).expect("measured") > 0);
-        assert!(free_space_with(&dir.path().join("missing/cache")).is_err());
+        assert!(space_available_to(&path).expect("measured") > 0);
+        assert!(space_available_to(&dir.path().join("missing/cache")).is_err());
     }
 }

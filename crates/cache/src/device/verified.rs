@@ -24,12 +24,12 @@ use crate::sys::memory::{memory_bytes, page_bytes};
 use crate::sys::page_map::{PageMap, table_span};
 
 /// The number of file bytes covered by one bit of the verification bitmap. Stored objects are aligned to this size.
-const BIT_BYTES: usize = 64;
+const BYTES_PER_BIT: usize = 64;
 /// The number of file bytes covered by one `u64` of the verification bitmap. The page size is a multiple of this size.
-const WORD_BYTES: usize = 64 * BIT_BYTES;
+const BYTES_PER_WORD: usize = 64 * BYTES_PER_BIT;
 /// How many existing page tables are checked for release whenever a new table is tracked. More than 1, so that empty tables are released
 /// faster than tables are added.
-const SWEEP: usize = 2;
+const SWEEPS_PER_NEW_TABLE: usize = 2;
 
 /// Tracks which bytes of a mapped file have passed their checksums and stayed in the page cache since. Ranges are file offsets.
 #[derive(Debug)]
@@ -73,15 +73,15 @@ impl VerifiedPages {
             witness,
             shared,
             page_map,
-            writers: OtherWriters::of(file),
+            writers: OtherWriters::watch(file),
             span,
             tables: RwLock::default(),
             order: Mutex::default(),
             max_tables: 2 * memory_bytes() / span,
         };
-        let before = pages.has_entries(&(0..1));
+        let before = pages.are_pages_mapped(&(0..1));
         pages.witness.populate(0, 1);
-        let works = !before && pages.has_entries(&(0..1));
+        let works = !before && pages.are_pages_mapped(&(0..1));
         pages.release(file, 0);
         if works { Ok(pages) } else { Err(io::ErrorKind::Unsupported.into()) }
     }
@@ -89,7 +89,7 @@ impl VerifiedPages {
     /// Whether `range` has passed [`Self::verify`] and its pages have stayed in the page cache since. Does not wait for the disk.
     pub(crate) fn contains(&self, range: &Range<usize>) -> bool {
         // In this order, because bits are cleared before entries are made.
-        range.is_empty() || (self.has_entries(range) && self.has_bits(range))
+        range.is_empty() || (self.are_pages_mapped(range) && self.are_bits_set(range))
     }
 
     /// Loads `range` into the page cache, runs `check`, and marks `range` as verified if `check` succeeds. Blocks, and waits for other
@@ -108,7 +108,7 @@ impl VerifiedPages {
             self.witness.populate(range.start, range.len());
             let checked = check();
             for (number, table) in tables {
-                for (word, bits) in self.bits(*number, range) {
+                for (word, bits) in self.word_masks(*number, range) {
                     match checked {
                         Ok(()) => table.words[word].fetch_or(bits, Ordering::AcqRel),
                         Err(_) => table.words[word].fetch_and(!bits, Ordering::AcqRel),
@@ -122,7 +122,7 @@ impl VerifiedPages {
     /// Calls `read`, which loads a folio (a large page), while no verification of that range is running. Mapping one page of a folio maps
     /// all its pages. A concurrent verification could therefore hide that neighbouring pages were evicted and reloaded, leaving them marked
     /// as verified.
-    pub(crate) fn between_checks<T>(
+    pub(crate) fn with_checks_blocked<T>(
         &self,
         file: &File,
         folio: &Range<usize>,
@@ -139,17 +139,17 @@ impl VerifiedPages {
         work: impl FnOnce(&[(usize, Arc<VerifiedBits>)]) -> T,
     ) -> T {
         let tables: Vec<_> =
-            self.numbers(range).map(|number| (number, self.table(file, number))).collect();
+            self.table_numbers(range).map(|number| (number, self.table(file, number))).collect();
         let _checking: Vec<_> = tables.iter().map(|(_, table)| table.checking.lock()).collect();
         work(&tables)
     }
 
     /// Tells the kernel to treat the pages of `range` as not yet accessed, so that verification does not make them look hot.
-    pub(crate) fn forget_use(&self, range: &Range<usize>) {
+    pub(crate) fn clear_accessed(&self, range: &Range<usize>) {
         self.witness.forget_use(range.start, range.len());
     }
 
-    fn has_entries(&self, range: &Range<usize>) -> bool {
+    fn are_pages_mapped(&self, range: &Range<usize>) -> bool {
         self.witness.get(range).and_then(|mapped| self.page_map.has_all(mapped)).unwrap_or_else(
             || {
                 let mut all = true;
@@ -158,16 +158,16 @@ impl VerifiedPages {
         )
     }
 
-    fn has_bits(&self, range: &Range<usize>) -> bool {
+    fn are_bits_set(&self, range: &Range<usize>) -> bool {
         let writers = self.writers.count();
         let tables = self.tables.read();
-        self.numbers(range).all(|number| {
+        self.table_numbers(range).all(|number| {
             tables.get(&number).is_some_and(|table| {
                 let is_set = |(word, bits): (usize, u64)| {
                     table.words[word].load(Ordering::Acquire) & bits == bits
                 };
                 table.writers.load(Ordering::Acquire) == writers
-                    && self.bits(number, range).all(is_set)
+                    && self.word_masks(number, range).all(is_set)
             })
         })
     }
@@ -181,12 +181,12 @@ impl VerifiedPages {
             }
         };
         let writers = self.writers.count();
-        let covered = self.covered(number);
-        let is_scanned = self.is_full(&covered)
+        let covered = self.table_range(number);
+        let is_scanned = self.is_known_mapped(&covered)
             || self.scan(&covered, |address, present| {
                 if !present {
-                    let first = address % self.span / WORD_BYTES;
-                    clear(&table.words[first..first + page_bytes() / WORD_BYTES]);
+                    let first = address % self.span / BYTES_PER_WORD;
+                    clear(&table.words[first..first + page_bytes() / BYTES_PER_WORD]);
                 }
             });
         if !is_scanned || table.writers.load(Ordering::Acquire) != writers {
@@ -196,7 +196,7 @@ impl VerifiedPages {
     }
 
     /// Whether all pages of `range` are mapped, as far as one cheap system call can tell. If `false`, the caller must scan page by page.
-    fn is_full(&self, range: &Range<usize>) -> bool {
+    fn is_known_mapped(&self, range: &Range<usize>) -> bool {
         self.witness.get(range).and_then(|mapped| self.page_map.has_all(mapped)) == Some(true)
     }
 
@@ -210,12 +210,12 @@ impl VerifiedPages {
         if let Some(table) = self.tables.read().get(&number) {
             return table.clone();
         }
-        for _ in 0..SWEEP {
+        for _ in 0..SWEEPS_PER_NEW_TABLE {
             self.sweep(file);
         }
         let new = || {
             self.order.lock().push_back(number);
-            let words = (0..self.span / WORD_BYTES).map(|_| AtomicU64::new(0)).collect();
+            let words = (0..self.span / BYTES_PER_WORD).map(|_| AtomicU64::new(0)).collect();
             let writers = AtomicU64::new(self.writers.count());
             Arc::new(VerifiedBits { words, writers, checking: Mutex::default() })
         };
@@ -226,9 +226,9 @@ impl VerifiedPages {
     /// kernel would otherwise keep empty page tables until the file is unmapped.
     fn sweep(&self, file: &File) {
         let Some(number) = self.order.lock().pop_front() else { return };
-        let mut has_pages = self.is_full(&self.covered(number));
+        let mut has_pages = self.is_known_mapped(&self.table_range(number));
         if !has_pages {
-            self.scan(&self.covered(number), |_, present| has_pages |= present);
+            self.scan(&self.table_range(number), |_, present| has_pages |= present);
         }
         let mut tables = self.tables.write();
         let is_in_use = tables.get(&number).is_some_and(|table| Arc::strong_count(table) > 1);
@@ -243,28 +243,32 @@ impl VerifiedPages {
 
     fn release(&self, file: &File, number: usize) {
         for mapping in [&self.witness, &*self.shared] {
-            if let Err(error) = mapping.release_tables(file, &self.covered(number)) {
+            if let Err(error) = mapping.release_tables(file, &self.table_range(number)) {
                 tracing::debug!(%error, "page tables could not be released");
             }
         }
     }
 
     /// Returns the numbers of the page tables that map the file range `range`.
-    fn numbers(&self, range: &Range<usize>) -> Range<usize> {
+    fn table_numbers(&self, range: &Range<usize>) -> Range<usize> {
         (range.start + self.skew) / self.span..(range.end + self.skew).div_ceil(self.span)
     }
 
     /// Returns the file range that page table `number` maps.
-    fn covered(&self, number: usize) -> Range<usize> {
+    fn table_range(&self, number: usize) -> Range<usize> {
         let end = (number + 1) * self.span - self.skew;
         (number * self.span).saturating_sub(self.skew)..end.min(self.witness.len())
     }
 
     /// Yields `(word index, bit mask)` for the bits that cover `range` in the bitmap of page table `number`.
-    fn bits(&self, number: usize, range: &Range<usize>) -> impl Iterator<Item = (usize, u64)> {
+    fn word_masks(
+        &self,
+        number: usize,
+        range: &Range<usize>,
+    ) -> impl Iterator<Item = (usize, u64)> {
         let within = |at: usize| (at + self.skew).saturating_sub(number * self.span).min(self.span);
-        let first = within(range.start) / BIT_BYTES;
-        let end = within(range.end).div_ceil(BIT_BYTES);
+        let first = within(range.start) / BYTES_PER_BIT;
+        let end = within(range.end).div_ceil(BYTES_PER_BIT);
         (first / 64..end.div_ceil(64)).map(move |word| {
             let low = first.saturating_sub(word * 64);
             let high = (end - word * 64).min(64);

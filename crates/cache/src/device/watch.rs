@@ -13,11 +13,11 @@ use crate::error::CacheError;
 
 /// The minimum time to wait for a disk operation, even if the disk already counts as stalled. This gives reads a chance to finish on a
 /// frozen file system, which blocks only writes.
-const GRACE: Duration = Duration::from_millis(100);
-/// A caller gives up after `QUEUE_FACTOR * timeout` even if the disk is making progress, because the I/O queue is then too long.
-const QUEUE_FACTOR: u32 = 5;
+const MIN_DISK_WAIT: Duration = Duration::from_millis(100);
+/// A caller gives up after `QUEUE_TIMEOUT_FACTOR * timeout` even if the disk is making progress, because the I/O queue is then too long.
+const QUEUE_TIMEOUT_FACTOR: u32 = 5;
 /// Maximum time by which a [`RunningClock`] advances between two readings. Longer gaps are treated as pauses of the process.
-const MAX_STEP: Duration = Duration::from_millis(300);
+const MAX_CLOCK_STEP: Duration = Duration::from_millis(300);
 
 /// A clock that advances only while it is read regularly. It skips most of the time during which the process is stopped, the virtual
 /// machine is paused or the thread is busy.
@@ -31,7 +31,7 @@ impl RunningClock {
     fn read(&mut self) -> Duration {
         let now = Instant::now();
         let step = self.last_read.replace(now).map(|last| now.duration_since(last));
-        self.time += step.unwrap_or_default().min(MAX_STEP);
+        self.time += step.unwrap_or_default().min(MAX_CLOCK_STEP);
         self.time
     }
 }
@@ -83,16 +83,16 @@ impl DiskWatch {
     }
 
     /// The age of the oldest unfinished operation.
-    pub(crate) fn oldest(&self) -> Option<Duration> {
+    pub(crate) fn oldest_age(&self) -> Option<Duration> {
         let mut unfinished = self.0.lock();
         let Some((_, &began)) = unfinished.began.first_key_value() else {
-            return unfinished.parts.iter().filter_map(Self::oldest).max();
+            return unfinished.parts.iter().filter_map(Self::oldest_age).max();
         };
         Some(unfinished.clock.read().saturating_sub(began))
     }
 
     /// Makes this watch aggregate the per-disk watches in `parts`. This watch must not track operations itself.
-    pub(crate) fn follow(&self, parts: Vec<Self>) {
+    pub(crate) fn aggregate(&self, parts: Vec<Self>) {
         self.0.lock().parts = parts;
     }
 
@@ -106,7 +106,7 @@ impl DiskWatch {
 
     /// Whether an operation has been unfinished for `timeout`.
     pub fn is_stalled(&self, timeout: Duration) -> bool {
-        self.oldest().is_some_and(|age| age >= timeout)
+        self.oldest_age().is_some_and(|age| age >= timeout)
     }
 
     /// Awaits the future returned by `work`, and cancels it if the disk stalls for `timeout`. A change that is already queued may still
@@ -140,16 +140,16 @@ impl DiskWatch {
     ) -> Poll<()> {
         let (waited, timer) = wait.0.get_or_insert_with(|| {
             let clock = RunningClock { last_read: Some(Instant::now()), time: Duration::ZERO };
-            (clock, Box::pin(sleep(GRACE)))
+            (clock, Box::pin(sleep(MIN_DISK_WAIT)))
         });
         loop {
             ready!(timer.as_mut().poll(cx));
             // The timer only wakes. The disk's threads do not share the runtime's clock, which a test may move.
-            let left = time_left(waited.read(), self.oldest().unwrap_or_default(), timeout);
+            let left = time_left(waited.read(), self.oldest_age().unwrap_or_default(), timeout);
             if left.is_zero() {
                 return Poll::Ready(());
             }
-            timer.set(sleep(left.min(GRACE)));
+            timer.set(sleep(left.min(MIN_DISK_WAIT)));
         }
     }
 }
@@ -157,8 +157,8 @@ impl DiskWatch {
 /// Computes how much longer a caller should wait for the disk. `waited` is its wait so far, and `oldest` is the age of the oldest pending
 /// operation. Zero means give up.
 fn time_left(waited: Duration, oldest: Duration, timeout: Duration) -> Duration {
-    let until_stalled = timeout.saturating_sub(oldest).max(GRACE.saturating_sub(waited));
-    until_stalled.min((timeout * QUEUE_FACTOR).saturating_sub(waited))
+    let until_stalled = timeout.saturating_sub(oldest).max(MIN_DISK_WAIT.saturating_sub(waited));
+    until_stalled.min((timeout * QUEUE_TIMEOUT_FACTOR).saturating_sub(waited))
 }
 
 #[cfg(test)]
@@ -183,14 +183,14 @@ mod tests {
         let pause = Duration::from_secs(3);
         let _unfinished = watch.begin();
         watch.0.lock().clock.last_read = Instant::now().checked_sub(pause);
-        assert_eq!(watch.oldest(), Some(MAX_STEP));
+        assert_eq!(watch.oldest_age(), Some(MAX_CLOCK_STEP));
         assert!(!watch.is_stalled(Duration::from_secs(2)));
     }
 
     #[tokio::test]
     async fn an_unfinished_operation_ends_the_waits_until_it_is_finished() {
         let watch = DiskWatch::default();
-        let timeout = GRACE;
+        let timeout = MIN_DISK_WAIT;
         let stuck = watch.begin();
         let waited = watch.limit(timeout, pending::<Result<(), _>>).await;
         assert!(matches!(waited, Err(CacheError::Stalled)));

@@ -17,7 +17,7 @@ pub(super) struct OtherWriters {
 }
 
 impl OtherWriters {
-    pub(super) fn of(file: &File) -> Self {
+    pub(super) fn watch(file: &File) -> Self {
         Self {
             events: CloseEvents::watch(file),
             polled_ms: AtomicU64::new(0),

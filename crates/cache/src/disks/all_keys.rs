@@ -2,7 +2,7 @@
 use futures_util::future::{join, join_all};
 
 use super::purges::PurgeGuard;
-use super::set::{DiskSlot, Disks, side_by_side};
+use super::set::{DiskSlot, Disks, run_concurrently};
 use super::walk::DiskWalk;
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
@@ -12,7 +12,7 @@ use crate::scope::Purge;
 impl Disks {
     pub async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
         let (mask, _purging) = self.begin_purge(&what);
-        let work: Vec<_> = self.among(mask).map(|slot| slot.cache.purge(what.clone())).collect();
+        let work: Vec<_> = self.slots_in(mask).map(|slot| slot.cache.purge(what.clone())).collect();
         let by_disk = Box::pin(self.finish_purge(mask, work)).await?;
         let objects = by_disk.iter().map(|purged| purged.objects).sum();
         Ok(Purged { objects, complete: by_disk.iter().all(|purged| purged.complete) })
@@ -21,17 +21,17 @@ impl Disks {
     pub async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
         let (mask, _purging) = self.begin_purge(&what);
         let work: Vec<_> =
-            self.among(mask).map(|slot| slot.cache.start_purge(what.clone())).collect();
+            self.slots_in(mask).map(|slot| slot.cache.start_purge(what.clone())).collect();
         Box::pin(self.finish_purge(mask, work)).await.map(drop)
     }
 
     pub async fn settle_purges(&self) -> Result<(), CacheError> {
         let work: Vec<_> = self.each().map(RawDiskCache::settle_purges).collect();
-        side_by_side(work).await.map(drop)
+        run_concurrently(work).await.map(drop)
     }
 
     pub async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
-        if let Some(only) = self.only() {
+        if let Some(only) = self.single_disk() {
             return only.discard(keys).await;
         }
         let mut by_disk: Vec<(&DiskSlot, Vec<String>)> =
@@ -39,8 +39,8 @@ impl Disks {
         // A later purge looks for a key only where it would be placed, so its removal elsewhere must survive a crash.
         let mut elsewhere = 0;
         for key in keys {
-            let claimants = self.claimants(key);
-            elsewhere |= self.home(key, claimants).bit & !self.home(key, 0).bit;
+            let claimants = self.claimant_mask(key);
+            elsewhere |= self.home_disk(key, claimants).bit & !self.home_disk(key, 0).bit;
             if claimants.count_ones() > 1 {
                 Box::pin(self.remove_spare(key)).await?;
             }
@@ -50,8 +50,8 @@ impl Disks {
         }
         let work: Vec<_> =
             by_disk.iter().map(|(slot, disk_keys)| slot.cache.discard(disk_keys)).collect();
-        side_by_side(work).await?;
-        side_by_side(self.among(elsewhere).map(DiskSlot::flush).collect()).await.map(drop)
+        run_concurrently(work).await?;
+        run_concurrently(self.slots_in(elsewhere).map(DiskSlot::flush).collect()).await.map(drop)
     }
 
     /// Waits until all changes already queued on any disk are visible to lookups.
@@ -59,12 +59,12 @@ impl Disks {
         // Changes are applied in order, and no object has this key.
         let nothing = ["\0nothing".to_owned()];
         let work: Vec<_> = self.each().map(|disk| disk.discard(&nothing)).collect();
-        side_by_side(work).await.map(drop)
+        run_concurrently(work).await.map(drop)
     }
 
     pub async fn flush(&self) -> Result<(), CacheError> {
         let work: Vec<_> = self.each().map(RawDiskCache::flush).collect();
-        side_by_side(work).await.map(drop)
+        run_concurrently(work).await.map(drop)
     }
 
     pub fn walk(&self) -> DiskWalk {
@@ -126,7 +126,8 @@ impl Disks {
     }
 
     fn is_spare(&self, slot: &DiskSlot, key: &str) -> bool {
-        self.only().is_none() && self.home(key, self.holders(key) | slot.bit).bit != slot.bit
+        self.single_disk().is_none()
+            && self.home_disk(key, self.holder_mask(key) | slot.bit).bit != slot.bit
     }
 
     /// Registers a purge as in progress, and returns the bit mask of the disks that must apply it. A single-key purge skips disks that
@@ -135,12 +136,12 @@ impl Disks {
         let _placing = self.0.placing.lock();
         let mask = match what {
             Purge::Key(key) => {
-                let claimants = self.claimants(key);
-                claimants | self.home(key, claimants).bit
+                let claimants = self.claimant_mask(key);
+                claimants | self.home_disk(key, claimants).bit
             }
             _ => self.arrangement(),
         };
-        let sources = self.among(mask).map(|slot| slot.source).collect();
+        let sources = self.slots_in(mask).map(|slot| slot.source).collect();
         (mask, self.0.purges.begin(what.clone(), sources))
     }
 
@@ -150,7 +151,7 @@ impl Disks {
         work: Vec<F>,
     ) -> Result<Vec<T>, CacheError> {
         let others = self.flush_drops(self.arrangement() & !mask);
-        let (purged, flushed) = join(side_by_side(work), others).await;
+        let (purged, flushed) = join(run_concurrently(work), others).await;
         flushed.and(purged)
     }
 }

@@ -7,7 +7,7 @@ use crate::error::CacheError;
 use crate::format::keep::Keep;
 
 /// The page size for listing keys.
-const PAGE: usize = 1024;
+const KEYS_PER_PAGE: usize = 1024;
 
 /// A byte count for each stem (a key prefix that a keep protects).
 pub(super) type StemBytes = BTreeMap<String, u64>;
@@ -27,10 +27,10 @@ pub(super) struct DiskCharge {
 impl DiskCharge {
     /// Computes a disk's initial share of a [`Keep`]'s space reservation: the bytes that the disk already stores under each key prefix in
     /// `wanted`, capped at the wanted amount.
-    pub(super) async fn of(slot: &DiskSlot, wanted: &StemBytes) -> Result<Self, CacheError> {
+    pub(super) async fn measure(slot: &DiskSlot, wanted: &StemBytes) -> Result<Self, CacheError> {
         let mut stems = StemBytes::new();
         for (stem, bytes) in wanted {
-            stems.insert(stem.clone(), held(slot, stem, *bytes).await?);
+            stems.insert(stem.clone(), sum_stored_bytes(slot, stem, *bytes).await?);
         }
         let claimed = sum(wanted.keys().map(|stem| slot.claim_for(stem)));
         let limit = slot.cache.keep_limit();
@@ -71,7 +71,11 @@ pub(super) fn stems_of(keep: &Keep) -> StemBytes {
 
 /// Distributes the `wanted` bytes that are not stored yet among `disks`, and returns whether they all fit. Bytes that do not fit are
 /// reserved anyway if `charges_excess` is true.
-pub(super) fn spread(disks: &mut [DiskCharge], wanted: &StemBytes, charges_excess: bool) -> bool {
+pub(super) fn distribute_unstored(
+    disks: &mut [DiskCharge],
+    wanted: &StemBytes,
+    charges_excess: bool,
+) -> bool {
     let held = |stem| sum(disks.iter().filter_map(|disk| disk.stems.get(stem).copied()));
     let missing: Vec<_> =
         wanted.iter().map(|(stem, bytes)| (stem, bytes.saturating_sub(held(stem)))).collect();
@@ -82,21 +86,26 @@ pub(super) fn spread(disks: &mut [DiskCharge], wanted: &StemBytes, charges_exces
     for (stem, bytes) in missing {
         let roomiest = disks.iter_mut().max_by_key(|disk| disk.room);
         if is_ample {
-            divide(disks, stem, bytes, |disk| disk.capacity);
+            divide_by_weight(disks, stem, bytes, |disk| disk.capacity);
         } else if let Some(disk) = roomiest.filter(|disk| bytes <= disk.room) {
             disk.add(stem, bytes);
         } else {
             let fitting = bytes.min(sum(disks.iter().map(|disk| disk.room)));
-            divide(disks, stem, fitting, |disk| disk.room);
+            divide_by_weight(disks, stem, fitting, |disk| disk.room);
             if charges_excess {
-                divide(disks, stem, bytes - fitting, |disk| disk.capacity);
+                divide_by_weight(disks, stem, bytes - fitting, |disk| disk.capacity);
             }
         }
     }
     fits
 }
 
-fn divide(disks: &mut [DiskCharge], stem: &str, bytes: u64, weight: fn(&DiskCharge) -> u64) {
+fn divide_by_weight(
+    disks: &mut [DiskCharge],
+    stem: &str,
+    bytes: u64,
+    weight: fn(&DiskCharge) -> u64,
+) {
     let all = sum(disks.iter().map(weight)).max(1);
     for disk in disks {
         let share = u128::from(bytes) * u128::from(weight(disk)) / u128::from(all);
@@ -105,7 +114,7 @@ fn divide(disks: &mut [DiskCharge], stem: &str, bytes: u64, weight: fn(&DiskChar
 }
 
 /// Sums the body lengths of the key `stem` and of all keys that begin with `{stem}#` on one disk. The result is capped at `at_most`.
-async fn held(slot: &DiskSlot, stem: &str, at_most: u64) -> Result<u64, CacheError> {
+async fn sum_stored_bytes(slot: &DiskSlot, stem: &str, at_most: u64) -> Result<u64, CacheError> {
     let prefix = format!("{stem}#");
     let mut keys = vec![stem.to_owned()];
     let mut bytes = 0;
@@ -115,7 +124,8 @@ async fn held(slot: &DiskSlot, stem: &str, at_most: u64) -> Result<u64, CacheErr
             bytes += slot.cache.find_expired(key, false).await?.map_or(0, |object| object.len());
         }
         // While the keys are being collected after a crash, the last charge is the best guess.
-        let Some(next) = slot.cache.sorted_keys(&prefix, after.as_deref(), PAGE).await else {
+        let Some(next) = slot.cache.sorted_keys(&prefix, after.as_deref(), KEYS_PER_PAGE).await
+        else {
             return Ok(slot.claim_for(stem).max(bytes).min(at_most));
         };
         after = next.last().cloned();

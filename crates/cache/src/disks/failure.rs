@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::membership::describe;
+use super::membership::format_with_source;
 use super::set::{DiskSlot, Disks};
 use crate::error::CacheError;
 
@@ -13,7 +13,7 @@ use crate::error::CacheError;
 /// ones, so the threshold is high enough to tolerate brief faults.
 pub(super) const MAX_FAILED_CHECKS: u32 = 30;
 /// A disk fails its health check if an operation has been pending for this long, plus one second per consecutive failed check.
-const STALL: Duration = Duration::from_secs(2);
+const STALL_THRESHOLD: Duration = Duration::from_secs(2);
 
 impl Disks {
     /// Checks the health of all disks, and takes persistently failing disks out of service. Call it once a second.
@@ -22,7 +22,7 @@ impl Disks {
         if slots.len() < 2 {
             return;
         }
-        let work: Vec<_> = slots.iter().map(|slot| examine(slot)).collect();
+        let work: Vec<_> = slots.iter().map(|slot| check_health(slot)).collect();
         let outcomes = join_all(work).await;
         // If all fail, the cause is one that they share, such as a frozen file system.
         let is_any_well = outcomes.iter().any(Result::is_ok);
@@ -38,26 +38,26 @@ impl Disks {
             }
         }
         if !failed.is_empty()
-            && let Err(error) = self.give_up(failed).await
+            && let Err(error) = self.retire_failed(failed).await
         {
             tracing::warn!(%error, "a disk that fails stays in use, because another one cannot record that it has left");
         }
     }
 
-    async fn give_up(&self, failed: Vec<(&DiskSlot, CacheError)>) -> Result<(), CacheError> {
+    async fn retire_failed(&self, failed: Vec<(&DiskSlot, CacheError)>) -> Result<(), CacheError> {
         let mut roster = self.0.roster.lock().await;
         let mask = failed.iter().fold(0, |mask, (slot, _)| mask | slot.bit);
         let others = self.arrangement() & !mask;
-        let next = roster.with_members(self.among(others).map(|slot| slot.id).collect());
-        self.record(others, &next).await?;
+        let next = roster.with_members(self.slots_in(others).map(|slot| slot.id).collect());
+        self.write_roster(others, &next).await?;
         *roster = next;
         self.leave(mask);
         for (slot, error) in failed {
             let why = match error {
                 CacheError::Stalled => "it has stopped answering".to_owned(),
-                error => describe(&error),
+                error => format_with_source(&error),
             };
-            self.note_absent(slot.path().to_owned(), &why);
+            self.report_absent(slot.path().to_owned(), &why);
         }
         self.apply_memory_setting();
         Ok(())
@@ -66,21 +66,21 @@ impl Disks {
 
 /// Checks the health of one disk, and fails if it is stalled. After new I/O errors, also tests a read and a flush. Flushes too if objects
 /// were dropped from the index since the last flush.
-async fn examine(slot: &DiskSlot) -> Result<(), CacheError> {
+async fn check_health(slot: &DiskSlot) -> Result<(), CacheError> {
     let watch = slot.cache.disk_watch();
     // One operation must stay unfinished through all checks. A disk that is only slow finishes each of them.
     let failed = Duration::from_secs(slot.failed_checks.load(Ordering::Relaxed).into());
-    if watch.is_stalled(STALL + failed) {
+    if watch.is_stalled(STALL_THRESHOLD + failed) {
         return Err(CacheError::Stalled);
     }
     let errors = slot.catalog().counters.io_errors.read();
     if errors != slot.flushed_errors.load(Ordering::Relaxed) {
         // Before the flush, which marks the errors as dealt with.
-        watch.limit(STALL, || probe(slot)).await?;
+        watch.limit(STALL_THRESHOLD, || probe(slot)).await?;
     } else if !slot.has_unflushed_drops() {
         return Ok(());
     }
-    watch.limit(STALL, || slot.flush()).await
+    watch.limit(STALL_THRESHOLD, || slot.flush()).await
 }
 
 /// Tests that the disk is readable by reading its superblock. A flush alone proves too little, because it can succeed while all reads fail.

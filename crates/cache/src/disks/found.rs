@@ -32,7 +32,7 @@ impl FoundDisk {
             let source = io::ErrorKind::NotFound.into();
             return Err(CacheError::Io { what: "opening the device", path, source });
         }
-        let (observer, source) = purges.observe(builder.observer.clone());
+        let (observer, source) = purges.wrap_observer(builder.observer.clone());
         let cache = (policy.open)(builder.clone().observer(observer)).await?;
         let shared_cache = cache.clone();
         let read = tokio::task::spawn_blocking(move || Roster::read(&shared_cache)).await;
@@ -51,8 +51,8 @@ impl FoundDisk {
     }
 
     /// Whether this disk's membership list has the disk `id` as a current or former member.
-    pub(super) fn knows(&self, id: u64) -> bool {
-        self.roster.as_ref().is_some_and(|roster| roster.names(id))
+    pub(super) fn has_in_roster(&self, id: u64) -> bool {
+        self.roster.as_ref().is_some_and(|roster| roster.has_or_had_member(id))
     }
 
     /// Checks that a disk from another cache may be erased. Fails if the disk has objects protected from eviction, or if
@@ -71,7 +71,7 @@ impl FoundDisk {
     }
 
     /// Reformats and reopens the disk, which erases its objects and gives it a new ID.
-    pub(super) async fn emptied(
+    pub(super) async fn reformat(
         self,
         purges: &Arc<PendingPurges>,
         policy: DiskPolicy,

@@ -1,6 +1,6 @@
 //! Keeps in a multi-disk cache. Each disk stores the whole keep record, but reserves only its share of the bytes.
-use super::charges::{DiskCharge, spread, stems_of};
-use super::set::{DiskSlot, Disks, side_by_side};
+use super::charges::{DiskCharge, distribute_unstored, stems_of};
+use super::set::{DiskSlot, Disks, run_concurrently};
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 use crate::format::keep::Keep;
@@ -21,9 +21,9 @@ impl Disks {
         let turn = self.0.keeping.lock().await;
         let before = self.kept_until_ms();
         let work: Vec<_> = self.each().map(|disk| disk.release(name)).collect();
-        let was_kept = side_by_side(work).await?.contains(&true);
+        let was_kept = run_concurrently(work).await?.contains(&true);
         drop(turn);
-        self.witness_keeps(before).await;
+        self.record_keep_expiry(before).await;
         Ok(was_kept)
     }
 
@@ -52,7 +52,7 @@ impl Disks {
 
     /// Whether a [`Keep`] protects `key` from eviction.
     pub fn is_kept(&self, key: &str) -> bool {
-        match self.only() {
+        match self.single_disk() {
             Some(only) => only.kept_until(key).is_some(),
             None => self.each().any(|disk| disk.kept_until(key).is_some()),
         }
@@ -87,9 +87,9 @@ impl Disks {
         tables.map(|table| table.last_end_ms()).max().unwrap_or(0)
     }
 
-    async fn witness_keeps(&self, until_before_ms: u64) {
+    async fn record_keep_expiry(&self, until_before_ms: u64) {
         if self.kept_until_ms() != until_before_ms {
-            self.tell_witness(&*self.0.roster.lock().await).await;
+            self.write_roster_file(&*self.0.roster.lock().await).await;
         }
     }
 
@@ -99,7 +99,7 @@ impl Disks {
         let keeping = tokio::spawn(async move {
             let before = disks.kept_until_ms();
             disks.keep_on_each(keep, may_refuse).await?;
-            disks.witness_keeps(before).await;
+            disks.record_keep_expiry(before).await;
             Ok(())
         });
         keeping.await.map_err(|_| CacheError::Closed)?
@@ -109,18 +109,18 @@ impl Disks {
         let _turn = self.0.keeping.lock().await;
         if self.has_been_alone() {
             let limit = if may_refuse { self.keep_limit() } else { u64::MAX };
-            return self.first().keep_within(keep, limit).await;
+            return self.first().keep_with_limit(keep, limit).await;
         }
         let slots: Vec<&DiskSlot> = self.active().collect();
         let capacity = self.capacity();
         let wanted = stems_of(&keep);
-        let work: Vec<_> = slots.iter().map(|slot| DiskCharge::of(slot, &wanted)).collect();
-        let mut charges = side_by_side(work).await?;
-        let fits = spread(&mut charges, &wanted, may_refuse);
+        let work: Vec<_> = slots.iter().map(|slot| DiskCharge::measure(slot, &wanted)).collect();
+        let mut charges = run_concurrently(work).await?;
+        let fits = distribute_unstored(&mut charges, &wanted, may_refuse);
         let mut changed = Vec::new();
         for (slot, charge) in slots.into_iter().zip(charges) {
             let disk_keep = charge.applied_to(keep.clone());
-            let earlier = slot.cache.settled_keep(&keep.name).await;
+            let earlier = slot.cache.read_keep_after_updates(&keep.name).await;
             if matches!(&earlier, Ok(Some(earlier)) if *earlier == disk_keep) {
                 continue;
             }
@@ -130,9 +130,9 @@ impl Disks {
                 limit if fits => limit + limit / 8,
                 limit => limit,
             };
-            if let Err(error) = slot.cache.keep_within(disk_keep, limit).await {
+            if let Err(error) = slot.cache.keep_with_limit(disk_keep, limit).await {
                 undo(&keep.name, changed).await;
-                return Err(for_all(error, capacity, slot.capacity()));
+                return Err(scale_to_all_disks(error, capacity, slot.capacity()));
             }
             // An unreadable keep cannot be put back, and a release would leave its objects to eviction.
             if let Ok(earlier) = earlier {
@@ -146,7 +146,7 @@ impl Disks {
 async fn undo(name: &str, changed: Vec<(&RawDiskCache, Option<Keep>)>) {
     for (disk, earlier) in changed {
         let undone = match earlier {
-            Some(earlier) => disk.keep_within(earlier, u64::MAX).await,
+            Some(earlier) => disk.keep_with_limit(earlier, u64::MAX).await,
             None => disk.release(name).await.map(drop),
         };
         if let Err(error) = undone {
@@ -156,7 +156,7 @@ async fn undo(name: &str, changed: Vec<(&RawDiskCache, Option<Keep>)>) {
 }
 
 /// Scales the byte counts in one disk's [`CacheError::KeepTooLarge`] to the capacity of all disks.
-fn for_all(error: CacheError, capacity: u64, disk_capacity: u64) -> CacheError {
+fn scale_to_all_disks(error: CacheError, capacity: u64, disk_capacity: u64) -> CacheError {
     let CacheError::KeepTooLarge { needed, allowed, size } = error else { return error };
     let [needed, allowed] = [needed, allowed].map(|bytes| {
         u64::try_from(u128::from(bytes) * u128::from(capacity) / u128::from(disk_capacity.max(1)))

@@ -11,18 +11,18 @@ use tokio::time::timeout;
 use super::found::FoundDisk;
 use super::policy::DiskPolicy;
 use super::purges::PendingPurges;
-use super::returning::{JoinContext, keeps_of};
+use super::returning::{JoinContext, read_keeps};
 use super::roster::Roster;
-use super::set::{DiskRankFn, DiskSlot, Disks, MAX_DISKS, side_by_side};
-use super::verdict::{RosterEvidence, damaged_witness, missing_disks};
+use super::set::{DiskRankFn, DiskSlot, Disks, MAX_DISKS, run_concurrently};
+use super::verdict::{RosterEvidence, damaged_roster_error, missing_disks_error};
 use crate::config::CacheBuilder;
 use crate::error::CacheError;
 use crate::frames::pools::MemoryPools;
 
 /// The timeout for writing the roster (the list of member disks) to one disk.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
+const ROSTER_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for optional steps: writing the extra copy of the disk list, and closing a failed disk.
-const SHORT_WAIT: Duration = Duration::from_secs(2);
+const OPTIONAL_STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The disks that cannot be used, with their errors.
 type Faults = Vec<(PathBuf, CacheError)>;
@@ -60,14 +60,14 @@ impl Disks {
         let witnessed = tokio::task::spawn_blocking(move || Roster::read_file(&path)).await;
         let witnessed = witnessed.map_err(|_| CacheError::Closed)?;
         let witnessed =
-            witnessed.map_err(|error| damaged_witness(&witness, &error))?.unwrap_or_default();
+            witnessed.map_err(|error| damaged_roster_error(&witness, &error))?.unwrap_or_default();
         let needs_successor = !policy.has_other_record
             && builders
                 .iter()
                 .any(|builder| !builder.format && builder.clock.now_ms() < witnessed.kept_until_ms);
         // Before new files are made below an empty mount point.
         if needs_successor && !paths.iter().any(|path| path.exists()) {
-            return Err(missing_disks(&witness));
+            return Err(missing_disks_error(&witness));
         }
         let (found, mut faults) = open_all(builders, &purges, policy).await?;
         let mut known = Roster::default();
@@ -80,10 +80,10 @@ impl Disks {
         }
         let evidence = RosterEvidence { known: &known, witnessed: &witnessed, witness: &witness };
         if needs_successor && !found.is_empty() && !evidence.has_successor(&found) {
-            return Err(missing_disks(&witness));
+            return Err(missing_disks_error(&witness));
         }
         let is_alone = !is_several && known.members.is_empty() && known.departed.is_empty();
-        let anchor = evidence.anchor(&found);
+        let anchor = evidence.choose_anchor(&found);
         let first_before = anchor.and_then(|anchor| match &anchor.roster {
             Some(roster) => roster.members.first().copied(),
             None => Some(anchor.slot.id),
@@ -92,9 +92,9 @@ impl Disks {
         let mut slots: Vec<DiskSlot> = if is_alone {
             found.into_iter().map(|disk| disk.slot).collect()
         } else {
-            let outdated = evidence.outdated(&found)?;
-            let keeps = evidence.keeps(&found).await?;
-            tell_departed(&found, &Roster { secret, ..known.clone() }).await;
+            let outdated = evidence.outdated_flags(&found)?;
+            let keeps = evidence.resolve_keeps(&found).await?;
+            write_roster_to_departed(&found, &Roster { secret, ..known.clone() }).await;
             let reception = JoinContext { keeps: &keeps, purges: &purges, policy };
             bring_up_to_date(found, &outdated, &reception, &mut faults).await?
         };
@@ -103,7 +103,7 @@ impl Disks {
             let secret = slots.first().map_or(known.secret, |only| only.cache.secret());
             Roster { secret, members: slots.iter().map(|slot| slot.id).collect(), ..known }
         } else {
-            agree(&mut slots, known, &mut faults).await
+            write_roster_to_all(&mut slots, known, &mut faults).await
         };
         let mut slots = slots.into_iter();
         let Some(first) = slots.next() else {
@@ -114,10 +114,10 @@ impl Disks {
         let disks = Self::new(first, roster.clone(), purges, Some(witness), rank, policy);
         slots.for_each(|slot| disks.join(slot));
         for (path, error) in faults {
-            disks.note_absent(path, &describe(&error));
+            disks.report_absent(path, &format_with_source(&error));
         }
         if !is_alone || witnessed.kept_until_ms.max(disks.kept_until_ms()) > 0 {
-            disks.tell_witness(&roster).await;
+            disks.write_roster_file(&roster).await;
         }
         Ok((disks, is_same_first))
     }
@@ -136,7 +136,7 @@ impl Disks {
         match self.admit(builder, &mut roster).await {
             Ok(()) => {}
             Err(error) if was_absent => {
-                tracing::warn!(path = %path.display(), why = describe(&error), "a disk is still not usable");
+                tracing::warn!(path = %path.display(), why = format_with_source(&error), "a disk is still not usable");
                 return Ok(());
             }
             Err(error) => return Err(error),
@@ -155,20 +155,23 @@ impl Disks {
     /// Closes all disks. Errors from disks that were already taken out of service are ignored.
     pub async fn close(&self) -> Result<(), CacheError> {
         let active = self.arrangement();
-        let [in_use, given_up]: [Vec<_>; 2] =
-            [active, !active].map(|mask| self.among(mask).map(|slot| slot.cache.close()).collect());
-        join(side_by_side(in_use), timeout(SHORT_WAIT, join_all(given_up))).await.0.map(drop)
+        let [in_use, given_up]: [Vec<_>; 2] = [active, !active]
+            .map(|mask| self.slots_in(mask).map(|slot| slot.cache.close()).collect());
+        join(run_concurrently(in_use), timeout(OPTIONAL_STEP_TIMEOUT, join_all(given_up)))
+            .await
+            .0
+            .map(drop)
     }
 
     /// Writes `roster`, the list of member disks, to the disks in `mask` and to the file that holds its extra copy.
-    pub(super) async fn record(&self, mask: u64, roster: &Roster) -> Result<(), CacheError> {
-        let work: Vec<_> = self.among(mask).map(|slot| record(slot, roster)).collect();
-        side_by_side(work).await?;
-        self.tell_witness(roster).await;
+    pub(super) async fn write_roster(&self, mask: u64, roster: &Roster) -> Result<(), CacheError> {
+        let work: Vec<_> = self.slots_in(mask).map(|slot| write_roster_to(slot, roster)).collect();
+        run_concurrently(work).await?;
+        self.write_roster_file(roster).await;
         Ok(())
     }
 
-    pub(super) fn note_absent(&self, path: PathBuf, why: &str) {
+    pub(super) fn report_absent(&self, path: PathBuf, why: &str) {
         tracing::error!(path = %path.display(), why, "the node goes on without a disk; its kept files are back when it returns, and its other objects are lost");
         self.0.absent.lock().push((path, why.to_owned()));
     }
@@ -184,46 +187,51 @@ impl Disks {
         builder.memory = Some(self.first().engine().disk.memory.clone());
         let mut found = FoundDisk::open(builder, purges, policy, true).await?;
         let has_left = roster.departed.contains(&found.slot.id);
-        let is_stranger = !has_left && (found.has_objects() || roster.names(found.slot.id));
+        let is_stranger =
+            !has_left && (found.has_objects() || roster.has_or_had_member(found.slot.id));
         if is_stranger {
             found.check_erasable()?;
         }
         // A purge of a kept object changes its keep first, so it waits until this disk takes part.
         let _keeping = self.0.keeping.lock().await;
-        let keeps = keeps_of(self.active().collect()).await?;
+        let keeps = read_keeps(self.active().collect()).await?;
         let reception = JoinContext { keeps: &keeps, purges, policy };
         let mut keys = Vec::new();
         if has_left || is_stranger {
-            (found, keys) = reception.take_back(found, self.active().collect()).await?;
+            (found, keys) = reception.prepare_returning(found, self.active().collect()).await?;
         }
         let slot = found.slot;
         reception.copy_keeps(&slot).await?;
         let next =
             roster.with_members(self.active().map(|member| member.id).chain([slot.id]).collect());
         // The others first. A disk that they do not know would not be missed, and must not take itself for a member.
-        self.record(self.arrangement(), &next).await?;
+        self.write_roster(self.arrangement(), &next).await?;
         slot.cache.zero_copy().set_config(self.zero_copy(None).config());
         if keys.is_empty() {
-            record(&slot, &next).await?;
+            write_roster_to(&slot, &next).await?;
             self.join(slot);
             *roster = next;
             return Ok(());
         }
         // It learns its new number last, so that a start after a crash compares its keys with those of the others again.
         let before = self.arrangement();
-        self.join_with(slot, keys).await?;
+        self.join_with_keys(slot, keys).await?;
         *roster = next;
-        self.record(self.arrangement() & !before, roster).await
+        self.write_roster(self.arrangement() & !before, roster).await
     }
 
     /// Puts a returning disk that holds `keys` into service. First removes from it each key that another disk stores or is uploading, so
     /// that no key has two versions.
-    async fn join_with(&self, slot: DiskSlot, mut keys: Vec<String>) -> Result<(), CacheError> {
+    async fn join_with_keys(
+        &self,
+        slot: DiskSlot,
+        mut keys: Vec<String>,
+    ) -> Result<(), CacheError> {
         loop {
             let replaced: Vec<String> = {
                 let _placing = self.0.placing.lock();
                 let replaced: Vec<_> =
-                    keys.extract_if(.., |key| self.claimants(key) != 0).collect();
+                    keys.extract_if(.., |key| self.claimant_mask(key) != 0).collect();
                 if replaced.is_empty() {
                     self.join(slot);
                     return Ok(());
@@ -235,7 +243,7 @@ impl Disks {
         }
     }
 
-    pub(super) async fn tell_witness(&self, roster: &Roster) {
+    pub(super) async fn write_roster_file(&self, roster: &Roster) {
         let Some(path) = self.0.witness.clone() else { return };
         let roster = Roster { kept_until_ms: self.kept_until_ms(), ..roster.clone() };
         let writing = tokio::task::spawn_blocking(move || {
@@ -243,7 +251,7 @@ impl Disks {
                 tracing::warn!(path = %path.display(), %error, "only the disks themselves record which of them were away; check --data-dir");
             }
         });
-        drop(timeout(SHORT_WAIT, writing).await);
+        drop(timeout(OPTIONAL_STEP_TIMEOUT, writing).await);
     }
 }
 
@@ -284,7 +292,7 @@ async fn open_all(
     for (path, opened) in paths.iter().zip(results) {
         match opened {
             Ok(disk) => found.push(disk),
-            Err(error) if is_failure(path, &error) => faults.push((path.clone(), error)),
+            Err(error) if is_disk_failure(path, &error) => faults.push((path.clone(), error)),
             Err(error) => return Err(error),
         }
     }
@@ -304,7 +312,7 @@ fn secret_of(disk: Option<&FoundDisk>) -> Result<[u8; 16], CacheError> {
 
 /// Whether `error` means that the disk itself has failed, so that startup may continue without it. Other errors abort startup, because
 /// skipping a healthy disk would lose its objects.
-fn is_failure(path: &Path, error: &CacheError) -> bool {
+fn is_disk_failure(path: &Path, error: &CacheError) -> bool {
     match error {
         CacheError::Io { source, .. } => {
             use io::ErrorKind::{OutOfMemory, PermissionDenied, WouldBlock};
@@ -320,7 +328,7 @@ fn is_failure(path: &Path, error: &CacheError) -> bool {
 }
 
 /// Formats an error as `"{error}: {source}"`, or without the source if there is none.
-pub(super) fn describe(error: &CacheError) -> String {
+pub(super) fn format_with_source(error: &CacheError) -> String {
     match std::error::Error::source(error) {
         Some(cause) => format!("{error}: {cause}"),
         None => error.to_string(),
@@ -329,10 +337,10 @@ pub(super) fn describe(error: &CacheError) -> String {
 
 /// Writes the merged membership list to each disk in `found` that had left the set. Must run before any disk is erased, because that disk
 /// may hold the only record of another disk's departure.
-async fn tell_departed(found: &[FoundDisk], known: &Roster) {
+async fn write_roster_to_departed(found: &[FoundDisk], known: &Roster) {
     let departed = found.iter().filter(|disk| known.departed.contains(&disk.slot.id));
     let next_roster = known.with_members(found.iter().map(|disk| disk.slot.id).collect());
-    let work: Vec<_> = departed.map(|disk| record(&disk.slot, &next_roster)).collect();
+    let work: Vec<_> = departed.map(|disk| write_roster_to(&disk.slot, &next_roster)).collect();
     // A disk that fails here gets a new number next, or fails again.
     drop(join_all(work).await);
 }
@@ -352,13 +360,15 @@ async fn bring_up_to_date(
         let path = disk.builder.path.clone();
         let updated = async {
             if outdated[at] {
-                (disk, _) = reception.take_back(disk, ready.values().collect()).await?;
+                (disk, _) = reception.prepare_returning(disk, ready.values().collect()).await?;
             }
             reception.copy_keeps(&disk.slot).await.map(|()| disk.slot)
         };
         match updated.await {
             Ok(slot) => drop(ready.insert(at, slot)),
-            Err(error) if outdated[at] || is_failure(&path, &error) => faults.push((path, error)),
+            Err(error) if outdated[at] || is_disk_failure(&path, &error) => {
+                faults.push((path, error))
+            }
             Err(error) => return Err(error),
         }
     }
@@ -367,7 +377,11 @@ async fn bring_up_to_date(
 
 /// Writes the same membership list to all `slots`, and returns the list. A disk whose write fails is moved to `faults` and recorded as
 /// departed.
-async fn agree(slots: &mut Vec<DiskSlot>, mut roster: Roster, faults: &mut Faults) -> Roster {
+async fn write_roster_to_all(
+    slots: &mut Vec<DiskSlot>,
+    mut roster: Roster,
+    faults: &mut Faults,
+) -> Roster {
     // Members first, or a disk that has been alone, for the reason given in `admit`.
     let members = roster.members.clone();
     let order = |slots: &[DiskSlot]| {
@@ -380,7 +394,7 @@ async fn agree(slots: &mut Vec<DiskSlot>, mut roster: Roster, faults: &mut Fault
     'again: loop {
         roster = roster.with_members(slots.iter().map(|slot| slot.id).collect());
         for at in order(slots) {
-            if let Err(error) = record(&slots[at], &roster).await {
+            if let Err(error) = write_roster_to(&slots[at], &roster).await {
                 faults.push((slots.remove(at).path().to_owned(), error));
                 continue 'again;
             }
@@ -389,7 +403,7 @@ async fn agree(slots: &mut Vec<DiskSlot>, mut roster: Roster, faults: &mut Fault
     }
 }
 
-async fn record(slot: &DiskSlot, roster: &Roster) -> Result<(), CacheError> {
+async fn write_roster_to(slot: &DiskSlot, roster: &Roster) -> Result<(), CacheError> {
     let cache = slot.cache.clone();
     let roster = Roster { disk_id: Some(slot.id), ..roster.clone() };
     let recording = async {
@@ -400,5 +414,5 @@ async fn record(slot: &DiskSlot, roster: &Roster) -> Result<(), CacheError> {
         });
         writing.await.map_err(|_| CacheError::Closed)?
     };
-    timeout(RECORD_TIMEOUT, recording).await.unwrap_or(Err(CacheError::Stalled))
+    timeout(ROSTER_WRITE_TIMEOUT, recording).await.unwrap_or(Err(CacheError::Stalled))
 }

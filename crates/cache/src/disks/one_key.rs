@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::set::{DiskSlot, Disks, side_by_side};
+use super::set::{DiskSlot, Disks, run_concurrently};
 use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::error::CacheError;
 use crate::meta::{ObjectMeta, Version};
@@ -33,12 +33,12 @@ impl Disks {
         len: Option<u64>,
         options: StoreOptions,
     ) -> Result<ObjectWriter, CacheError> {
-        let Some(only) = self.only() else {
-            return Box::pin(self.writer_at_home(limit, key, len, options)).await;
+        let Some(only) = self.single_disk() else {
+            return Box::pin(self.writer_on_home_disk(limit, key, len, options)).await;
         };
         let writer = only.writer_up_to(limit, key, len, options).await?;
         // A second disk may have joined and got the key, before this upload was there to be seen.
-        if self.only().is_none() && self.place(key).others != 0 {
+        if self.single_disk().is_none() && self.place(key).others != 0 {
             return Err(CacheError::NoSpace { len: len.unwrap_or(0) });
         }
         Ok(writer)
@@ -60,13 +60,13 @@ impl Disks {
         {
             return Err(CacheError::PreconditionFailed { key: key.clone() });
         }
-        Box::pin(self.clear_others(key, &placed)).await?;
+        Box::pin(self.remove_from_others(key, &placed)).await?;
         home.renew_with_tags(object, attributes, ttl, tags).await
     }
 
     pub async fn remove_if(&self, key: &str, expect: Expect) -> Result<bool, CacheError> {
         let placed = self.place(key);
-        Box::pin(self.clear_others(key, &placed)).await?;
+        Box::pin(self.remove_from_others(key, &placed)).await?;
         placed.home.cache.remove_if(key, expect).await
     }
 
@@ -75,10 +75,10 @@ impl Disks {
     ///
     /// Does nothing if the object has a body, if the key is being changed, or if its disk is the last in the key's placement order.
     pub async fn add_spare(&self, key: &str) -> Result<(), CacheError> {
-        if self.only().is_some() {
+        if self.single_disk().is_some() {
             return Ok(());
         }
-        let home = self.home(key, self.holders(key));
+        let home = self.home_disk(key, self.holder_mask(key));
         let found = home.cache.find_expired(key, false).await?;
         let Some(object) = found.filter(Object::is_empty) else { return Ok(()) };
         let Some((other, upload)) = self.begin_spare(home, &object) else { return Ok(()) };
@@ -99,16 +99,16 @@ impl Disks {
 
     /// Whether `key` is on exactly one disk, and another disk could take a backup copy (see [`Self::add_spare`]). Never waits for the disk.
     pub fn lacks_spare(&self, key: &str) -> bool {
-        self.only().is_none() && {
-            let claimants = self.claimants(key);
+        self.single_disk().is_none() && {
+            let claimants = self.claimant_mask(key);
             claimants.is_power_of_two()
-                && self.next_in_rank(key, self.home(key, claimants)).is_some()
+                && self.next_in_rank(key, self.home_disk(key, claimants)).is_some()
         }
     }
 
     #[inline]
     pub fn open_known(&self, known: &Known) -> Option<Object> {
-        match self.only() {
+        match self.single_disk() {
             Some(only) => only.open_known(known),
             None => self.slot_of(known)?.cache.open_known(known),
         }
@@ -116,36 +116,36 @@ impl Disks {
 
     #[inline]
     pub fn is_current(&self, known: &Known) -> bool {
-        match self.only() {
+        match self.single_disk() {
             Some(only) => only.is_current(known),
             None => self.slot_of(known).is_some_and(|slot| slot.cache.is_current(known)),
         }
     }
 
     pub fn may_hold(&self, key: &str) -> bool {
-        match self.only() {
+        match self.single_disk() {
             Some(only) => only.may_hold(key),
-            None => self.claimants(key) != 0,
+            None => self.claimant_mask(key) != 0,
         }
     }
 
     /// Removes the backup copy that [`Self::add_spare`] made of `key`, if any.
     pub(super) async fn remove_spare(&self, key: &str) -> Result<(), CacheError> {
-        self.clear_others(key, &self.place(key)).await
+        self.remove_from_others(key, &self.place(key)).await
     }
 
     /// Flushes each disk in `mask` that has dropped objects from its index since its last flush, so that a crash cannot bring those objects
     /// back.
     pub(super) async fn flush_drops(&self, mask: u64) -> Result<(), CacheError> {
         let work: Vec<_> = self
-            .among(mask)
+            .slots_in(mask)
             .filter(|slot| slot.has_unflushed_drops())
             .map(DiskSlot::flush)
             .collect();
-        side_by_side(work).await.map(drop)
+        run_concurrently(work).await.map(drop)
     }
 
-    async fn writer_at_home(
+    async fn writer_on_home_disk(
         &self,
         limit: u64,
         key: &str,
@@ -153,16 +153,16 @@ impl Disks {
         options: StoreOptions,
     ) -> Result<ObjectWriter, CacheError> {
         let placed = self.place(key);
-        self.clear_others(key, &placed).await?;
+        self.remove_from_others(key, &placed).await?;
         placed.home.cache.writer_up_to(limit, key, len, options).await
     }
 
     fn place(&self, key: &str) -> Placed<'_> {
         let _placing = self.0.placing.lock();
-        let claimants = self.claimants(key);
-        let by_rank = self.home(key, claimants);
+        let claimants = self.claimant_mask(key);
+        let by_rank = self.home_disk(key, claimants);
         let home = if claimants == 0 { self.home_of_kept(key).unwrap_or(by_rank) } else { by_rank };
-        let upload = home.catalog().rules.begin(home.catalog().hash(key));
+        let upload = home.catalog().rules.begin_upload(home.catalog().hash(key));
         // A key that was discarded where it ranks highest may come back there after a crash.
         Placed { home, others: (claimants | by_rank.bit) & !home.bit, _upload: upload }
     }
@@ -179,9 +179,9 @@ impl Disks {
     }
 
     /// Durably removes `key` from all disks except `placed.home`.
-    async fn clear_others(&self, key: &str, placed: &Placed<'_>) -> Result<(), CacheError> {
+    async fn remove_from_others(&self, key: &str, placed: &Placed<'_>) -> Result<(), CacheError> {
         let mut work = Vec::new();
-        for slot in self.among(placed.others) {
+        for slot in self.slots_in(placed.others) {
             let hash = slot.catalog().hash(key);
             slot.catalog().rules.purge_uploads(hash);
             // Flushed, and not reported.
@@ -192,7 +192,7 @@ impl Disks {
             };
             work.push(slot.cache.engine().committer.commit(change, None));
         }
-        side_by_side(work).await?;
+        run_concurrently(work).await?;
         self.flush_drops(self.arrangement() & !placed.home.bit).await
     }
 
@@ -201,19 +201,19 @@ impl Disks {
         let other = self.next_in_rank(key, home)?;
         let _placing = self.0.placing.lock();
         let is_changing = home.catalog().rules.has_upload(object.description().hash);
-        if is_changing || self.claimants(key) != home.bit {
+        if is_changing || self.claimant_mask(key) != home.bit {
             return None;
         }
         // In this order: a purge that begins later covers the upload, and one that has ended has hidden the object.
-        let upload = other.catalog().rules.begin(other.catalog().hash(key));
+        let upload = other.catalog().rules.begin_upload(other.catalog().hash(key));
         let is_current =
-            !self.0.purges.is_covering(object.meta()) && home.cache.is_current(&object.known());
+            !self.0.purges.covers(object.meta()) && home.cache.is_current(&object.known());
         is_current.then_some((other, upload))
     }
 
     fn next_in_rank(&self, key: &str, home: &DiskSlot) -> Option<&DiskSlot> {
         let rank = self.rank(key, home);
-        self.highest(key, self.active().filter(|slot| self.rank(key, slot) < rank))
+        self.highest_ranked(key, self.active().filter(|slot| self.rank(key, slot) < rank))
     }
 
     /// Finds the disk that stores the previously opened object `known`. Checks only the indexes, because one disk's purge rules are not

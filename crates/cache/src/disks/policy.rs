@@ -32,7 +32,7 @@ pub struct DiskPolicy {
 impl Default for DiskPolicy {
     fn default() -> Self {
         Self {
-            spared: unchanged,
+            spared: spare_unchanged_keeps,
             is_stopgap: |_| false,
             has_other_record: false,
             open: |builder| Box::pin(builder.open()),
@@ -40,7 +40,7 @@ impl Default for DiskPolicy {
     }
 }
 
-fn unchanged(earlier: &[Keep], present: &[Keep]) -> SpareTest {
+fn spare_unchanged_keeps(earlier: &[Keep], present: &[Keep]) -> SpareTest {
     let notes: HashMap<_, _> = earlier.iter().map(|keep| (&keep.name, &keep.note)).collect();
     let same = present.iter().filter(|keep| notes.get(&keep.name) == Some(&&keep.note));
     let stems: HashSet<_> =

@@ -39,7 +39,7 @@ struct DiskObserver {
 
 impl PendingPurges {
     /// Wraps `observer` for a newly opened disk. Also returns the ID that identifies this disk in calls to [`Self::begin`].
-    pub(super) fn observe(
+    pub(super) fn wrap_observer(
         self: &Arc<Self>,
         observer: Arc<dyn Observer>,
     ) -> (Arc<dyn Observer>, u64) {
@@ -54,7 +54,7 @@ impl PendingPurges {
     }
 
     /// Whether a purge in progress matches the object described by `meta`.
-    pub(super) fn is_covering(&self, meta: &ObjectMeta) -> bool {
+    pub(super) fn covers(&self, meta: &ObjectMeta) -> bool {
         self.under_way.lock().iter().any(|purge| match &purge.what {
             Purge::Key(key) => meta.key == *key,
             Purge::Prefix(prefix) => meta.key.starts_with(prefix),
@@ -65,7 +65,7 @@ impl PendingPurges {
 
     /// Records that the disk `source` has applied the purge `what`. Returns `true` if it was the last disk to do so, or if the purge is no
     /// longer tracked because its caller stopped waiting.
-    fn is_last(&self, source: u64, what: &Purge) -> bool {
+    fn mark_applied(&self, source: u64, what: &Purge) -> bool {
         let mut under_way = self.under_way.lock();
         let found = under_way
             .iter_mut()
@@ -93,7 +93,7 @@ impl Observer for DiskObserver {
     }
 
     fn purged(&self, what: &Purge) {
-        if self.purges.is_last(self.source, what) {
+        if self.purges.mark_applied(self.source, what) {
             self.observer.purged(what);
         }
     }

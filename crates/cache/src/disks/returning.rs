@@ -26,15 +26,15 @@ pub(super) struct JoinContext<'a> {
 impl JoinContext<'_> {
     /// Prepares a returning disk for use: removes objects that may have been purged or replaced during its absence, and assigns a new disk
     /// ID. Returns the disk and its remaining keys.
-    pub(super) async fn take_back(
+    pub(super) async fn prepare_returning(
         &self,
         mut disk: FoundDisk,
         others: Vec<&DiskSlot>,
     ) -> Result<(FoundDisk, Vec<String>), CacheError> {
         if !disk.has_keeps() {
-            return Ok((disk.emptied(self.purges, self.policy).await?, Vec::new()));
+            return Ok((disk.reformat(self.purges, self.policy).await?, Vec::new()));
         }
-        let is_spared = (self.policy.spared)(&keeps_of(vec![&disk.slot]).await?, self.keeps);
+        let is_spared = (self.policy.spared)(&read_keeps(vec![&disk.slot]).await?, self.keeps);
         let spared = Arc::new(Mutex::new(Vec::new()));
         let noted = spared.clone();
         let note = move |key: &str, tags: &[&str]| {
@@ -45,7 +45,7 @@ impl JoinContext<'_> {
         let mut keys = Vec::new();
         let mut replaced = Vec::new();
         for key in spared {
-            if prevails(&disk.slot, &others, &key, self.policy).await? {
+            if supersede_older_copies(&disk.slot, &others, &key, self.policy).await? {
                 keys.push(key);
             } else {
                 replaced.push(key);
@@ -63,13 +63,14 @@ impl JoinContext<'_> {
         for keep in self.keeps {
             if !slot
                 .cache
-                .settled_keep(&keep.name)
+                .read_keep_after_updates(&keep.name)
                 .await?
                 .is_some_and(|stored| stored.is_same(keep))
             {
                 let unbounded = stems_of(keep).into_keys().map(|stem| (stem, u64::MAX)).collect();
-                let disk_keep = DiskCharge::of(slot, &unbounded).await?.applied_to(keep.clone());
-                slot.cache.keep_within(disk_keep, u64::MAX).await?;
+                let disk_keep =
+                    DiskCharge::measure(slot, &unbounded).await?.applied_to(keep.clone());
+                slot.cache.keep_with_limit(disk_keep, u64::MAX).await?;
             }
         }
         let names: HashSet<&str> = self.keeps.iter().map(|keep| &*keep.name).collect();
@@ -83,12 +84,12 @@ impl JoinContext<'_> {
 }
 
 /// Reads the keeps of all `slots`, sorted and deduplicated by name.
-pub(super) async fn keeps_of(slots: Vec<&DiskSlot>) -> Result<Vec<Keep>, CacheError> {
+pub(super) async fn read_keeps(slots: Vec<&DiskSlot>) -> Result<Vec<Keep>, CacheError> {
     let mut keeps = BTreeMap::new();
     for slot in slots {
         for summary in slot.cache.keeps() {
             if !keeps.contains_key(&summary.name) {
-                let keep = slot.cache.settled_keep(&summary.name).await?;
+                let keep = slot.cache.read_keep_after_updates(&summary.name).await?;
                 keeps.extend(keep.map(|keep| (summary.name, keep)));
             }
         }
@@ -98,7 +99,7 @@ pub(super) async fn keeps_of(slots: Vec<&DiskSlot>) -> Result<Vec<Keep>, CacheEr
 
 /// Returns whether `slot` has a newer version of `key` than all `others`. Removes the older versions that it finds on `others`, such as
 /// backup copies or leftovers on another returning disk.
-async fn prevails(
+async fn supersede_older_copies(
     slot: &DiskSlot,
     others: &[&DiskSlot],
     key: &str,

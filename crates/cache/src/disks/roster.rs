@@ -47,7 +47,7 @@ impl Roster {
     }
 
     /// Whether a disk is a member, or has been one.
-    pub(super) fn names(&self, id: u64) -> bool {
+    pub(super) fn has_or_had_member(&self, id: u64) -> bool {
         self.members.contains(&id) || self.departed.contains(&id)
     }
 

@@ -15,7 +15,7 @@ impl Disks {
     /// Whether `slice` points into the memory-mapped cache file of any disk.
     #[inline]
     pub fn is_mapped(&self, slice: &[u8]) -> bool {
-        match self.only() {
+        match self.single_disk() {
             Some(only) => only.locate(slice).is_some(),
             None => self.opened().any(|slot| slot.cache.locate(slice).is_some()),
         }
@@ -34,11 +34,11 @@ impl Disks {
         slices: &[IoSlice<'_>],
         way: ReadPath,
     ) -> io::Result<SendOutcome> {
-        if let Some(only) = self.only() {
+        if let Some(only) = self.single_disk() {
             return only.send_verified(object, socket, slices, way);
         }
         let all = slices.iter().enumerate();
-        let mut stored = all.filter_map(|(at, slice)| Some((at, self.slot_with(slice)?)));
+        let mut stored = all.filter_map(|(at, slice)| Some((at, self.slot_containing(slice)?)));
         let Some((_, slot)) = stored.next() else {
             return self.first().send_verified(None, socket, slices, way);
         };
@@ -80,7 +80,7 @@ impl Disks {
         }
     }
 
-    fn slot_with(&self, slice: &[u8]) -> Option<&DiskSlot> {
+    fn slot_containing(&self, slice: &[u8]) -> Option<&DiskSlot> {
         self.opened().find(|slot| slot.cache.locate(slice).is_some())
     }
 }

@@ -83,8 +83,8 @@ pub(super) struct DiskSlot {
     /// Serializes writes of the membership list to this disk. The blocking write holds the lock itself, because it may continue after its
     /// caller has timed out.
     pub(super) recording: Arc<tokio::sync::Mutex<()>>,
-    /// The number of dropped objects ([`Self::drops`]) as of the last [`Self::flush`]. If the current number is higher, another flush is
-    /// needed.
+    /// The number of dropped objects ([`Self::drop_count`]) as of the last [`Self::flush`]. If the current number is higher, another flush
+    /// is needed.
     pub(super) flushed_drops: AtomicU64,
     /// The disk's I/O error count as of the last [`Self::flush`]. If the current count is higher, the health check tests the disk.
     pub(super) flushed_errors: AtomicU64,
@@ -116,9 +116,9 @@ impl Disks {
     /// Returns the disk that stores `key`, or an unspecified disk if the key is not stored.
     #[inline]
     pub fn disk_of(&self, key: &str) -> &RawDiskCache {
-        match self.only() {
+        match self.single_disk() {
             Some(only) => only,
-            None => &self.home(key, self.holders(key)).cache,
+            None => &self.home_disk(key, self.holder_mask(key)).cache,
         }
     }
 
@@ -126,12 +126,12 @@ impl Disks {
     /// and it would otherwise be evicted.
     #[inline]
     pub fn disk_to_read(&self, key: &str) -> &RawDiskCache {
-        if let Some(only) = self.only() {
+        if let Some(only) = self.single_disk() {
             return only;
         }
-        let holders = self.holders(key);
-        let home = self.home(key, holders);
-        for catalog in self.among(holders & !home.bit).map(DiskSlot::catalog) {
+        let holders = self.holder_mask(key);
+        let home = self.home_disk(key, holders);
+        for catalog in self.slots_in(holders & !home.bit).map(DiskSlot::catalog) {
             let hash = catalog.hash(key);
             if let Some(location) = catalog.index.find(hash) {
                 catalog.index.touch(hash, location);
@@ -164,7 +164,7 @@ impl Disks {
 
     /// Whether the cache has exactly one disk, and no record of any former disk.
     pub fn has_been_alone(&self) -> bool {
-        self.only().is_some() && !self.has_lost_disk()
+        self.single_disk().is_some() && !self.has_lost_disk()
     }
 
     /// Whether a disk has ever left the cache, and so might return with stale objects. Also returns `true` while the membership list is
@@ -231,12 +231,12 @@ impl Disks {
     }
 
     fn watch_active(&self) {
-        self.0.watch.follow(self.each().map(RawDiskCache::disk_watch).collect());
+        self.0.watch.aggregate(self.each().map(RawDiskCache::disk_watch).collect());
     }
 
     /// Returns the only disk, or `None` if a second disk has joined since the cache was opened.
     #[inline]
-    pub(super) fn only(&self) -> Option<&RawDiskCache> {
+    pub(super) fn single_disk(&self) -> Option<&RawDiskCache> {
         if self.0.is_several.load(Ordering::SeqCst) { None } else { Some(&self.0.first.cache) }
     }
 
@@ -245,38 +245,39 @@ impl Disks {
         std::iter::once(&self.0.first).chain(self.0.further.iter().map_while(OnceLock::get))
     }
 
-    pub(super) fn among(&self, mask: u64) -> impl Iterator<Item = &DiskSlot> {
+    pub(super) fn slots_in(&self, mask: u64) -> impl Iterator<Item = &DiskSlot> {
         self.opened().filter(move |slot| slot.bit & mask != 0)
     }
 
     pub(super) fn active(&self) -> impl Iterator<Item = &DiskSlot> {
-        self.among(self.arrangement())
+        self.slots_in(self.arrangement())
     }
 
     /// Returns the bit mask of the disks in use whose index contains `key`.
-    pub(super) fn holders(&self, key: &str) -> u64 {
-        self.mask(|catalog| catalog.index.find(catalog.hash(key)).is_some())
+    pub(super) fn holder_mask(&self, key: &str) -> u64 {
+        self.mask_where(|catalog| catalog.index.find(catalog.hash(key)).is_some())
     }
 
     /// Returns the bit mask of the disks in use that may store `key` or have an upload of it in progress.
-    pub(super) fn claimants(&self, key: &str) -> u64 {
-        self.mask(|catalog| catalog.may_hold(catalog.hash(key)))
+    pub(super) fn claimant_mask(&self, key: &str) -> u64 {
+        self.mask_where(|catalog| catalog.has_object_or_upload(catalog.hash(key)))
     }
 
-    fn mask(&self, test: impl Fn(&Catalog) -> bool) -> u64 {
+    fn mask_where(&self, test: impl Fn(&Catalog) -> bool) -> u64 {
         self.active().filter(|slot| test(slot.catalog())).fold(0, |mask, slot| mask | slot.bit)
     }
 
     /// Returns the disk with the highest placement score for `key` among the bit mask `holders`. If `holders` is 0, chooses among all disks
     /// in use.
-    pub(super) fn home(&self, key: &str, holders: u64) -> &DiskSlot {
+    pub(super) fn home_disk(&self, key: &str, holders: u64) -> &DiskSlot {
         let mask = if holders == 0 { self.arrangement() } else { holders };
-        let mut slots = self.among(mask);
-        let home = if mask.is_power_of_two() { slots.next() } else { self.highest(key, slots) };
+        let mut slots = self.slots_in(mask);
+        let home =
+            if mask.is_power_of_two() { slots.next() } else { self.highest_ranked(key, slots) };
         home.unwrap_or(&self.0.first)
     }
 
-    pub(super) fn highest<'a>(
+    pub(super) fn highest_ranked<'a>(
         &self,
         key: &str,
         slots: impl Iterator<Item = &'a DiskSlot>,
@@ -326,7 +327,10 @@ impl DiskSlot {
         let Some(table) = catalog.keep_table() else {
             return 0;
         };
-        table.cover(&catalog.secret, key).and_then(|cover| table.declared(cover.stem)).unwrap_or(0)
+        table
+            .covering_stem(&catalog.secret, key)
+            .and_then(|cover| table.declared_size(cover.stem))
+            .unwrap_or(0)
     }
 
     /// Whether an object was opened on this disk.
@@ -336,14 +340,14 @@ impl DiskSlot {
 
     /// The number of objects dropped because of a checksum failure or a full index. Such removals may reach the journal late, so a change
     /// in this count calls for a flush.
-    pub(super) fn drops(&self) -> u64 {
+    pub(super) fn drop_count(&self) -> u64 {
         let counters = &self.catalog().counters;
         counters.checksum_failures.read() + counters.index_evictions.read()
     }
 
     /// Makes all changes of the index durable.
     pub(super) async fn flush(&self) -> Result<(), CacheError> {
-        let drops = self.drops();
+        let drops = self.drop_count();
         let errors = self.catalog().counters.io_errors.read();
         self.cache.sync().await?;
         self.flushed_drops.fetch_max(drops, Ordering::Relaxed);
@@ -352,12 +356,12 @@ impl DiskSlot {
     }
 
     pub(super) fn has_unflushed_drops(&self) -> bool {
-        self.drops() != self.flushed_drops.load(Ordering::Relaxed)
+        self.drop_count() != self.flushed_drops.load(Ordering::Relaxed)
     }
 }
 
 /// Runs all futures concurrently to completion, even if some fail. Returns their results, or the first error.
-pub(super) async fn side_by_side<T, F: Future<Output = Result<T, CacheError>>>(
+pub(super) async fn run_concurrently<T, F: Future<Output = Result<T, CacheError>>>(
     work: Vec<F>,
 ) -> Result<Vec<T>, CacheError> {
     join_all(work).await.into_iter().collect()

@@ -39,7 +39,7 @@ impl Disks {
 
     /// The maximum object size in bytes: the lowest limit among the disks, because an object may be placed on any disk.
     pub fn max_object(&self) -> u64 {
-        match self.only() {
+        match self.single_disk() {
             Some(only) => only.info().max_object,
             None => self.each().map(|disk| disk.info().max_object).min().unwrap_or(0),
         }
@@ -153,7 +153,7 @@ impl Disks {
     }
 
     pub(super) fn sum(&self, of: impl Fn(&RawDiskCache) -> u64) -> u64 {
-        match self.only() {
+        match self.single_disk() {
             Some(only) => of(only),
             None => self.each().map(of).sum(),
         }

@@ -3,7 +3,7 @@ use std::cmp::Reverse;
 use std::path::Path;
 
 use super::found::FoundDisk;
-use super::returning::keeps_of;
+use super::returning::read_keeps;
 use super::roster::Roster;
 use crate::error::CacheError;
 use crate::format::FormatError;
@@ -26,31 +26,31 @@ impl RosterEvidence<'_> {
     /// The second case covers a disk that got a new ID while the node used another data directory.
     pub(super) fn has_successor(&self, found: &[FoundDisk]) -> bool {
         let continues = |disk: &FoundDisk, id: u64| {
-            disk.slot.id == id || !self.has_left(disk) && disk.knows(id)
+            disk.slot.id == id || !self.has_left(disk) && disk.has_in_roster(id)
         };
         found.iter().any(|disk| self.witnessed.members.iter().any(|id| continues(disk, *id)))
     }
 
     /// Chooses the reference disk, whose membership list decides which other disks belong to the cache. Prefers a member from the previous
     /// run, then a disk with keeps, then the disk that lists the most other disks in `found`. Empty and departed disks are never chosen.
-    pub(super) fn anchor<'a>(&self, found: &'a [FoundDisk]) -> Option<&'a FoundDisk> {
+    pub(super) fn choose_anchor<'a>(&self, found: &'a [FoundDisk]) -> Option<&'a FoundDisk> {
         let used = found
             .iter()
             .filter(|disk| (disk.has_objects() || disk.has_keeps()) && !self.has_left(disk));
         used.min_by_key(|disk| {
             let others = found.iter().filter(|other| other.slot.id != disk.slot.id);
-            let related = others.filter(|other| disk.knows(other.slot.id)).count();
+            let related = others.filter(|other| disk.has_in_roster(other.slot.id)).count();
             let is_witnessed = self.witnessed.members.contains(&disk.slot.id);
             Reverse((is_witnessed, disk.has_keeps(), related, disk.has_objects()))
         })
     }
 
     /// Returns one flag per disk in `found`, which is true if that disk may have missed purges.
-    pub(super) fn outdated(&self, found: &[FoundDisk]) -> Result<Vec<bool>, CacheError> {
-        let anchor = self.anchor(found);
+    pub(super) fn outdated_flags(&self, found: &[FoundDisk]) -> Result<Vec<bool>, CacheError> {
+        let anchor = self.choose_anchor(found);
         let judge = |(at, disk): (usize, &FoundDisk)| {
             let is_copy = found[..at].iter().any(|other| other.slot.id == disk.slot.id);
-            let is_related = anchor.is_some_and(|anchor| is_of_set(disk, anchor));
+            let is_related = anchor.is_some_and(|anchor| is_in_same_set(disk, anchor));
             if !self.has_left(disk) && (is_copy || disk.has_objects() && !is_related) {
                 return disk.check_erasable().map(|()| true);
             }
@@ -61,26 +61,26 @@ impl RosterEvidence<'_> {
 
     /// Determines the valid [`Keep`] records from the disks in `found`. Fails if the disks were used separately and their records differ,
     /// or if a returning disk's records cannot be checked because the previous run's disks are missing.
-    pub(super) async fn keeps(&self, found: &[FoundDisk]) -> Result<Vec<Keep>, CacheError> {
-        let anchor = self.anchor(found);
+    pub(super) async fn resolve_keeps(&self, found: &[FoundDisk]) -> Result<Vec<Keep>, CacheError> {
+        let anchor = self.choose_anchor(found);
         let (mut returned, mut current): (Vec<_>, Vec<_>) =
             found.iter().partition(|disk| self.has_left(disk));
-        current.retain(|disk| anchor.is_none_or(|anchor| is_of_set(disk, anchor)));
+        current.retain(|disk| anchor.is_none_or(|anchor| is_in_same_set(disk, anchor)));
         let is_judged = |disk: &&FoundDisk| {
-            !disk.has_keeps() || current.iter().any(|survivor| has_outlived(survivor, disk))
+            !disk.has_keeps() || current.iter().any(|survivor| has_all_changes_of(survivor, disk))
         };
         if returned.iter().all(is_judged) {
-            return keeps_of(current.iter().map(|disk| &disk.slot).collect()).await;
+            return read_keeps(current.iter().map(|disk| &disk.slot).collect()).await;
         }
         let is_found = |id: &u64| found.iter().any(|disk| disk.slot.id == *id);
         if !self.witnessed.members.is_empty() && !self.witnessed.members.iter().any(is_found) {
-            return Err(missing_disks(self.witness));
+            return Err(missing_disks_error(self.witness));
         }
         returned.extend(anchor);
         // Each has run without the others. If they agree, none has seen a purge of a kept object.
-        let keeps = keeps_of(returned.pop().iter().map(|disk| &disk.slot).collect()).await?;
+        let keeps = read_keeps(returned.pop().iter().map(|disk| &disk.slot).collect()).await?;
         for disk in returned {
-            let disk_keeps = keeps_of(vec![&disk.slot]).await?;
+            let disk_keeps = read_keeps(vec![&disk.slot]).await?;
             if disk_keeps.len() != keeps.len()
                 || disk_keeps.iter().zip(&keeps).any(|(keep, other)| !keep.is_same(other))
             {
@@ -98,19 +98,19 @@ impl RosterEvidence<'_> {
 
 /// Whether `disk` has seen every change that the departed disk `left` has seen. False if `disk` never knew `left`, or if their histories
 /// have diverged because `left` was used without one of `disk`'s members.
-fn has_outlived(disk: &FoundDisk, left: &FoundDisk) -> bool {
+fn has_all_changes_of(disk: &FoundDisk, left: &FoundDisk) -> bool {
     let mut missed = left.roster.iter().flat_map(|roster| &roster.departed);
     disk.roster.as_ref().is_some_and(|roster| {
-        roster.names(left.slot.id)
+        roster.has_or_had_member(left.slot.id)
             && !missed.any(|id| *id != left.slot.id && roster.members.contains(id))
     })
 }
 
-fn is_of_set(disk: &FoundDisk, anchor: &FoundDisk) -> bool {
-    disk.slot.id == anchor.slot.id || anchor.knows(disk.slot.id)
+fn is_in_same_set(disk: &FoundDisk, anchor: &FoundDisk) -> bool {
+    disk.slot.id == anchor.slot.id || anchor.has_in_roster(disk.slot.id)
 }
 
-pub(super) fn missing_disks(witness: &Path) -> CacheError {
+pub(super) fn missing_disks_error(witness: &Path) -> CacheError {
     let reason = format!(
         "the disks of the node's last run are missing, and only they know what is kept. Mount them, and name them with --cache. If they are \
          gone for good, delete {}: the node then goes on without their kept files, and an older disk may serve what was purged since",
@@ -119,7 +119,7 @@ pub(super) fn missing_disks(witness: &Path) -> CacheError {
     CacheError::KeepsAtStake { reason }
 }
 
-pub(super) fn damaged_witness(witness: &Path, error: &FormatError) -> CacheError {
+pub(super) fn damaged_roster_error(witness: &Path, error: &FormatError) -> CacheError {
     let reason = format!(
         "{} is damaged ({error}), so the node cannot tell whether a disk is missing or outdated. Check that all disks of its last run \
          are mounted and named with --cache. Then delete that file and start again, which loses nothing",

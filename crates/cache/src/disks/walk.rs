@@ -20,7 +20,7 @@ impl DiskWalk {
     /// Returns the next object's metadata, or `None` once all disks are exhausted.
     pub async fn next(&mut self) -> Option<Result<ObjectMeta, CacheError>> {
         loop {
-            let Some(first) = self.lowest() else {
+            let Some(first) = self.lowest_hash_walk() else {
                 self.cursor = self.walks.first().map_or(self.cursor, ObjectIter::cursor);
                 return None;
             };
@@ -41,7 +41,7 @@ impl DiskWalk {
     }
 
     /// Returns the index in `walks` of the iterator whose next key hash is lowest, or `None` if all iterators are exhausted.
-    fn lowest(&mut self) -> Option<usize> {
+    fn lowest_hash_walk(&mut self) -> Option<usize> {
         let next = self.walks.iter_mut().enumerate();
         next.filter_map(|(at, walk)| Some((walk.next_hash()?, at))).min().map(|(_, at)| at)
     }

@@ -10,7 +10,8 @@ use straightway_buffer::PooledBuffer;
 
 use crate::durable::state::DurableState;
 use crate::format::checkpoint::{
-    CheckpointHeader, SegmentEntry, encode_entries, encode_rules, encode_segments, rule_runs,
+    CheckpointHeader, SegmentEntry, encode_entries, encode_rules, encode_segments,
+    split_rules_into_pages,
 };
 use crate::format::layout::{ENTRIES_PER_PAGE, SEGMENTS_PER_PAGE};
 use crate::format::location::Location;
@@ -18,28 +19,28 @@ use crate::format::units::BLOCK_BYTES;
 use crate::segment::reserve::SegmentAllocator;
 
 /// Makes checkpoints of a large index less frequent when only use counts have changed. Such a checkpoint is delayed by
-/// `entries / ENTRIES_PER_ROUND` times [`INTERVAL`].
+/// `entries / ENTRIES_PER_ROUND` times [`CHECK_INTERVAL`].
 const ENTRIES_PER_ROUND: u64 = 1 << 20;
 
 /// How often the checkpoint thread checks whether a checkpoint is needed, unless it is woken earlier.
-const INTERVAL: Duration = Duration::from_mins(1);
+const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Delay before a failed checkpoint is tried again.
-const AGAIN: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The size of the buffer in which checkpoint pages are collected for one write, in bytes.
-const WRITE_BYTES: usize = 1 << 20;
+const WRITE_BUFFER_BYTES: usize = 1 << 20;
 
 /// Runs the checkpoint thread, which saves the index periodically and on request. Returns once the journal is stopped.
 pub(crate) fn run(durable: &DurableState) {
-    let mut pause = INTERVAL;
+    let mut pause = CHECK_INTERVAL;
     let mut rounds = 0;
-    while durable.committer.journal.wait_until_wanted(pause) {
-        pause = INTERVAL;
-        if is_wanted(durable, &mut rounds)
+    while durable.committer.journal.wait_for_request(pause) {
+        pause = CHECK_INTERVAL;
+        if should_checkpoint(durable, &mut rounds)
             && let Err(error) = write(durable)
         {
-            pause = AGAIN;
+            pause = RETRY_DELAY;
             durable.catalog.counters.io_errors.add(1);
             tracing::error!(%error, "a checkpoint could not be written; the journal keeps all changes until another attempt succeeds");
         }
@@ -47,13 +48,14 @@ pub(crate) fn run(durable: &DurableState) {
 }
 
 /// Decides whether to write a checkpoint now. Updates `rounds`, the number of calls since the last checkpoint.
-fn is_wanted(durable: &DurableState, rounds: &mut u64) -> bool {
+fn should_checkpoint(durable: &DurableState, rounds: &mut u64) -> bool {
     let catalog = &durable.catalog;
     // A checkpoint also drops the rules of purges whose sweep has ended, so it may be needed without any new change.
-    let is_needed = durable.committer.journal.is_behind() || !catalog.rules.swept().is_empty();
+    let is_needed = durable.committer.journal.needs_checkpoint()
+        || !catalog.rules.swept_generations().is_empty();
     // Marks of use are not journaled. Without them, a scan after a crash would evict the hot objects.
     let may_save_marks = is_needed || *rounds >= catalog.index.len() / ENTRIES_PER_ROUND;
-    let is_wanted = may_save_marks && catalog.index.take_marks_changed() || is_needed;
+    let is_wanted = may_save_marks && catalog.index.take_use_counts_changed() || is_needed;
     *rounds = if is_wanted { 0 } else { *rounds + 1 };
     is_wanted
 }
@@ -66,8 +68,8 @@ pub(crate) fn write(durable: &DurableState) -> io::Result<()> {
 }
 
 /// Writes the final checkpoint at shutdown, after the cache's background threads have stopped.
-pub(crate) fn write_last(durable: &DurableState) -> io::Result<()> {
-    write_with(durable, durable.catalog.orphans.may_be_left())
+pub(crate) fn write_final(durable: &DurableState) -> io::Result<()> {
+    write_with(durable, durable.catalog.orphans.may_have_orphans())
 }
 
 fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
@@ -77,18 +79,18 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
     let start = journal.head();
     // Read before the index is copied: the journal has the names of later objects.
     let stored = durable.keys.stored();
-    let swept = durable.catalog.rules.swept();
+    let swept = durable.catalog.rules.swept_generations();
     let (generation, rules) = durable.catalog.rules.snapshot();
     let base = durable.disk.layout.checkpoint[usize::from(!number.is_multiple_of(2))];
     let failed_flushes = *durable.disk.failed_flushes.lock();
-    let buffer = durable.disk.aligned(WRITE_BYTES)?;
+    let buffer = durable.disk.aligned_buffer(WRITE_BUFFER_BYTES)?;
     let mut dump = Dump { durable, base, page: 0, number, buffer };
-    let (segments, next_seq) = segments(&durable.catalog.segments);
+    let (segments, next_seq) = snapshot_segments(&durable.catalog.segments);
     let count = u32::try_from(segments.len()).unwrap_or(u32::MAX);
     for page in segments.chunks(usize_of(SEGMENTS_PER_PAGE)) {
         dump.put(|number, page_no| encode_segments(number, page_no, page))?;
     }
-    let runs = rule_runs(&rules);
+    let runs = split_rules_into_pages(&rules);
     for run in &runs {
         dump.put(|number, page_no| encode_rules(number, page_no, run))?;
     }
@@ -109,14 +111,14 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
     };
     write_block(durable, &head.encode(), base)?;
     durable.disk.flush_since(failed_flushes)?;
-    journal.checkpointed(number, start);
-    durable.keys.write_soon();
-    durable.catalog.rules.forget(&swept);
+    journal.mark_checkpointed(number, start);
+    durable.keys.request_flush();
+    durable.catalog.rules.remove_rules(&swept);
     durable.catalog.counters.checkpoints.add(1);
     Ok(())
 }
 
-fn segments(segments: &SegmentAllocator) -> (Vec<SegmentEntry>, u64) {
+fn snapshot_segments(segments: &SegmentAllocator) -> (Vec<SegmentEntry>, u64) {
     let space = segments.space.lock();
     let entry = |segment: &crate::segment::space::Segment| SegmentEntry {
         first: segment.first,
@@ -134,7 +136,7 @@ fn segments(segments: &SegmentAllocator) -> (Vec<SegmentEntry>, u64) {
 
 /// The number of index entries in a full checkpoint page.
 #[expect(clippy::cast_possible_truncation, reason = "a page has 240")]
-const FULL: usize = ENTRIES_PER_PAGE as usize;
+const FULL_PAGE_ENTRIES: usize = ENTRIES_PER_PAGE as usize;
 
 struct Dump<'a> {
     durable: &'a DurableState,
@@ -158,7 +160,7 @@ impl Dump<'_> {
         let at = self.buffer.len();
         self.buffer.set_len(at + block.len()).map_err(io::Error::other)?;
         self.buffer[at..].copy_from_slice(&block);
-        if self.buffer.len() == WRITE_BYTES { self.flush() } else { Ok(()) }
+        if self.buffer.len() == WRITE_BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -179,8 +181,12 @@ impl Dump<'_> {
             entries.retain(|(_, location)| !durable.catalog.is_stale(*location));
             // All pages but the last one must be full, because recovery relies on that.
             let last = shard + 1 == durable.catalog.index.shards();
-            let whole = if last { entries.len() } else { entries.len() / FULL * FULL };
-            for page in entries[..whole].chunks(FULL) {
+            let whole = if last {
+                entries.len()
+            } else {
+                entries.len() / FULL_PAGE_ENTRIES * FULL_PAGE_ENTRIES
+            };
+            for page in entries[..whole].chunks(FULL_PAGE_ENTRIES) {
                 self.put(|number, page_no| encode_entries(number, page_no, page))?;
                 total += page.len() as u64;
             }
@@ -221,7 +227,9 @@ mod tests {
         let catalog = &cache.engine().catalog;
         let location = catalog.index.find(catalog.hash("key")).expect("indexed");
         let hashes = (1..70_000u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        assert!(hashes.clone().count() / FULL * usize_of(BLOCK_BYTES) > WRITE_BYTES);
+        assert!(
+            hashes.clone().count() / FULL_PAGE_ENTRIES * usize_of(BLOCK_BYTES) > WRITE_BUFFER_BYTES
+        );
         for hash in hashes.clone() {
             catalog.index.insert(hash, location).expect("room");
         }
@@ -239,7 +247,7 @@ mod tests {
         let cache = open("before").await.expect("opens");
         cache.store("hot", vec![1; 100].into()).await.expect("stored");
         let durable = &cache.engine().durable;
-        let save = || is_wanted(durable, &mut 0).then(|| write(durable).expect("written"));
+        let save = || should_checkpoint(durable, &mut 0).then(|| write(durable).expect("written"));
         wait_until("nothing to save", || save().is_none());
         assert!(cache.touch("hot").await.expect("looked up"));
         assert!(save().is_some());

@@ -8,7 +8,7 @@ use parking_lot::{Condvar, Mutex};
 /// The number of blocks kept free between the journal's write position and the oldest block that recovery still needs.
 const MARGIN_BLOCKS: u64 = 16;
 /// How long a write to a full journal waits for a checkpoint to free space before it fails.
-const ROOM_WAIT: Duration = Duration::from_secs(30);
+const FULL_JOURNAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The position at which the journal continues after recovery.
 #[derive(Debug, Clone, Copy)]
@@ -77,13 +77,13 @@ impl Journal {
     }
 
     /// Notes that every block below `head` is applied to the index.
-    pub(crate) fn applied_below(&self, head: u64) {
+    pub(crate) fn mark_applied_below(&self, head: u64) {
         self.head.store(head, Ordering::Release);
     }
 
     /// Records that checkpoint `number`, whose replay begins at journal block `start`, is durable. Journal blocks from before the previous
     /// checkpoint can now be reused.
-    pub(crate) fn checkpointed(&self, number: u64, start: u64) {
+    pub(crate) fn mark_checkpointed(&self, number: u64, start: u64) {
         let mut retention = self.retention.lock();
         retention.number = number;
         retention.from = retention.newest;
@@ -97,7 +97,7 @@ impl Journal {
     }
 
     /// Waits until a checkpoint is requested or `at_most` has passed. Returns `false` if the checkpoint thread must stop.
-    pub(crate) fn wait_until_wanted(&self, at_most: Duration) -> bool {
+    pub(crate) fn wait_for_request(&self, at_most: Duration) -> bool {
         let deadline = Instant::now() + at_most;
         let mut retention = self.retention.lock();
         while !retention.wanted && !retention.stop {
@@ -110,13 +110,13 @@ impl Journal {
     }
 
     /// Requests a checkpoint.
-    pub(crate) fn want_checkpoint(&self) {
+    pub(crate) fn request_checkpoint(&self) {
         self.retention.lock().wanted = true;
         self.moved.notify_all();
     }
 
     /// Whether a new checkpoint is needed, because the journal has grown since the last checkpoint or is full.
-    pub(crate) fn is_behind(&self) -> bool {
+    pub(crate) fn needs_checkpoint(&self) -> bool {
         let retention = self.retention.lock();
         self.head() > retention.newest || retention.full
     }
@@ -128,9 +128,9 @@ impl Journal {
     }
 
     /// Waits until the journal, a ring buffer of `ring` blocks, has room for `blocks` more. Checkpoints free journal space, so one is
-    /// requested early to make waiting rare. Fails after [`ROOM_WAIT`].
-    pub(crate) fn make_room(&self, blocks: u64, ring: u64) -> io::Result<()> {
-        let deadline = Instant::now() + ROOM_WAIT;
+    /// requested early to make waiting rare. Fails after [`FULL_JOURNAL_TIMEOUT`].
+    pub(crate) fn wait_for_space(&self, blocks: u64, ring: u64) -> io::Result<()> {
+        let deadline = Instant::now() + FULL_JOURNAL_TIMEOUT;
         let mut retention = self.retention.lock();
         let head = self.head() + blocks;
         if head - retention.newest > ring / 3 && !retention.wanted {
@@ -169,9 +169,9 @@ mod tests {
 
     /// Does what the checkpoint thread does.
     fn checkpoints(journal: &Journal) {
-        while journal.wait_until_wanted(Duration::from_hours(1)) {
-            if journal.is_behind() {
-                journal.checkpointed(journal.next_checkpoint(), journal.head());
+        while journal.wait_for_request(Duration::from_hours(1)) {
+            if journal.needs_checkpoint() {
+                journal.mark_checkpointed(journal.next_checkpoint(), journal.head());
             }
         }
     }
@@ -182,21 +182,21 @@ mod tests {
         let journal = journal(10, 50);
         std::thread::scope(|scope| {
             scope.spawn(|| checkpoints(&journal));
-            let room = journal.make_room(17, RING);
+            let room = journal.wait_for_space(17, RING);
             journal.stop();
             room.expect(
                 "a checkpoint at the same block releases the blocks that the oldest one needs",
             );
         });
-        assert!(!journal.is_behind(), "it is no longer full");
+        assert!(!journal.needs_checkpoint(), "it is no longer full");
     }
 
     #[test]
     fn waiting_for_room_ends_when_no_more_checkpoints_come() {
         let journal = journal(10, 50);
         std::thread::scope(|scope| {
-            let waiting = scope.spawn(|| journal.make_room(17, RING));
-            while !journal.is_behind() {
+            let waiting = scope.spawn(|| journal.wait_for_space(17, RING));
+            while !journal.needs_checkpoint() {
                 std::thread::yield_now();
             }
             journal.stop();

@@ -40,12 +40,12 @@ impl QueuedChange {
         Self { change, reply, held: Some(held), _permit: Some(permit) }
     }
 
-    pub(crate) fn refuse(self, error: CacheError) {
+    pub(crate) fn fail(self, error: CacheError) {
         drop(self.reply.send(Err(error)));
     }
 
     /// Wraps an internally generated change whose result is discarded.
-    pub(super) fn unanswered(change: IndexChange) -> Self {
+    pub(super) fn without_reply(change: IndexChange) -> Self {
         Self { change, reply: oneshot::channel().0, held: None, _permit: None }
     }
 }
@@ -57,18 +57,18 @@ impl std::fmt::Debug for QueuedChange {
 }
 
 /// Maximum number of pending index changes from [`Committer::commit`] and [`Committer::commit_all`].
-const MAX_CHANGES: usize = 1024;
-/// Maximum number of changes that [`Committer::commit_together`] queues at a time. Less than the queue's capacity, so that network threads
-/// do not block on a full queue.
-const MAX_TOGETHER: usize = 256;
+const MAX_PENDING_CHANGES: usize = 1024;
+/// Maximum number of changes that [`Committer::commit_batch_blocking`] queues at a time. Less than the queue's capacity, so that network
+/// threads do not block on a full queue.
+const MAX_SUBMIT_BATCH: usize = 256;
 
 impl Committer {
     /// Creates the queue. Returns the handle, and the receiving end that [`super::commit::run`] drains.
     pub(crate) fn new(epoch: u64, resume: &ResumePoint) -> (Self, CommitQueue) {
         // Twice the permits, because the background threads queue changes without a permit.
-        let (sender, receiver) = queue::bounded(2 * MAX_CHANGES);
+        let (sender, receiver) = queue::bounded(2 * MAX_PENDING_CHANGES);
         let journal = Journal::new(epoch, resume);
-        let permits = Arc::new(Semaphore::new(MAX_CHANGES));
+        let permits = Arc::new(Semaphore::new(MAX_PENDING_CHANGES));
         (Self { sender, permits, journal }, CommitQueue(receiver))
     }
 
@@ -84,7 +84,7 @@ impl Committer {
         let permits = self.permits.clone();
         let permit = permits.acquire_owned().await.map_err(|_| CacheError::Closed)?;
         let (reply, answer) = oneshot::channel();
-        self.queue(QueuedChange { change, reply, held, _permit: Some(permit) })?;
+        self.enqueue(QueuedChange { change, reply, held, _permit: Some(permit) })?;
         answer.await.map_err(|_| CacheError::Closed)?
     }
 
@@ -98,7 +98,7 @@ impl Committer {
         let mut answers = Vec::with_capacity(changes.len());
         for change in changes {
             let (reply, answer) = oneshot::channel();
-            self.queue(QueuedChange { change, reply, held: None, _permit: permits.split(1) })?;
+            self.enqueue(QueuedChange { change, reply, held: None, _permit: permits.split(1) })?;
             answers.push(answer);
         }
         for answer in answers {
@@ -114,35 +114,35 @@ impl Committer {
         held: Option<HeldSpace>,
     ) -> Result<CommitOutcome, CacheError> {
         let (reply, answer) = oneshot::channel();
-        self.hand_in(change, held, reply)?;
+        self.submit(change, held, reply)?;
         answer.blocking_recv().map_err(|_| CacheError::Closed)?
     }
 
     /// Queues several changes together, so that they can be committed in one batch. If the commit thread has stopped, their reply channels
     /// are dropped.
-    pub(crate) fn hand_in_all(&self, ops: Vec<QueuedChange>) {
+    pub(crate) fn submit_all(&self, ops: Vec<QueuedChange>) {
         self.sender.send_all(ops);
     }
 
     /// Commits changes in their order and in as few batches as possible, from a thread that may block. Returns whether
     /// each one took effect.
-    pub(crate) fn commit_together(
+    pub(crate) fn commit_batch_blocking(
         &self,
         changes: Vec<(IndexChange, Option<HeldSpace>)>,
     ) -> Vec<bool> {
-        let outcomes = self.try_commit_together(changes);
+        let outcomes = self.try_commit_batch_blocking(changes);
         outcomes.into_iter().map(|outcome| outcome.unwrap_or(false)).collect()
     }
 
-    /// Like [`Self::commit_together`], but returns the error of each change that has failed.
-    pub(crate) fn try_commit_together(
+    /// Like [`Self::commit_batch_blocking`], but returns the error of each change that has failed.
+    pub(crate) fn try_commit_batch_blocking(
         &self,
         changes: Vec<(IndexChange, Option<HeldSpace>)>,
     ) -> Vec<Result<bool, CacheError>> {
         let mut applied = Vec::with_capacity(changes.len());
         let mut changes = changes.into_iter().peekable();
         while changes.peek().is_some() {
-            let some = changes.by_ref().take(MAX_TOGETHER).map(|(change, held)| {
+            let some = changes.by_ref().take(MAX_SUBMIT_BATCH).map(|(change, held)| {
                 let (reply, answer) = oneshot::channel();
                 (QueuedChange { change, reply, held, _permit: None }, answer)
             });
@@ -162,16 +162,16 @@ impl Committer {
     }
 
     /// Queues a change whose outcome is sent to `reply`. Blocks while the queue is full.
-    pub(crate) fn hand_in(
+    pub(crate) fn submit(
         &self,
         change: IndexChange,
         held: Option<HeldSpace>,
         reply: CommitReply,
     ) -> Result<(), CacheError> {
-        self.queue(QueuedChange { change, reply, held, _permit: None })
+        self.enqueue(QueuedChange { change, reply, held, _permit: None })
     }
 
-    fn queue(&self, op: QueuedChange) -> Result<(), CacheError> {
+    fn enqueue(&self, op: QueuedChange) -> Result<(), CacheError> {
         self.sender.send(op).map_err(|_| CacheError::Closed)
     }
 }
@@ -196,10 +196,10 @@ mod tests {
         assert!(committer.commit(change(), None).now_or_never().is_none());
         let several = vec![change(), change(), change()];
         assert!(committer.commit_all(several).now_or_never().is_none());
-        assert_eq!(committer.permits.available_permits(), MAX_CHANGES - 4);
+        assert_eq!(committer.permits.available_permits(), MAX_PENDING_CHANGES - 4);
         for left in (0..4).rev() {
             drop(queue.0.recv());
-            assert_eq!(committer.permits.available_permits(), MAX_CHANGES - left);
+            assert_eq!(committer.permits.available_permits(), MAX_PENDING_CHANGES - left);
         }
     }
 }

@@ -10,24 +10,24 @@ pub(super) struct CopyAllowance {
 }
 
 /// The refill rate of the [`CopyAllowance`] token bucket, as a percentage of the evicted bytes.
-const RATE_PERCENT: u64 = 2;
+const REFILL_PERCENT: u64 = 2;
 /// The size of the [`CopyAllowance`] token bucket, as a percentage of the cache's capacity.
-const FULL_PERCENT: u64 = 25;
+const BUCKET_PERCENT: u64 = 25;
 
 impl CopyAllowance {
     pub(super) fn new(capacity: u64) -> Self {
-        let full = capacity / 100 * FULL_PERCENT;
+        let full = capacity / 100 * BUCKET_PERCENT;
         Self { bytes: full, full }
     }
 
     /// Refills the token bucket for the eviction of a segment of `bytes` bytes.
-    pub(super) fn earn(&mut self, bytes: u64) {
-        self.bytes = self.full.min(self.bytes + bytes * RATE_PERCENT / 100);
+    pub(super) fn refill(&mut self, bytes: u64) {
+        self.bytes = self.full.min(self.bytes + bytes * REFILL_PERCENT / 100);
     }
 
     /// Tries to take `bytes` from the token bucket, to save an object from eviction by copying. `object_bytes` is the object's full size,
     /// and `uses` is its use count (0 to 3). Returns whether the copy is allowed.
-    pub(super) fn spend(&mut self, bytes: u64, object_bytes: u64, uses: u64) -> bool {
+    pub(super) fn try_spend(&mut self, bytes: u64, object_bytes: u64, uses: u64) -> bool {
         // The less a copy promises, the more of the allowance it must leave to others.
         let is_small = object_bytes < CHUNK_BYTES as u64;
         let leaves_percent = match uses {
@@ -53,7 +53,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn copies(allowance: &mut CopyAllowance, uses: u64) -> usize {
-        std::iter::from_fn(|| allowance.spend(MIB, MIB, uses).then_some(())).count()
+        std::iter::from_fn(|| allowance.try_spend(MIB, MIB, uses).then_some(())).count()
     }
 
     #[test]
@@ -61,8 +61,8 @@ mod tests {
         let mut allowance = CopyAllowance::new(1000 * MIB);
         let granted = [0, 1, 2, 3].map(|uses| copies(&mut allowance, uses));
         assert!(granted[0] == 0 && !granted[1..].contains(&0), "{granted:?}");
-        assert!(allowance.spend(MIB, 100 * MIB, 1), "one part saves a hundred");
-        allowance.earn(1000 * MIB);
+        assert!(allowance.try_spend(MIB, 100 * MIB, 1), "one part saves a hundred");
+        allowance.refill(1000 * MIB);
         assert_eq!(copies(&mut allowance, 1), 0);
         assert!((1..50).contains(&copies(&mut allowance, 3)));
     }

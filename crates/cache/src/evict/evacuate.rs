@@ -50,10 +50,10 @@ impl<'a> Evacuator<'a> {
         // Small objects share blocks, and only one thread may write these. The packer writes those of new objects, so
         // the copies go to another kind.
         let same = compaction && !segment.kind.is_small() && !segment.kind.is_kept();
-        let kind = if same { segment.kind } else { segment.kind.promoted() };
+        let kind = if same { segment.kind } else { segment.kind.to_main() };
         let mut copied = Vec::new();
         for (hash, location) in &turn.copies {
-            let kind = if turn.kept.contains(hash) { kind.kept() } else { kind };
+            let kind = if turn.kept.contains(hash) { kind.to_kept() } else { kind };
             match self.copy(segment, kind, (*hash, *location), compaction) {
                 Ok(copy) => copied.extend(copy),
                 Err(error) => tracing::debug!(%error, "an object was not copied forward"),
@@ -68,7 +68,7 @@ impl<'a> Evacuator<'a> {
             (object, (IndexChange::Move { hash, from, to, units: to.size_units() }, Some(held)))
         });
         let (objects, moves): (Vec<_>, Vec<_>) = moves.unzip();
-        let applied = objects.into_iter().zip(self.eviction.committer.commit_together(moves));
+        let applied = objects.into_iter().zip(self.eviction.committer.commit_batch_blocking(moves));
         let moved: HashSet<u64> =
             applied.filter_map(|(object, is)| object.filter(|_| is)).collect();
         self.eviction.catalog.counters.reinsertions.add(moved.len() as u64);
@@ -85,21 +85,21 @@ impl<'a> Evacuator<'a> {
         let offset = from.unit() * UNIT_BYTES;
         let head = eviction.disk.read_header(offset)?;
         let version = Version { unit: from.unit(), seq: segment.seq };
-        let must_stay = eviction.catalog.must_stay(hash, from);
+        let must_stay = eviction.catalog.is_unevictable(hash, from);
         let Some(description) = eviction.reads.parse_header(&head, version) else {
             // The owner of an internal extent notices that it is missing, and writes it again.
             eviction.catalog.forget_unreadable(hash, from);
             return Ok(None);
         };
         if self.has_expired(&description, from) {
-            eviction.catalog.drop_found(&description, from, Removal::Expired);
+            eviction.catalog.drop_unusable(&description, from, Removal::Expired);
             return Ok(None);
         }
         let first_part =
             description.annex.divided.map(|divided| eviction.catalog.part_hash(divided.body, 0));
         if first_part.is_some_and(|part| eviction.catalog.index.find(part).is_none()) {
             // It was renewed while its parts were evicted. Only a part evicts a record, so it would stay for good.
-            eviction.catalog.drop_found(&description, from, Removal::Evicted);
+            eviction.catalog.drop_unusable(&description, from, Removal::Evicted);
             return Ok(None);
         }
         // A compaction that leaves an extent behind counts as stuck, and live objects are evicted instead. The sweep follows the copy.
@@ -113,12 +113,12 @@ impl<'a> Evacuator<'a> {
             (description.extent_len.next_multiple_of(BLOCK_BYTES), eviction.disk.align)
         };
         // Uses only free space. To wait for more would be a deadlock, because this thread is the reclaimer.
-        let Some(held) = eviction.catalog.segments.try_reserve_but(0, kind, len, align) else {
+        let Some(held) = eviction.catalog.segments.try_reserve_leaving(0, kind, len, align) else {
             return Ok(None);
         };
         let reservation = held.reservation;
         if small {
-            let room = self.pack.room(
+            let room = self.pack.reserve(
                 &*eviction.disk.device,
                 reservation.offset,
                 description.extent_len,
@@ -153,7 +153,7 @@ impl<'a> Evacuator<'a> {
             self.eviction.owner_of(description).filter(|owner| is_over(owner.description()));
         // An object that was renewed meanwhile stays.
         owner.is_some_and(|owner| {
-            self.eviction.catalog.drop_found(
+            self.eviction.catalog.drop_unusable(
                 owner.description(),
                 owner.location(),
                 Removal::Expired,
@@ -170,7 +170,7 @@ fn copy_large(
     held: &HeldSpace,
     extent_len: u64,
 ) -> io::Result<()> {
-    let mut buffer = eviction.disk.aligned(64 * 1024)?;
+    let mut buffer = eviction.disk.aligned_buffer(64 * 1024)?;
     let mut done = 0;
     while done < extent_len {
         let step = usize::try_from(extent_len - done).unwrap_or(usize::MAX).min(buffer.capacity());

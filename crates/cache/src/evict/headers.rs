@@ -31,7 +31,7 @@ impl<'a> HeaderReader<'a> {
         let known = self.eviction.catalog.descriptions.find(version);
         known
             .or_else(|| self.parse_in_window(version))
-            .or_else(|| self.eviction.reads.load_blocking(version).ok())
+            .or_else(|| self.eviction.reads.load_header_blocking(version).ok())
     }
 
     fn parse_in_window(&mut self, version: Version) -> Option<Arc<Description>> {

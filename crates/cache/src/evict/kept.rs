@@ -14,13 +14,13 @@ use crate::state::catalog::Catalog;
 use crate::state::description::Description;
 use crate::state::keeps::{Footprint, KeepTable};
 
-/// Eviction skips a segment with kept objects if compacting it would free at most `segment size / SET_ASIDE_PART` bytes.
-const SET_ASIDE_PART: u64 = 16;
+/// Eviction skips a segment with kept objects if compacting it would free at most `segment size / SET_ASIDE_DIVISOR` bytes.
+const SET_ASIDE_DIVISOR: u64 = 16;
 
 /// The segments that are set aside, which eviction skips because they are nearly full of kept objects.
 pub(super) struct KeptSegments<'a> {
     catalog: &'a Catalog,
-    /// The keeps (eviction exemptions) as of the last [`Self::follow_keeps`] call, or `None` if there were no keeps.
+    /// The keeps (eviction exemptions) as of the last [`Self::reload_keeps`] call, or `None` if there were no keeps.
     table: Option<Arc<KeepTable>>,
     by_leader: HashMap<u32, KeptContent>,
     /// Maps the hash of each kept key prefix to the space ([`Self::weight`]) that its objects use in segments excluded from eviction.
@@ -28,7 +28,7 @@ pub(super) struct KeptSegments<'a> {
     /// The total space that kept key prefixes use beyond their allowances: the sum of [`Self::excess_of`].
     excess: u64,
     /// The total space by which kept key prefixes exceed their declared sizes, counting only the tolerated margin (about 25 %) of each.
-    /// Zero until [`Self::shed_excess`] computes it because the cache is out of space.
+    /// Zero until [`Self::lower_excess_tolerance`] computes it because the cache is out of space.
     used_margins: u64,
 }
 
@@ -55,7 +55,7 @@ impl<'a> KeptSegments<'a> {
     }
 
     /// Reloads the table of keeps (eviction exemptions). Segments whose objects may have lost their exemption become evictable again.
-    pub(super) fn follow_keeps(&mut self) {
+    pub(super) fn reload_keeps(&mut self) {
         let table = self.catalog.keep_table();
         if table.as_ref().map(Arc::as_ptr) == self.table.as_ref().map(Arc::as_ptr) {
             return;
@@ -67,25 +67,25 @@ impl<'a> KeptSegments<'a> {
         self.table = table;
         self.excess += self.excess_of_all(&changed);
         let released: HashSet<u64> =
-            changed.into_iter().filter(|stem| now.declared(*stem).is_none()).collect();
+            changed.into_iter().filter(|stem| now.declared_size(*stem).is_none()).collect();
         if self.used_margins > 0 {
             self.used_margins = if released.is_empty() { self.sum_of_margins() } else { 0 };
         }
-        self.forget_doubtful(&released);
+        self.forget_maybe_unkept(&released);
     }
 
     /// Lowers the tolerance for kept key prefixes that use far more space than they declared, so that their segments can be evicted again.
     /// Called when a writer is waiting and no space can be freed. Does nothing unless kept objects nearly fill the file.
-    pub(super) fn shed_excess(&mut self) {
+    pub(super) fn lower_excess_tolerance(&mut self) {
         // Readers that pin all other segments are no reason to give up an object.
-        if self.excess > self.catalog.max_kept_bytes() / 16 && self.fill_file() {
+        if self.excess > self.catalog.max_kept_bytes() / 16 && self.is_nearly_filling_file() {
             self.used_margins = self.sum_of_margins();
-            self.forget_doubtful(&HashSet::new());
+            self.forget_maybe_unkept(&HashSet::new());
         }
     }
 
     /// Whether segments excluded from eviction take more than 5/6 of the file, which is well above the 3/4 that keeps may reserve.
-    fn fill_file(&self) -> bool {
+    fn is_nearly_filling_file(&self) -> bool {
         let map = &self.catalog.segments.space.lock().map;
         let segments = self.by_leader.keys().filter_map(|leader| map.segment(*leader));
         let regions: u64 = segments.map(|segment| u64::from(segment.regions)).sum();
@@ -99,7 +99,7 @@ impl<'a> KeptSegments<'a> {
         self.weights.iter().map(used_margin).sum()
     }
 
-    fn forget_doubtful(&mut self, released: &HashSet<u64>) {
+    fn forget_maybe_unkept(&mut self, released: &HashSet<u64>) {
         let is_overrun = self.excess > self.tolerated_excess();
         // Changes of keeps wait for the reclaimer, so it looks at all segments only if one may be affected.
         if released.is_empty() && !is_overrun && self.table.is_some() {
@@ -122,7 +122,7 @@ impl<'a> KeptSegments<'a> {
     ///
     /// A kept key prefix may use more space than was declared while the overall limit on keeps has room. Beyond that, its further objects
     /// are not protected, because they could otherwise fill the cache permanently.
-    pub(super) fn judge(&mut self, turn: &mut SegmentTurn<'_>) -> KeptContent {
+    pub(super) fn protect_kept(&mut self, turn: &mut SegmentTurn<'_>) -> KeptContent {
         self.forget(turn.segment.first);
         let catalog = self.catalog;
         let Some(table) = &self.table else {
@@ -134,7 +134,7 @@ impl<'a> KeptSegments<'a> {
         let mut excess = self.excess;
         turn.protect(|object: &Description, footprint| {
             let is_over = object.meta.is_expired(now_ms) && !object.annex.outlives;
-            let cover = table.cover(&catalog.secret, &object.meta.key);
+            let cover = table.covering_stem(&catalog.secret, &object.meta.key);
             let Some(cover) = cover.filter(|_| !is_over && !catalog.rules.is_purged(object)) else {
                 return false;
             };
@@ -157,9 +157,10 @@ impl<'a> KeptSegments<'a> {
     }
 
     /// Whether kept objects fill so much of `segment` that eviction should skip it.
-    pub(super) fn is_nearly_all(&self, segment: &Segment, content: &KeptContent) -> bool {
+    pub(super) fn is_nearly_all_kept(&self, segment: &Segment, content: &KeptContent) -> bool {
         let bytes = u64::from(segment.regions) * self.catalog.layout.region_size;
-        content.bytes > 0 && self.gain_beside(segment, content.bytes) <= bytes / SET_ASIDE_PART
+        content.bytes > 0
+            && self.reclaimable_bytes_given(segment, content.bytes) <= bytes / SET_ASIDE_DIVISOR
     }
 
     pub(super) fn set_aside(&mut self, leader: u32, content: KeptContent) {
@@ -169,7 +170,7 @@ impl<'a> KeptSegments<'a> {
         self.by_leader.insert(leader, content);
         let map = &mut self.catalog.segments.space.lock().map;
         if let Some(segment) = map.segment_mut(leader) {
-            segment.kind = segment.kind.kept();
+            segment.kind = segment.kind.to_kept();
         }
         map.contents.note_changed(leader);
     }
@@ -190,19 +191,19 @@ impl<'a> KeptSegments<'a> {
 
     /// The bytes that would be freed by copying the kept objects out of `segment`. Returns `None` if `segment` is not one of the segments
     /// that eviction skips.
-    pub(super) fn gain(&self, segment: &Segment) -> Option<u64> {
+    pub(super) fn reclaimable_bytes(&self, segment: &Segment) -> Option<u64> {
         let content = self.by_leader.get(&segment.first)?;
         let removed = content.live_bytes.saturating_sub(segment.live_bytes);
-        Some(self.gain_beside(segment, content.bytes.saturating_sub(removed)))
+        Some(self.reclaimable_bytes_given(segment, content.bytes.saturating_sub(removed)))
     }
 
-    fn gain_beside(&self, segment: &Segment, kept_bytes: u64) -> u64 {
+    fn reclaimable_bytes_given(&self, segment: &Segment, kept_bytes: u64) -> u64 {
         let layout = &self.catalog.layout;
         let bytes = u64::from(segment.regions) * layout.region_size;
         let end = layout.data_offset + u64::from(segment.first) * layout.region_size + bytes;
         // The copies would leave such a gap at the end of their segment too.
-        let part =
-            DividedBody { body: 0, part_bytes: part::bytes(layout.region_size) }.last_bytes();
+        let part = DividedBody { body: 0, part_bytes: part::choose_size(layout.region_size) }
+            .max_last_part_bytes();
         let gap = end.saturating_sub(segment.cursor).min(large_extent_len(part));
         bytes.saturating_sub(kept_bytes + gap)
     }
@@ -233,7 +234,7 @@ impl<'a> KeptSegments<'a> {
     }
 
     fn declared_weight(&self, stem: u64) -> u64 {
-        let declared = self.table.as_ref().and_then(|table| table.declared(stem));
+        let declared = self.table.as_ref().and_then(|table| table.declared_size(stem));
         self.weight(self.catalog.keeps.limits.footprint(declared.unwrap_or(0)))
     }
 

@@ -58,7 +58,7 @@ const SPARSE_PERMILLE: u64 = 250;
 /// [`SPARSE_PERMILLE`], because such a segment is never evicted, so only compaction recovers its dead space.
 const SPARSE_KEPT_PERMILLE: u64 = 125;
 /// Maximum number of compaction candidates examined in search of one whose live objects fit into the free space.
-const SPARSE_TRIED: usize = 64;
+const MAX_SPARSE_CANDIDATES: usize = 64;
 
 impl ReclaimOrder {
     /// Inserts or updates the segment that starts at region `leader`. Removes the segment if `standing` is `None`.
@@ -99,7 +99,7 @@ impl ReclaimOrder {
         let idle = |&(_, leader): &(u64, u32)| is_idle(leader).then_some(leader);
         let fits = |leader: &u32| self.standings[leader].live_bytes <= wish.room;
         if let Some(leader) =
-            self.sparse.iter().rev().filter_map(idle).take(SPARSE_TRIED).find(fits)
+            self.sparse.iter().rev().filter_map(idle).take(MAX_SPARSE_CANDIDATES).find(fits)
         {
             return Some(ReclaimChoice::Sparse(leader));
         }

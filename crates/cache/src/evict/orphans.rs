@@ -9,7 +9,7 @@ use crate::state::description::Description;
 use crate::state::orphans::{Orphan, OrphanSearch};
 
 /// Maximum number of body parts in one index change.
-const TOGETHER: usize = 128;
+const MAX_PARTS_PER_CHANGE: usize = 128;
 
 /// The thread that removes orphaned parts. Returns after [`OrphanQueue::stop`](crate::state::orphans::OrphanQueue::stop).
 pub(crate) fn run(eviction: &Arc<EvictionContext>) {
@@ -18,24 +18,24 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
             Orphan::Search(search) => {
                 // Queued behind other orphans, because the search may take long.
                 search
-                    .go_on(eviction)
+                    .step(eviction)
                     .into_iter()
                     .for_each(|rest| eviction.catalog.orphans.push(Orphan::Search(rest)));
             }
             other => {
-                let Some((body, parts)) = eviction.body_of(&other) else { continue };
+                let Some((body, parts)) = eviction.resolve_orphan(&other) else { continue };
                 let most_bytes =
-                    (parts + 1) * u64::from(part::bytes(eviction.disk.layout.region_size));
-                eviction.disk.frames().forget(body, most_bytes);
-                let removed = (0..parts).step_by(TOGETHER).all(|from| {
-                    let hashes = (from..parts.min(from + TOGETHER as u64))
+                    (parts + 1) * u64::from(part::choose_size(eviction.disk.layout.region_size));
+                eviction.disk.frames().remove_body(body, most_bytes);
+                let removed = (0..parts).step_by(MAX_PARTS_PER_CHANGE).all(|from| {
+                    let hashes = (from..parts.min(from + MAX_PARTS_PER_CHANGE as u64))
                         .map(|part| eviction.catalog.part_hash(body, part))
                         .collect();
                     eviction.committer.commit_blocking(IndexChange::DropParts(hashes), None).is_ok()
                 });
                 if !removed {
                     // The journal could not be written. The parts stay claimed, so the next start searches for them.
-                    eviction.catalog.orphans.claimed(true);
+                    eviction.catalog.orphans.count_claim(true);
                 }
             }
         }
@@ -44,13 +44,13 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
 
 /// Removes the queued orphans (body parts without an object) from the index at shutdown. The removals are not journaled, because the final
 /// checkpoint persists them.
-pub(crate) fn settle(eviction: &EvictionContext) {
+pub(crate) fn drain_at_shutdown(eviction: &EvictionContext) {
     let waiting = eviction.catalog.orphans.take_all();
-    for (body, parts) in waiting.into_iter().filter_map(|orphan| eviction.body_of(&orphan)) {
+    for (body, parts) in waiting.into_iter().filter_map(|orphan| eviction.resolve_orphan(&orphan)) {
         for part in 0..parts {
-            eviction
-                .catalog
-                .gone(eviction.catalog.index.remove(eviction.catalog.part_hash(body, part)));
+            eviction.catalog.subtract_live_bytes(
+                eviction.catalog.index.remove(eviction.catalog.part_hash(body, part)),
+            );
         }
     }
 }
@@ -58,8 +58,8 @@ pub(crate) fn settle(eviction: &EvictionContext) {
 impl OrphanSearch {
     /// Reads the next batch of large objects' headers, and returns `Some(self)` if more remain. After the last batch, removes the body
     /// parts that no header refers to. Bodies written since startup are not affected.
-    fn go_on(mut self, eviction: &Arc<EvictionContext>) -> Option<Self> {
-        let some = self.records.len().saturating_sub(TOGETHER);
+    fn step(mut self, eviction: &Arc<EvictionContext>) -> Option<Self> {
+        let some = self.records.len().saturating_sub(MAX_PARTS_PER_CHANGE);
         for (hash, location) in self.records.drain(some..) {
             let Ok(record) = Object::try_pin_latest(&eviction.reads, hash, location) else {
                 // Any part may belong to this record.
@@ -69,7 +69,7 @@ impl OrphanSearch {
             let Some(record) = record else {
                 continue;
             };
-            if let Some((body, parts)) = parts_of(record.description()) {
+            if let Some((body, parts)) = body_and_part_count(record.description()) {
                 self.claimed.extend((0..parts).map(|part| eviction.catalog.part_hash(body, part)));
             }
         }
@@ -85,7 +85,7 @@ impl OrphanSearch {
                 "removing parts of objects that were not completely stored before a crash"
             );
         }
-        let removed = unclaimed.chunks(TOGETHER).all(|some| {
+        let removed = unclaimed.chunks(MAX_PARTS_PER_CHANGE).all(|some| {
             eviction.committer.commit_blocking(IndexChange::DropParts(some.to_vec()), None).is_ok()
         });
         eviction.catalog.orphans.end_search(removed);
@@ -93,13 +93,13 @@ impl OrphanSearch {
     }
 }
 
-fn parts_of(description: &Description) -> Option<(u64, u64)> {
+fn body_and_part_count(description: &Description) -> Option<(u64, u64)> {
     let divided = description.annex.divided?;
-    Some((divided.body, divided.parts(description.meta.len)))
+    Some((divided.body, divided.part_count(description.meta.len)))
 }
 
 impl EvictionContext {
-    fn body_of(&self, orphan: &Orphan) -> Option<(u64, u64)> {
+    fn resolve_orphan(&self, orphan: &Orphan) -> Option<(u64, u64)> {
         match *orphan {
             Orphan::Body { body, parts } => Some((body, parts)),
             Orphan::Record { leader, version } => {
@@ -107,9 +107,9 @@ impl EvictionContext {
                     .catalog
                     .descriptions
                     .find(version)
-                    .or_else(|| self.reads.load_blocking(version).ok());
+                    .or_else(|| self.reads.load_header_blocking(version).ok());
                 self.catalog.segments.pins.unpin(leader);
-                description.as_deref().and_then(parts_of)
+                description.as_deref().and_then(body_and_part_count)
             }
             Orphan::Search(_) => None,
         }
@@ -167,7 +167,7 @@ mod tests {
         drop(claim);
         let cache = open("after").await;
         let description = cache.engine().reads.peek("whole").await.expect("read").expect("stored");
-        let (_, whole) = parts_of(&description).expect("in parts");
+        let (_, whole) = body_and_part_count(&description).expect("in parts");
         assert!(whole < with_parts, "{whole} of {with_parts}");
         wait_until("removed parts", || parts(cache.engine()) == whole);
     }
@@ -181,17 +181,17 @@ mod tests {
         cache.store("second", vec![2; 1 << 20].into()).await.expect("stored");
         let engine = cache.engine();
         let description = engine.reads.peek("first").await.expect("read").expect("stored");
-        let (body, of_first) = parts_of(&description).expect("in parts");
-        device.refuse(engine.disk.layout.journal[0]..engine.disk.layout.checkpoint[0]);
+        let (body, of_first) = body_and_part_count(&description).expect("in parts");
+        device.fail_writes(engine.disk.layout.journal[0]..engine.disk.layout.checkpoint[0]);
         engine.catalog.orphans.push(Orphan::Body { body, parts: of_first });
         // The write of another thread may be refused first, so only the turn of a further orphan shows that this one was tried.
         engine.catalog.orphans.push(Orphan::Body { body, parts: 0 });
         wait_until("a refused removal", || !engine.catalog.orphans.has_waiting());
-        device.refuse(0..0);
+        device.fail_writes(0..0);
         cache.remove("second").await.expect("removed");
         wait_until("removed parts", || parts(engine) == of_first);
         assert!(
-            engine.catalog.orphans.may_be_left(),
+            engine.catalog.orphans.may_have_orphans(),
             "the next start has to search for the others"
         );
     }

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::evict::EvictionContext;
 use crate::format::location::{ExtentRole, Location};
-use crate::format::part::body_of;
+use crate::format::part::parse_body_id;
 use crate::meta::Version;
 use crate::read::Object;
-use crate::state::claim::TOGETHER;
+use crate::state::claim::PARTS_PER_BATCH;
 use crate::state::description::Description;
 
 /// An entry of the index: the hash of a key, and the location of its extent.
@@ -41,8 +41,8 @@ impl VictimObject {
         parts.all(|(_, at)| at.freq() > 0)
     }
 
-    /// Builds the index change that removes the object's header. It must be committed before [`Self::removals_of_parts`].
-    pub(super) fn removal(&self) -> IndexChange {
+    /// Builds the index change that removes the object's header. It must be committed before [`Self::part_removals`].
+    pub(super) fn header_removal(&self) -> IndexChange {
         let current = ExpectedExtent::Is(Some(self.record.location()));
         let why = RemovalCause::Evicted { key: self.record.meta.key.clone() };
         IndexChange::Remove { hash: self.record.hash, current, why }
@@ -50,10 +50,10 @@ impl VictimObject {
 
     /// Builds the index changes that remove the object's body parts. This is not left to background cleanup, because eviction must already
     /// see their space as dead when it chooses the next segment.
-    pub(super) fn removals_of_parts(&self) -> Vec<IndexChange> {
+    pub(super) fn part_removals(&self) -> Vec<IndexChange> {
         let parts = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Part);
         let hashes: Vec<u64> = parts.map(|(hash, _)| *hash).collect();
-        hashes.chunks(TOGETHER).map(|some| IndexChange::DropParts(some.to_vec())).collect()
+        hashes.chunks(PARTS_PER_BATCH).map(|some| IndexChange::DropParts(some.to_vec())).collect()
     }
 }
 
@@ -65,12 +65,12 @@ impl EvictionContext {
         let record = Object::pin_latest(&self.reads, hash, now)?;
         // If the key was stored again since, it has another body.
         let body = record.description().annex.divided.map(|divided| divided.body);
-        (body == body_of(&part.meta.key)).then_some(record)
+        (body == parse_body_id(&part.meta.key)).then_some(record)
     }
 
     /// Groups body `parts` by the object that owns them, omitting parts whose object cannot be found. `seq` is the sequence number of the
     /// segment that holds the parts.
-    pub(super) fn owners(
+    pub(super) fn group_by_owner(
         &self,
         seq: u64,
         parts: impl Iterator<Item = IndexEntry>,
@@ -80,10 +80,10 @@ impl EvictionContext {
         for (hash, location) in parts {
             let version = Version { unit: location.unit(), seq };
             let known = self.catalog.descriptions.find(version);
-            let Some(part) = known.or_else(|| self.reads.load_blocking(version).ok()) else {
+            let Some(part) = known.or_else(|| self.reads.load_header_blocking(version).ok()) else {
                 continue;
             };
-            let at = by_body.entry(body_of(&part.meta.key)).or_insert_with(|| {
+            let at = by_body.entry(parse_body_id(&part.meta.key)).or_insert_with(|| {
                 let record = self.owner_of(&part)?.description().clone();
                 owners.push(PartOwner { record, parts: Vec::new() });
                 Some(owners.len() - 1)
@@ -96,19 +96,19 @@ impl EvictionContext {
     }
 
     /// Moves the use count from a large object's header to all parts of its body. A part with a higher count is unchanged.
-    pub(super) fn hand_down_marks(&self, record: &Description) {
+    pub(super) fn move_use_count_to_parts(&self, record: &Description) {
         let index = &self.catalog.index;
         let Some(now) = index.find(record.hash).filter(|now| now.freq() > 0) else { return };
-        index.set_marks(record.hash, now, 0);
+        index.set_use_count(record.hash, now, 0);
         for (hash, part) in self.parts_of(record) {
-            index.set_marks(hash, part, part.freq().max(now.freq()));
+            index.set_use_count(hash, part, part.freq().max(now.freq()));
         }
     }
 
     /// Collects the index entries of a large object's header and body parts, for eviction. Returns `None` if the object has already been
     /// removed or replaced.
-    pub(super) fn loser(&self, owner: &PartOwner) -> Option<VictimObject> {
-        let record = self.current(&owner.record)?;
+    pub(super) fn collect_victim(&self, owner: &PartOwner) -> Option<VictimObject> {
+        let record = self.current_description(&owner.record)?;
         let mut extents: Vec<IndexEntry> = self.parts_of(&record).collect();
         extents.push((record.hash, record.location()));
         Some(VictimObject { record, extents })
@@ -116,9 +116,9 @@ impl EvictionContext {
 
     /// Returns the current metadata of the object that `record` describes. A metadata update may have written a new header for the same
     /// body. Returns `None` if the object was removed or now has a different body.
-    fn current(&self, record: &Arc<Description>) -> Option<Arc<Description>> {
+    fn current_description(&self, record: &Arc<Description>) -> Option<Arc<Description>> {
         let now = self.catalog.index.find(record.hash)?;
-        if now.same_place(record.location()) {
+        if now.is_same_extent(record.location()) {
             return Some(record.clone());
         }
         let renewed = Object::pin_latest(&self.reads, record.hash, now)?.description().clone();
@@ -128,7 +128,7 @@ impl EvictionContext {
     fn parts_of(&self, record: &Description) -> impl Iterator<Item = IndexEntry> {
         let len = record.meta.len;
         let hashes = record.annex.divided.into_iter().flat_map(move |divided| {
-            (0..divided.parts(len)).map(move |part| self.catalog.part_hash(divided.body, part))
+            (0..divided.part_count(len)).map(move |part| self.catalog.part_hash(divided.body, part))
         });
         hashes.filter_map(|hash| Some((hash, self.catalog.index.find(hash)?)))
     }

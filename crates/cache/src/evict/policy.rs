@@ -53,7 +53,7 @@ pub enum Reason {
 
 /// The minimum fraction of dead space for compacting a segment, as `(numerator, denominator)`. At 1/4, three bytes are copied per byte
 /// freed.
-const SPARSE_SHARE: (u64, u64) = (1, 4);
+const MIN_DEAD_FRACTION: (u64, u64) = (1, 4);
 
 /// Chooses up to `count` segments to free. Prefers segments without live objects, then one segment worth compacting, then the oldest
 /// segments. A segment is compacted only if its live objects fit into `room` bytes.
@@ -86,18 +86,18 @@ pub fn victims(
         .iter()
         .filter(|segment| segment.live_bytes <= room)
         .max_by_key(|segment| dead_share(segment));
-    if let Some(segment) =
-        sparsest.filter(|segment| dead_share(segment) * SPARSE_SHARE.1 >= 1000 * SPARSE_SHARE.0)
+    if let Some(segment) = sparsest
+        .filter(|segment| dead_share(segment) * MIN_DEAD_FRACTION.1 >= 1000 * MIN_DEAD_FRACTION.0)
     {
         return victims(&mut std::iter::once(segment), Reason::Sparse);
     }
-    sort_by_turn(&mut idle, segments, total);
+    sort_by_eviction_order(&mut idle, segments, total);
     victims(&mut idle.iter(), Reason::Oldest)
 }
 
 /// Sorts `some` into eviction order, following S3-FIFO. Probation segments (new objects) come first, unless they take at most a tenth of
 /// the `total` regions. Within each queue, the oldest segment comes first.
-fn sort_by_turn(some: &mut [&SegmentView], all: &[SegmentView], total: u32) {
+fn sort_by_eviction_order(some: &mut [&SegmentView], all: &[SegmentView], total: u32) {
     let probation: u32 =
         all.iter().filter(|segment| !segment.main).map(|segment| segment.regions).sum();
     let main_first = u64::from(probation) * 10 <= u64::from(total);
@@ -108,7 +108,7 @@ fn sort_by_turn(some: &mut [&SegmentView], all: &[SegmentView], total: u32) {
 /// would be evicted. Regions of segments in use are excluded. Returns `None` if no range qualifies.
 pub fn pick_run(segments: &[SegmentView], total: u32, regions: u32) -> Option<Range<u32>> {
     let mut by_age: Vec<&SegmentView> = segments.iter().collect();
-    sort_by_turn(&mut by_age, segments, total);
+    sort_by_eviction_order(&mut by_age, segments, total);
     // Cost by region: none for free ones, impossible for those in use.
     let mut costs: Vec<Option<u64>> = vec![Some(0); total as usize];
     for (rank, segment) in (1u64..).zip(by_age) {
@@ -117,11 +117,11 @@ pub fn pick_run(segments: &[SegmentView], total: u32, regions: u32) -> Option<Ra
             costs[region as usize] = (!taken).then_some(rank * rank);
         }
     }
-    cheapest(&costs, regions)
+    cheapest_range(&costs, regions)
 }
 
 /// Finds the first range of `len` consecutive `costs` with the lowest sum. Skips ranges that contain `None` or sum to 0.
-fn cheapest(costs: &[Option<u64>], len: u32) -> Option<Range<u32>> {
+fn cheapest_range(costs: &[Option<u64>], len: u32) -> Option<Range<u32>> {
     let len_usize = len as usize;
     let mut sum = 0u64;
     let mut impossible = 0usize;
@@ -163,7 +163,7 @@ mod tests {
                 .min();
             let narrow = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
             let expected = tried.map(|(_, first)| narrow(first)..narrow(first + len));
-            prop_assert_eq!(cheapest(&costs, narrow(len)), expected);
+            prop_assert_eq!(cheapest_range(&costs, narrow(len)), expected);
         }
     }
 

@@ -20,33 +20,33 @@ use crate::format::location::Location;
 use crate::format::units::UNIT_BYTES;
 use crate::meta::Version;
 use crate::observe::Removal;
-use crate::segment::reserve::{ReclaimWork, SegmentAllocator, low_water};
+use crate::segment::reserve::{ReclaimWork, SegmentAllocator, low_watermark};
 use crate::segment::space::Segment;
 use crate::state::catalog::Catalog;
 use crate::state::ghosts::EvictedObject;
 
 /// How long eviction may fail to make space for a waiting writer before long-running readers are asked to release their segments.
-const IN_VAIN: Duration = Duration::from_secs(1);
-/// Eviction counts as stuck once more than this many consecutive attempts have gained no space and [`IN_VAIN`] has elapsed.
-const IN_VAIN_TURNS: u32 = 8;
+const NO_PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Eviction counts as stuck once more than this many consecutive attempts have gained no space and [`NO_PROGRESS_TIMEOUT`] has elapsed.
+const MAX_NO_PROGRESS_TURNS: u32 = 8;
 /// The delay between eviction attempts while they keep failing to gain space. Each attempt costs copies and a flush.
-const IN_VAIN_PAUSE: Duration = Duration::from_millis(20);
+const NO_PROGRESS_DELAY: Duration = Duration::from_millis(20);
 
 /// Maximum number of failed attempts to empty a segment in one call of [`Reclaimer::free_some`].
 const MAX_FAILURES: u32 = 4;
 /// Maximum number of segments without live objects that are freed with one journal flush.
-const MOST_AT_ONCE: u32 = 8;
+const MAX_FREED_PER_FLUSH: u32 = 8;
 /// Maximum number of consecutive segments that get a second chance because their objects are in use. The next segment is evicted
 /// regardless, so that a writer never waits for a scan of a large cache.
-const MOST_SPARED: u32 = 256;
+const MAX_SECOND_CHANCES: u32 = 256;
 /// After skipping this many segments full of kept objects in one eviction queue (probation or main), eviction switches queues. Each skip
 /// reads the segment's headers, and thousands of such segments can be at the front of a queue.
-const MOST_SET_ASIDE: u32 = 8;
+const MAX_SET_ASIDE: u32 = 8;
 /// Maximum number of segments that one call of [`Reclaimer::check_maybe_kept`] scans for kept objects.
-const CHECKED_AT_ONCE: u32 = 4;
+const MAX_KEPT_SCANS_PER_CALL: u32 = 4;
 /// The minimum size of the probation queue (new objects), as a percentage of the used space. Eviction shrinks the queue this far while the
 /// oldest segments of the main queue are still in use.
-const LEAST_PROBATION_PERCENT: u64 = 5;
+const MIN_PROBATION_PERCENT: u64 = 5;
 
 /// Runs the eviction thread until [`SpaceDemand::stop`](crate::segment::reserve::SpaceDemand::stop) is called.
 pub(crate) fn run(eviction: &Arc<EvictionContext>) {
@@ -70,10 +70,10 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
     while let Some(work) = eviction.catalog.segments.demand.wait(!reclaimer.draining.is_empty()) {
         reclaimer.free_drained();
         match work {
-            ReclaimWork::Reserve(len) => reclaimer.serve(len),
+            ReclaimWork::Reserve(len) => reclaimer.serve_waiting_writer(len),
             ReclaimWork::FreeAhead => {
                 reclaimer.in_vain_since = None;
-                reclaimer.fill_up();
+                reclaimer.free_in_advance();
             }
         }
     }
@@ -96,18 +96,19 @@ struct Reclaimer<'a> {
 
 impl<'a> Reclaimer<'a> {
     /// Reserves `len` bytes for the writer that has waited longest, evicting segments first if there is no free space.
-    fn serve(&mut self, len: u64) {
+    fn serve_waiting_writer(&mut self, len: u64) {
         let in_vain_since = self.in_vain_since.take();
-        if self.segments.hand_over() {
+        if self.segments.serve_first_waiter() {
             return;
         }
         let regions = self.segments.space.lock().map.regions_for(len);
-        let made = if regions == 1 { self.free_some(1) } else { self.free_run(regions) };
+        let made =
+            if regions == 1 { self.free_some(1) } else { self.free_adjacent_regions(regions) };
         if made {
             self.free_drained();
             // Copies may have taken the space. If readers hold it instead, their release wakes the reclaimer.
-            let is_served = self.segments.hand_over();
-            self.segments.demand.go_on_if(!is_served && self.draining.is_empty());
+            let is_served = self.segments.serve_first_waiter();
+            self.segments.demand.wake_again_if(!is_served && self.draining.is_empty());
             if is_served {
                 return;
             }
@@ -116,29 +117,29 @@ impl<'a> Reclaimer<'a> {
         let (since, turns) = in_vain_since.unwrap_or_else(|| (Instant::now(), 0));
         self.in_vain_since = Some((since, turns.saturating_add(1)));
         // On a slow disk, a few compactions that do gain space take longer than that.
-        let is_vain = turns > IN_VAIN_TURNS && since.elapsed() > IN_VAIN;
+        let is_vain = turns > MAX_NO_PROGRESS_TURNS && since.elapsed() > NO_PROGRESS_TIMEOUT;
         if !made || is_vain {
-            self.survey.kept.shed_excess();
+            self.survey.kept.lower_excess_tolerance();
             self.eviction.unpin_unfinished(true);
-            self.segments.demand.set_pressed(true);
+            self.segments.demand.set_starved(true);
         }
         if made && is_vain {
-            std::thread::sleep(IN_VAIN_PAUSE);
+            std::thread::sleep(NO_PROGRESS_DELAY);
         }
     }
 
     /// Frees segments in advance, until enough regions are free and the index is no longer nearly full.
-    fn fill_up(&mut self) {
-        let target = low_water(self.catalog.layout.regions);
+    fn free_in_advance(&mut self) {
+        let target = low_watermark(self.catalog.layout.regions);
         let entries = self.catalog.index.len();
         for _ in 0..target {
-            let missing = target.saturating_sub(self.free_or_emptied());
-            let crowded = self.catalog.index_is_crowded();
-            self.note_crowded(crowded);
+            let missing = target.saturating_sub(self.free_or_draining_regions());
+            let crowded = self.catalog.is_index_nearly_full();
+            self.warn_if_index_full(crowded);
             if missing == 0 && !crowded {
                 return;
             }
-            if !self.free_some(missing.clamp(1, MOST_AT_ONCE)) {
+            if !self.free_some(missing.clamp(1, MAX_FREED_PER_FLUSH)) {
                 return;
             }
             self.free_drained();
@@ -149,16 +150,16 @@ impl<'a> Reclaimer<'a> {
         // Serve waiting writers before freeing the rest. Kept objects may crowd the index for good.
         let catalog = self.catalog;
         let may_gain = catalog.index.len() < entries || catalog.keep_table().is_none();
-        catalog.segments.demand.go_on_if(catalog.index_is_crowded() && may_gain);
+        catalog.segments.demand.wake_again_if(catalog.is_index_nearly_full() && may_gain);
     }
 
-    fn free_or_emptied(&self) -> u32 {
+    fn free_or_draining_regions(&self) -> u32 {
         let map = &self.segments.space.lock().map;
         let emptied = self.draining.iter().filter_map(|leader| map.segment(*leader));
         map.free_regions() + emptied.map(|segment| segment.regions).sum::<u32>()
     }
 
-    fn note_crowded(&mut self, crowded: bool) {
+    fn warn_if_index_full(&mut self, crowded: bool) {
         if crowded && !self.was_crowded {
             tracing::warn!(
                 entries = self.catalog.index.len(),
@@ -173,10 +174,10 @@ impl<'a> Reclaimer<'a> {
         self.eviction.unpin_unfinished(false);
         let catalog = self.catalog;
         let _evicting = catalog.keeps.evicting.lock();
-        self.survey.kept.follow_keeps();
+        self.survey.kept.reload_keeps();
         self.check_maybe_kept();
         // Copying objects frees no entry of the index.
-        let crowded = catalog.index_is_crowded();
+        let crowded = catalog.is_index_nearly_full();
         let free = u64::from(catalog.segments.space.lock().map.free_regions());
         let mut wish = ChoiceLimits {
             at_most: count as usize,
@@ -189,25 +190,25 @@ impl<'a> Reclaimer<'a> {
         while failures < MAX_FAILURES {
             let turns = match self.survey.choose(wish) {
                 None => return false,
-                Some(ReclaimChoice::Dead(leaders)) => self.evict(&leaders),
+                Some(ReclaimChoice::Dead(leaders)) => self.begin_evictions(&leaders),
                 Some(ReclaimChoice::Sparse(leader)) => {
                     let mut turn = SegmentTurn::begin(self.eviction, leader);
                     if let Some(turn) = &mut turn {
-                        self.survey.kept.judge(turn);
+                        self.survey.kept.protect_kept(turn);
                     }
                     turn.map(SegmentTurn::compact).into_iter().collect()
                 }
                 Some(ReclaimChoice::Oldest(leader)) => {
-                    let mut turn =
-                        SegmentTurn::begin(self.eviction, leader).map(SegmentTurn::gather_marks);
+                    let mut turn = SegmentTurn::begin(self.eviction, leader)
+                        .map(SegmentTurn::gather_use_counts);
                     if let Some(turn) =
-                        turn.take_if(|turn| spared < MOST_SPARED && turn.is_mostly_used())
+                        turn.take_if(|turn| spared < MAX_SECOND_CHANCES && turn.is_mostly_used())
                     {
                         if turn.segment.kind.is_main() {
-                            wish.probation_percent = LEAST_PROBATION_PERCENT;
+                            wish.probation_percent = MIN_PROBATION_PERCENT;
                         }
-                        turn.spare();
-                        self.leave(&turn.segment);
+                        turn.give_second_chance();
+                        self.cancel_eviction(&turn.segment);
                         spared += 1;
                         continue;
                     }
@@ -218,7 +219,7 @@ impl<'a> Reclaimer<'a> {
                     let other_queue_first = if turn.segment.kind.is_main() { 0 } else { 100 };
                     let Some(turn) = self.set_aside_or_select(turn, crowded) else {
                         set_aside += 1;
-                        if set_aside == MOST_SET_ASIDE {
+                        if set_aside == MAX_SET_ASIDE {
                             wish.probation_percent = other_queue_first;
                         }
                         continue;
@@ -230,7 +231,7 @@ impl<'a> Reclaimer<'a> {
                     vec![turn]
                 }
             };
-            if self.empty(turns, crowded) {
+            if self.empty_segments(turns, crowded) {
                 return true;
             }
             // Not all objects could be copied, so evict the oldest from now on.
@@ -243,37 +244,37 @@ impl<'a> Reclaimer<'a> {
     /// Scans a few segments ahead of eviction, and removes those full of kept objects from the eviction queues. Otherwise such segments
     /// would inflate the main queue (reused objects), and stay there once their objects are no longer kept.
     fn check_maybe_kept(&mut self) {
-        for _ in 0..CHECKED_AT_ONCE {
+        for _ in 0..MAX_KEPT_SCANS_PER_CALL {
             let Some(leader) = self.survey.next_maybe_kept() else { return };
             // An unfinished body pins parts that the index does not have yet.
             let is_pinned = self.segments.pins.is_pinned(leader);
             let Some(mut turn) = SegmentTurn::begin(self.eviction, leader) else { continue };
             let kept = &mut self.survey.kept;
-            let content = kept.judge(&mut turn);
-            if kept.is_nearly_all(&turn.segment, &content) {
+            let content = kept.protect_kept(&mut turn);
+            if kept.is_nearly_all_kept(&turn.segment, &content) {
                 kept.set_aside(leader, content);
             } else if !is_pinned {
                 kept.demote(leader);
             }
-            self.leave(&turn.segment);
+            self.cancel_eviction(&turn.segment);
         }
     }
 
     /// Empties `regions` adjacent regions, choosing the range that is cheapest to evict. Returns `false` if no segment could be emptied.
-    fn free_run(&mut self, regions: u32) -> bool {
+    fn free_adjacent_regions(&mut self, regions: u32) -> bool {
         let _evicting = self.catalog.keeps.evicting.lock();
-        self.survey.kept.follow_keeps();
+        self.survey.kept.reload_keeps();
         let leaders = self.survey.choose_run(regions);
-        let turns = self.evict(&leaders);
-        self.empty(turns, false)
+        let turns = self.begin_evictions(&leaders);
+        self.empty_segments(turns, false)
     }
 
     /// Starts to evict the segments that begin at the regions `leaders`, without giving them a second chance. Skips segments full of kept
     /// objects.
-    fn evict(&mut self, leaders: &[u32]) -> Vec<SegmentTurn<'a>> {
+    fn begin_evictions(&mut self, leaders: &[u32]) -> Vec<SegmentTurn<'a>> {
         let eviction = self.eviction;
         let turns = leaders.iter().filter_map(|leader| SegmentTurn::begin(eviction, *leader));
-        turns.filter_map(|turn| self.set_aside_or_select(turn.gather_marks(), false)).collect()
+        turns.filter_map(|turn| self.set_aside_or_select(turn.gather_use_counts(), false)).collect()
     }
 
     /// Chooses which objects to copy out of the segment before it is freed. Returns `None`, and excludes the segment from eviction, if it
@@ -284,27 +285,27 @@ impl<'a> Reclaimer<'a> {
         for_index: bool,
     ) -> Option<SegmentTurn<'a>> {
         let kept = &mut self.survey.kept;
-        let content = kept.judge(&mut turn);
-        if kept.is_nearly_all(&turn.segment, &content) || for_index && turn.is_all_kept() {
+        let content = kept.protect_kept(&mut turn);
+        if kept.is_nearly_all_kept(&turn.segment, &content) || for_index && turn.is_all_kept() {
             kept.set_aside(turn.segment.first, content);
-            self.leave(&turn.segment);
+            self.cancel_eviction(&turn.segment);
             return None;
         }
-        Some(turn.select(&mut self.allowance))
+        Some(turn.select_survivors(&mut self.allowance))
     }
 
     /// Copies the surviving objects out of the segments in `turns`, evicts the other objects, and frees the segments with one flush.
     /// `for_index` is true if the goal is to free index entries. Returns `false` if no segment was emptied.
-    fn empty(&mut self, mut turns: Vec<SegmentTurn<'_>>, for_index: bool) -> bool {
+    fn empty_segments(&mut self, mut turns: Vec<SegmentTurn<'_>>, for_index: bool) -> bool {
         let eviction = self.eviction;
         turns.retain(|turn| self.evacuate(turn));
         let losers = turns
             .iter()
-            .flat_map(|turn| turn.losers().into_iter().map(|evicted| (evicted, &turn.segment)));
+            .flat_map(|turn| turn.victims().into_iter().map(|evicted| (evicted, &turn.segment)));
         let losers: Vec<(VictimObject, &Segment)> = losers.collect();
         let mut changes: Vec<IndexChange> =
-            losers.iter().map(|(loser, _)| loser.removal()).collect();
-        changes.extend(losers.iter().flat_map(|(loser, _)| loser.removals_of_parts()));
+            losers.iter().map(|(loser, _)| loser.header_removal()).collect();
+        changes.extend(losers.iter().flat_map(|(loser, _)| loser.part_removals()));
         let first_free = changes.len();
         for Segment { seq, first, .. } in turns.iter().map(|turn| &turn.segment) {
             if let Some(segment) = eviction.catalog.segments.space.lock().map.segment_mut(*first) {
@@ -313,11 +314,11 @@ impl<'a> Reclaimer<'a> {
             changes.push(IndexChange::Free { seq: *seq, first: *first });
         }
         let changes = changes.into_iter().map(|change| (change, None)).collect();
-        let applied = eviction.committer.commit_together(changes);
+        let applied = eviction.committer.commit_batch_blocking(changes);
         for ((loser, segment), _) in losers.into_iter().zip(&applied).filter(|(_, is)| **is) {
-            self.leave_ghost(loser.record.hash, loser.record.meta.len, loser.is_used(), segment);
+            self.add_ghost(loser.record.hash, loser.record.meta.len, loser.is_used(), segment);
             eviction.catalog.counters.index_evictions.add(u64::from(for_index));
-            self.survey.note_evicted(&loser.extents);
+            self.survey.add_evicted_bytes(&loser.extents);
         }
         let mut any = false;
         for (turn, is_freed) in turns.into_iter().zip(&applied[first_free..]) {
@@ -325,13 +326,13 @@ impl<'a> Reclaimer<'a> {
                 tracing::error!(
                     "the freeing of a segment could not be journaled; its space is not reused yet"
                 );
-                self.leave(&turn.segment);
+                self.cancel_eviction(&turn.segment);
                 continue;
             }
             for (hash, location) in turn.extents {
                 if eviction.catalog.index.remove_if(hash, location) && !location.is_internal() {
-                    self.evicted(hash, location, &turn.segment, for_index);
-                    eviction.catalog.orphan(location);
+                    self.record_eviction(hash, location, &turn.segment, for_index);
+                    eviction.catalog.queue_orphaned_parts(location);
                 }
             }
             self.draining.push(turn.segment.first);
@@ -349,26 +350,26 @@ impl<'a> Reclaimer<'a> {
         let has_room = turn.kept_bytes <= free * self.catalog.layout.region_size;
         let may_empty = has_room && !turn.may_hide_kept;
         if may_empty {
-            segments.pins.drain(turn.segment.first);
-            segments.space.lock().map.copy_live(turn.is_compaction);
+            segments.pins.mark_draining(turn.segment.first);
+            segments.space.lock().map.set_copying_live(turn.is_compaction);
             self.evacuation.run(turn);
-            segments.space.lock().map.copy_live(false);
+            segments.space.lock().map.set_copying_live(false);
         }
         let is_stuck = !may_empty || turn.is_stuck();
         if is_stuck {
-            self.leave(&turn.segment);
+            self.cancel_eviction(&turn.segment);
             if has_room && turn.may_hide_kept {
                 // Others go first, but it can be compacted as soon as the disk reads again.
-                segments.space.lock().map.renew(turn.segment.first);
+                segments.space.lock().map.mark_newest(turn.segment.first);
             } else {
-                self.survey.note_stuck(turn.segment.first);
+                self.survey.mark_stuck(turn.segment.first);
             }
         }
         !is_stuck
     }
 
     /// Cancels the eviction of `segment`, and returns it to normal use.
-    fn leave(&self, segment: &Segment) {
+    fn cancel_eviction(&self, segment: &Segment) {
         let mut space = self.segments.space.lock();
         if let Some(segment) = space.map.segment_mut(segment.first) {
             segment.draining = false;
@@ -377,11 +378,11 @@ impl<'a> Reclaimer<'a> {
         self.segments.pins.seal(segment.first);
     }
 
-    fn evicted(&self, hash: u64, location: Location, segment: &Segment, for_index: bool) {
+    fn record_eviction(&self, hash: u64, location: Location, segment: &Segment, for_index: bool) {
         let catalog = self.catalog;
         catalog.counters.evictions.add(1);
         catalog.counters.index_evictions.add(u64::from(for_index));
-        self.leave_ghost(hash, location.size_units() * UNIT_BYTES, location.freq() > 0, segment);
+        self.add_ghost(hash, location.size_units() * UNIT_BYTES, location.freq() > 0, segment);
         let version = Version { unit: location.unit(), seq: segment.seq };
         if let Some(description) = catalog.descriptions.find(version) {
             catalog.descriptions.remove(version);
@@ -389,7 +390,7 @@ impl<'a> Reclaimer<'a> {
         }
     }
 
-    fn leave_ghost(&self, hash: u64, bytes: u64, is_used: bool, segment: &Segment) {
+    fn add_ghost(&self, hash: u64, bytes: u64, is_used: bool, segment: &Segment) {
         let from_main = segment.kind.is_main();
         let unused_since = (!is_used).then_some(segment.age);
         self.catalog.ghosts.add(EvictedObject { hash, bytes, from_main, unused_since });

@@ -14,7 +14,7 @@ pub(super) struct SegmentSurvey<'a> {
     catalog: &'a Catalog,
     order: ReclaimOrder,
     pub(super) kept: KeptSegments<'a>,
-    /// Segments that were still being written at the last [`Self::catch_up`]. They are added to `order` once they are closed.
+    /// Segments that were still being written at the last [`Self::refresh_order`]. They are added to `order` once they are closed.
     open: BTreeSet<u32>,
     /// Segments that may be full of kept objects, but have not been excluded from eviction yet.
     maybe_kept: BTreeSet<u32>,
@@ -81,7 +81,8 @@ impl<'a> SegmentSurvey<'a> {
                 main: segment.kind.is_main(),
                 live_bytes: segment.live_bytes,
                 pinned: catalog.segments.pins.is_pinned(segment.first)
-                    || kept.gain(segment).is_some_and(is_full) && segment.live_bytes > 0,
+                    || kept.reclaimable_bytes(segment).is_some_and(is_full)
+                        && segment.live_bytes > 0,
                 open: segment.open,
                 draining: segment.draining,
             };
@@ -89,7 +90,7 @@ impl<'a> SegmentSurvey<'a> {
             policy::pick_run(&views, catalog.layout.regions, regions).map(|run| map.leaders_in(run))
         };
         let picked = pick(&self.kept).or_else(|| {
-            self.catch_up();
+            self.refresh_order();
             self.close_idle();
             pick(&self.kept)
         });
@@ -97,7 +98,7 @@ impl<'a> SegmentSurvey<'a> {
     }
 
     /// Adds the sizes of an evicted object's `extents` to the `evicted_bytes` of their segments.
-    pub(super) fn note_evicted(&mut self, extents: &[IndexEntry]) {
+    pub(super) fn add_evicted_bytes(&mut self, extents: &[IndexEntry]) {
         for (_, location) in extents {
             let map = &mut self.catalog.segments.space.lock().map;
             if let Some(segment) = map.segment_of_mut(*location) {
@@ -107,17 +108,17 @@ impl<'a> SegmentSurvey<'a> {
     }
 
     /// Records that a segment could not be emptied, and moves it to the back of its eviction queue.
-    pub(super) fn note_stuck(&mut self, leader: u32) {
+    pub(super) fn mark_stuck(&mut self, leader: u32) {
         let map = &mut self.catalog.segments.space.lock().map;
-        map.renew(leader);
+        map.mark_newest(leader);
         if let Some(segment) = map.segment(leader) {
             self.history(segment).stuck_at = Some(segment.live_bytes);
         }
     }
 
     fn choose_closed(&mut self, wish: ChoiceLimits) -> Option<ReclaimChoice> {
-        self.catch_up();
-        self.catalog.ghosts.follow(self.order.queues());
+        self.refresh_order();
+        self.catalog.ghosts.update_queues(self.order.queues());
         let segments = &self.catalog.segments;
         self.order.choose(wish, |leader| {
             !segments.pins.is_pinned(leader) && !segments.pins.is_draining(leader)
@@ -135,7 +136,7 @@ impl<'a> SegmentSurvey<'a> {
 
     /// Updates the eviction order for the segments that have changed since the last call. Locks once per segment, because the first call
     /// processes every segment.
-    fn catch_up(&mut self) {
+    fn refresh_order(&mut self) {
         let space = &self.catalog.segments.space;
         for leader in std::mem::take(&mut self.open) {
             space.lock().map.contents.note_changed(leader);
@@ -154,9 +155,9 @@ impl<'a> SegmentSurvey<'a> {
                 self.open.insert(leader);
             }
             let closed = segment.filter(|segment| !segment.open);
-            if closed
-                .is_some_and(|segment| segment.kind.is_kept() && self.kept.gain(segment).is_none())
-            {
+            if closed.is_some_and(|segment| {
+                segment.kind.is_kept() && self.kept.reclaimable_bytes(segment).is_none()
+            }) {
                 self.maybe_kept.insert(leader);
             }
             self.order.set(leader, closed.map(|segment| self.standing(map, segment)));
@@ -175,7 +176,7 @@ impl<'a> SegmentSurvey<'a> {
         let no_gain = live_bytes
             + unused.min(region_bytes / 2)
             + history.map_or(0, |history| history.evicted_bytes);
-        let kept_gain = self.kept.gain(segment);
+        let kept_gain = self.kept.reclaimable_bytes(segment);
         let gain_bytes =
             if is_stuck { 0 } else { kept_gain.unwrap_or(bytes.saturating_sub(no_gain)) };
         let age = segment.age;

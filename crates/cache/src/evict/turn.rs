@@ -13,10 +13,10 @@ use crate::state::description::Description;
 use crate::state::keeps::Footprint;
 
 /// A segment gets a second chance instead of being evicted if recently used objects fill at least this percentage of it.
-const SPARE_PERCENT: u64 = 50;
+const SECOND_CHANCE_PERCENT: u64 = 50;
 /// A segment of small objects gets a second chance instead of being evicted if recently used objects fill at least this percentage of it.
-/// Lower than [`SPARE_PERCENT`], because small objects serve more requests per byte.
-const SPARE_SMALL_PERCENT: u64 = 40;
+/// Lower than [`SECOND_CHANCE_PERCENT`], because small objects serve more requests per byte.
+const SMALL_SECOND_CHANCE_PERCENT: u64 = 40;
 
 /// The state of one segment's eviction or compaction, including which objects are to be copied out.
 pub(super) struct SegmentTurn<'a> {
@@ -76,7 +76,7 @@ impl<'a> SegmentTurn<'a> {
         extents.sort_unstable_by_key(|(hash, at)| (at.unit(), *hash));
         extents.dedup_by_key(|(hash, _)| *hash);
         let (required, mut unread): (Vec<IndexEntry>, Vec<IndexEntry>) =
-            extents.iter().partition(|(hash, at)| catalog.must_stay(*hash, *at));
+            extents.iter().partition(|(hash, at)| catalog.is_unevictable(*hash, *at));
         unread.retain(|(_, at)| at.role() == ExtentRole::Part);
         Some(Self {
             eviction,
@@ -138,14 +138,14 @@ impl<'a> SegmentTurn<'a> {
 
     /// Updates the use counts of the segment's body parts. Reads count only on a large object's header, so when a part's count is 0, the
     /// header's count is moved to the object's parts.
-    pub(super) fn gather_marks(mut self) -> Self {
+    pub(super) fn gather_use_counts(mut self) -> Self {
         self.find_owners(|at| at.freq() == 0);
         for owner in self.owners.values() {
-            self.eviction.hand_down_marks(&owner.record);
+            self.eviction.move_use_count_to_parts(&owner.record);
         }
         let parts = self.owners.values_mut().flat_map(|owner| &mut owner.parts);
         for (hash, at) in self.extents.iter_mut().chain(&mut self.unread).chain(parts) {
-            let now = self.eviction.catalog.index.find(*hash).filter(|now| now.same_place(*at));
+            let now = self.eviction.catalog.index.find(*hash).filter(|now| now.is_same_extent(*at));
             *at = now.unwrap_or(*at);
         }
         self
@@ -159,26 +159,26 @@ impl<'a> SegmentTurn<'a> {
     }
 
     /// Gives the segment a second chance: moves it to the back of the main eviction queue, and decrements each object's use count.
-    pub(super) fn spare(&self) {
+    pub(super) fn give_second_chance(&self) {
         let catalog = &self.eviction.catalog;
         for (hash, at) in self.extents.iter().filter(|(_, at)| at.role() != ExtentRole::Divided) {
-            catalog.index.cool(*hash, *at);
+            catalog.index.decrement_use_count(*hash, *at);
         }
         let map = &mut catalog.segments.space.lock().map;
         if let Some(segment) =
             map.segment_mut(self.segment.first).filter(|segment| !segment.kind.is_kept())
         {
-            segment.kind = segment.kind.promoted();
+            segment.kind = segment.kind.to_main();
         }
-        map.renew(self.segment.first);
+        map.mark_newest(self.segment.first);
     }
 
     /// Selects the recently used objects to copy out of the segment, within the byte budget `allowance`. Each copy's use count is
     /// decremented.
-    pub(super) fn select(mut self, allowance: &mut CopyAllowance) -> Self {
+    pub(super) fn select_survivors(mut self, allowance: &mut CopyAllowance) -> Self {
         self.find_owners(|_| true);
         if !self.extents.is_empty() {
-            allowance.earn(self.bytes());
+            allowance.refill(self.bytes());
         }
         let whole =
             self.extents.chunks(1).filter(|extent| extent[0].1.role() == ExtentRole::Object);
@@ -195,7 +195,7 @@ impl<'a> SegmentTurn<'a> {
         let mut copies: Vec<IndexEntry> = records.chain(&self.required).copied().collect();
         let mut room = self.copy_limit();
         for Candidate { extents, bytes, object_bytes, uses } in candidates {
-            if bytes <= room && allowance.spend(bytes, object_bytes, uses) {
+            if bytes <= room && allowance.try_spend(bytes, object_bytes, uses) {
                 room -= bytes;
                 let paid =
                     |(hash, at): &IndexEntry| (*hash, at.with_freq(at.freq().saturating_sub(1)));
@@ -214,29 +214,30 @@ impl<'a> SegmentTurn<'a> {
 
     /// Whether data that must survive is still in the segment after copying, so that the segment cannot be freed.
     pub(super) fn is_stuck(&self) -> bool {
-        self.required.iter().any(|extent| self.is_left(extent))
+        self.required.iter().any(|extent| self.is_still_in_place(extent))
     }
 
     /// The objects that must be evicted, because one of their parts was not copied.
-    pub(super) fn losers(&self) -> Vec<VictimObject> {
-        let is_left = |owner: &&PartOwner| owner.parts.iter().any(|part| self.is_left(part));
+    pub(super) fn victims(&self) -> Vec<VictimObject> {
+        let is_left =
+            |owner: &&PartOwner| owner.parts.iter().any(|part| self.is_still_in_place(part));
         self.owners
             .values()
             .filter(is_left)
-            .filter_map(|owner| self.eviction.loser(owner))
+            .filter_map(|owner| self.eviction.collect_victim(owner))
             .collect()
     }
 
     fn find_owners(&mut self, is_wanted: impl Fn(Location) -> bool) {
         let wanted = self.unread.extract_if(.., |(_, at)| is_wanted(*at));
-        for PartOwner { record, parts } in self.eviction.owners(self.segment.seq, wanted) {
+        for PartOwner { record, parts } in self.eviction.group_by_owner(self.segment.seq, wanted) {
             let known = self.owners.entry(record.hash);
             known.or_insert(PartOwner { record, parts: Vec::new() }).parts.extend(parts);
         }
     }
 
-    fn is_left(&self, (hash, at): &IndexEntry) -> bool {
-        self.eviction.catalog.index.find(*hash).is_some_and(|now| now.same_place(*at))
+    fn is_still_in_place(&self, (hash, at): &IndexEntry) -> bool {
+        self.eviction.catalog.index.find(*hash).is_some_and(|now| now.is_same_extent(*at))
     }
 
     fn bytes(&self) -> u64 {
@@ -245,8 +246,11 @@ impl<'a> SegmentTurn<'a> {
 
     /// Maximum number of bytes worth copying in order to free this segment.
     fn copy_limit(&self) -> u64 {
-        let percent =
-            if self.segment.kind.is_small() { SPARE_SMALL_PERCENT } else { SPARE_PERCENT };
+        let percent = if self.segment.kind.is_small() {
+            SMALL_SECOND_CHANCE_PERCENT
+        } else {
+            SECOND_CHANCE_PERCENT
+        };
         self.bytes() * percent / 100
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use crate::durable::change::IndexChange;
 use crate::evict::EvictionContext;
 use crate::format::units::UNIT_BYTES;
-use crate::state::claim::{BodyClaim, NewPart, PinnedRun, TOGETHER};
+use crate::state::claim::{BodyClaim, NewPart, PARTS_PER_BATCH, PinnedRun};
 
 impl EvictionContext {
     /// Unpins segments held by unfinished uploads, so that eviction can free them. Some waste is normally tolerated: pins may block an
@@ -19,20 +19,20 @@ impl EvictionContext {
         let mut claims: Vec<&mut BodyClaim> =
             locked.iter_mut().filter_map(|claim| claim.as_mut()).collect();
         let runs: Vec<&PinnedRun> = claims.iter().flat_map(|claim| claim.pinned()).collect();
-        let leaders = self.wasteful(&runs, is_pressed);
+        let leaders = self.choose_segments_to_unpin(&runs, is_pressed);
         let mut parts: Vec<NewPart> = Vec::new();
         for claim in &mut claims {
             let before = parts.len();
             let runs = claim.pinned().iter().filter(|run| leaders.contains(&run.leader()));
             parts.extend(runs.flat_map(|run| &run.parts));
             if parts.len() > before {
-                claim.expose();
+                claim.mark_maybe_indexed();
             }
         }
         let commit = |some: &[NewPart]| {
             self.committer.commit_blocking(IndexChange::Parts(some.to_vec()), None).is_ok()
         };
-        if parts.chunks(TOGETHER).all(commit) {
+        if parts.chunks(PARTS_PER_BATCH).all(commit) {
             for claim in claims {
                 claim.unpin(&leaders);
             }
@@ -40,13 +40,13 @@ impl EvictionContext {
     }
 
     /// Chooses the segments to unpin, starting with those that hold the smallest share of data from unfinished uploads.
-    fn wasteful(&self, runs: &[&PinnedRun], is_pressed: bool) -> HashSet<u32> {
+    fn choose_segments_to_unpin(&self, runs: &[&PinnedRun], is_pressed: bool) -> HashSet<u32> {
         // The bytes of the parts in each segment, and whether one of them is still being written.
         let mut pinned: HashMap<u32, (u64, bool)> = HashMap::new();
         for run in runs {
             let (bytes, is_busy) = pinned.entry(run.leader()).or_default();
             *bytes += run.parts.iter().map(|part| part.units * UNIT_BYTES).sum::<u64>();
-            *is_busy |= run.held.is_kept();
+            *is_busy |= run.held.has_io_guard();
         }
         let layout = &self.disk.layout;
         let written: u64 = pinned.values().map(|(bytes, _)| bytes).sum();

@@ -126,7 +126,7 @@ pub(crate) fn encode_segments(
 const RULES_PER_PAGE_BYTES: usize = BLOCK_BYTES - 8 - 8 - 8 - 4 - 4;
 
 /// Splits `rules` into consecutive groups that each fit into one checkpoint page.
-pub(crate) fn rule_runs(rules: &[PurgeRule]) -> Vec<&[PurgeRule]> {
+pub(crate) fn split_rules_into_pages(rules: &[PurgeRule]) -> Vec<&[PurgeRule]> {
     let mut runs = Vec::new();
     let mut rest = rules;
     while !rest.is_empty() {
@@ -278,7 +278,7 @@ mod tests {
                 }
                 rules.push(rule);
             }
-            let runs = rule_runs(&rules);
+            let runs = split_rules_into_pages(&rules);
             prop_assert!(runs.len() <= blocks);
             let mut back = Vec::new();
             for (page, run) in runs.iter().enumerate() {

@@ -33,26 +33,26 @@ pub(crate) const MAX_ATTRIBUTES_BYTES: usize = 16 * 1024;
 pub(crate) const MAX_TAGS_AND_ATTRIBUTES_BYTES: usize = MAX_ATTRIBUTES_BYTES + 1024;
 
 const MAGIC: [u8; 4] = *b"SwEx";
-const WHAT: &str = "an extent header";
+const ERROR_SUBJECT: &str = "an extent header";
 const FLAG_DIGEST: u16 = 1;
 /// Header flag (since format 3): the header ends with caller-supplied attributes.
 const FLAG_ATTRIBUTES: u16 = 2;
 /// Header flag (since format 3): the body is stored in separate parts. The body ID and the part size follow the tags.
 const FLAG_DIVIDED: u16 = 4;
 /// Header flag (since format 3): the object stays stored after it expires.
-const FLAG_OUTLIVES: u16 = 8;
+const FLAG_OUTLIVES_EXPIRY: u16 = 8;
 /// Header flag: a [`ChecksumStamp`] follows the body's checksums. Older releases ignore the stamp as padding.
 const FLAG_STAMPED: u16 = 16;
 /// The encoded length of a [`ChecksumStamp`].
 pub(crate) const STAMP_BYTES: usize = 4;
 /// Bytes of the header's fixed fields, which precede the key.
 const FIXED_BYTES: usize = 4 + 2 + 2 + 8 * 6 + 8 * 3 + 4 + 32 + 2 + 2 + 2;
-const SEQ_AT: usize = 8;
+const SEQ_OFFSET: usize = 8;
 /// Maximum length of an extent header in bytes, rounded up to whole blocks.
 pub(crate) const MAX_HEADER_BYTES: usize = 5 * 4096;
 const LARGE_HEADER: u32 = 4096;
 const LARGE_HEADER_BYTES: u64 = LARGE_HEADER as u64;
-const UNIT: u64 = 64;
+const UNIT_BYTES: u64 = 64;
 
 /// A header to be written.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ pub(crate) struct ChecksumStamp {
 
 impl ChecksumStamp {
     /// Computes the stamp to store after a body's `checksums`: a CRC-32C over the key hash, the store time and the CRC of `checksums`.
-    pub(crate) fn after(self, checksums: &[u8]) -> [u8; STAMP_BYTES] {
+    pub(crate) fn compute(self, checksums: &[u8]) -> [u8; STAMP_BYTES] {
         let mut fields = [0; 20];
         let mut w = FieldWriter::new(&mut fields);
         w.u64(self.hash);
@@ -137,17 +137,17 @@ impl<'a> ExtentHeader<'a> {
         flag(self.meta.digest.is_some(), FLAG_DIGEST)
             | flag(!self.annex.attributes.is_empty(), FLAG_ATTRIBUTES)
             | flag(self.annex.divided.is_some(), FLAG_DIVIDED)
-            | flag(self.annex.outlives, FLAG_OUTLIVES)
+            | flag(self.annex.outlives, FLAG_OUTLIVES_EXPIRY)
             | FLAG_STAMPED
     }
 
     /// Computes the layout of a small extent, in which the body closely follows the header and the total length is padded to 64 bytes.
-    pub(crate) fn needle_shape(&self) -> ExtentShape {
+    pub(crate) fn small_shape(&self) -> ExtentShape {
         let header_len = self.header_len();
         let body_offset = header_len.next_multiple_of(8);
         let inline = if self.annex.divided.is_some() { 0 } else { self.meta.len };
         let trailer_offset = body_offset as u64 + inline;
-        let extent_len = (trailer_offset + trailer_len(inline, true)).next_multiple_of(UNIT);
+        let extent_len = (trailer_offset + trailer_len(inline, true)).next_multiple_of(UNIT_BYTES);
         ExtentShape {
             header_len,
             body_offset: u32::try_from(body_offset).unwrap_or(u32::MAX),
@@ -178,7 +178,7 @@ impl<'a> ExtentHeader<'a> {
         let meta = self.meta;
         let found = bytes.len();
         let bytes = bytes.get_mut(..shape.header_len).ok_or(FormatError::Truncated {
-            what: WHAT,
+            what: ERROR_SUBJECT,
             needed: shape.header_len,
             found,
         })?;
@@ -215,7 +215,7 @@ impl<'a> ExtentHeader<'a> {
             w.u16(u16::try_from(self.annex.attributes.len()).unwrap_or(u16::MAX));
             w.put(&self.annex.attributes);
         }
-        let end = w.at();
+        let end = w.position();
         let sum = crc32c(&bytes[..end]);
         bytes[end..].copy_from_slice(&sum.to_le_bytes());
         Ok(())
@@ -224,7 +224,7 @@ impl<'a> ExtentHeader<'a> {
     /// Parses a header. Never panics, whatever the bytes are.
     pub(crate) fn parse(bytes: &[u8]) -> Result<ExtentView<'_>, FormatError> {
         let (header, header_len) = checked_header(bytes)?;
-        let mut r = FieldReader::new(&header[8..header_len - 4], WHAT);
+        let mut r = FieldReader::new(&header[8..header_len - 4], ERROR_SUBJECT);
         let flags = u16::from_le_bytes([header[6], header[7]]);
         let view = ExtentView {
             header_len,
@@ -246,14 +246,14 @@ impl<'a> ExtentHeader<'a> {
             content_type: "",
             attributes: &[],
             divided: None,
-            outlives: flags & FLAG_OUTLIVES != 0,
+            outlives: flags & FLAG_OUTLIVES_EXPIRY != 0,
             is_stamped: flags & FLAG_STAMPED != 0,
         };
-        view.with_texts(flags)
+        view.parse_variable_fields(flags)
     }
 
     /// Reads the length field of the header at the start of `bytes`. Returns `None` if `bytes` is too short or lacks the magic number.
-    pub(crate) fn len_of(bytes: &[u8]) -> Option<usize> {
+    pub(crate) fn peek_len(bytes: &[u8]) -> Option<usize> {
         let fixed = bytes.get(..6).filter(|fixed| fixed[..4] == MAGIC)?;
         Some(usize::from(u16::from_le_bytes([fixed[4], fixed[5]])))
     }
@@ -261,9 +261,10 @@ impl<'a> ExtentHeader<'a> {
 
 fn checked_header(bytes: &[u8]) -> Result<(&[u8], usize), FormatError> {
     let found = bytes.len();
-    let fixed = bytes.get(..8).ok_or(FormatError::Truncated { what: WHAT, needed: 8, found })?;
+    let fixed =
+        bytes.get(..8).ok_or(FormatError::Truncated { what: ERROR_SUBJECT, needed: 8, found })?;
     if fixed[..4] != MAGIC {
-        return Err(FormatError::Magic { what: WHAT });
+        return Err(FormatError::Magic { what: ERROR_SUBJECT });
     }
     let header_len = usize::from(u16::from_le_bytes([fixed[4], fixed[5]]));
     if header_len < FIXED_BYTES + 4 {
@@ -274,13 +275,13 @@ fn checked_header(bytes: &[u8]) -> Result<(&[u8], usize), FormatError> {
         });
     }
     let header = bytes.get(..header_len).ok_or(FormatError::Truncated {
-        what: WHAT,
+        what: ERROR_SUBJECT,
         needed: header_len,
         found,
     })?;
     let (body, sum) = header.split_at(header_len - 4);
     if crc32c(body).to_le_bytes() != sum {
-        return Err(FormatError::Checksum { what: WHAT });
+        return Err(FormatError::Checksum { what: ERROR_SUBJECT });
     }
     Ok((header, header_len))
 }
@@ -312,7 +313,7 @@ pub(crate) struct ExtentView<'a> {
 }
 
 impl<'a> ExtentView<'a> {
-    fn with_texts(mut self, flags: u16) -> Result<Self, FormatError> {
+    fn parse_variable_fields(mut self, flags: u16) -> Result<Self, FormatError> {
         let text = |bytes: &'a [u8], what| {
             std::str::from_utf8(bytes).map_err(|_| FormatError::Field {
                 what,
@@ -366,7 +367,7 @@ impl<'a> ExtentView<'a> {
         ];
         let inside = ends[0] == Some(self.trailer_offset)
             && ends[1].is_some_and(|end| end <= self.extent_len);
-        if !inside || !self.extent_len.is_multiple_of(UNIT) {
+        if !inside || !self.extent_len.is_multiple_of(UNIT_BYTES) {
             return Err(FormatError::Field {
                 what: "extent length",
                 value: self.extent_len,
@@ -443,7 +444,7 @@ impl<'a> ExtentView<'a> {
 pub(crate) fn rewrite_seq(bytes: &mut [u8], seq: u64) -> Result<(), FormatError> {
     let (_, header_len) = checked_header(bytes)?;
     let header = &mut bytes[..header_len];
-    header[SEQ_AT..SEQ_AT + 8].copy_from_slice(&seq.to_le_bytes());
+    header[SEQ_OFFSET..SEQ_OFFSET + 8].copy_from_slice(&seq.to_le_bytes());
     let (body, sum) = header.split_at_mut(header_len - 4);
     sum.copy_from_slice(&crc32c(body).to_le_bytes());
     Ok(())
@@ -455,16 +456,16 @@ pub(crate) fn put_body(room: &mut [u8], shape: &ExtentShape, body: &[u8], stamp:
     room[start..start + body.len()].copy_from_slice(body);
     if !body.is_empty() {
         let sum = crc32c(body).to_le_bytes();
-        room[start + body.len()..][..8].copy_from_slice([sum, stamp.after(&sum)].as_flattened());
+        room[start + body.len()..][..8].copy_from_slice([sum, stamp.compute(&sum)].as_flattened());
     }
 }
 
 /// Encodes the trailer that follows a large body: its `checksums`, then the [`ChecksumStamp`].
-pub(crate) fn trailer(checksums: &[u32], stamp: ChecksumStamp) -> Vec<u8> {
+pub(crate) fn encode_trailer(checksums: &[u32], stamp: ChecksumStamp) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(4 * checksums.len() + STAMP_BYTES);
     bytes.extend(checksums.iter().flat_map(|sum| sum.to_le_bytes()));
     if !bytes.is_empty() {
-        bytes.extend(stamp.after(&bytes));
+        bytes.extend(stamp.compute(&bytes));
     }
     bytes
 }

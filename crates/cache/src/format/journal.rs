@@ -7,7 +7,7 @@ use crate::format::{BLOCK_BYTES as BLOCK, FieldReader, FieldWriter, FormatError,
 pub(crate) const BLOCK_BYTES: usize = BLOCK;
 
 const MAGIC: [u8; 8] = *b"SwJournl";
-const WHAT: &str = "a journal block";
+const ERROR_SUBJECT: &str = "a journal block";
 /// Bytes of a block's header: magic number, epoch, sequence number, last synced block and count of records.
 const HEAD_BYTES: usize = 8 + 8 + 8 + 8 + 2;
 
@@ -82,7 +82,7 @@ impl BlockBuilder {
             }
             JournalRecord::Purge(_) => {}
         }
-        let len = w.at();
+        let len = w.position();
         let end = self.at + len;
         if end > BLOCK - 4 {
             return false;
@@ -131,7 +131,7 @@ pub(crate) struct BlockView<'a> {
 
 impl<'a> BlockView<'a> {
     pub(crate) fn parse(block: &'a [u8; BLOCK]) -> Result<Self, FormatError> {
-        let mut r = unseal(block, MAGIC, WHAT)?;
+        let mut r = unseal(block, MAGIC, ERROR_SUBJECT)?;
         Ok(Self { epoch: r.u64()?, seq: r.u64()?, synced: r.u64()?, count: r.u16()?, records: r })
     }
 
@@ -145,14 +145,14 @@ impl<'a> BlockView<'a> {
             if failed {
                 return None;
             }
-            let record = record(&mut reader);
+            let record = decode_record(&mut reader);
             failed = record.is_err();
             Some(record)
         })
     }
 }
 
-fn record(r: &mut FieldReader<'_>) -> Result<JournalRecord, FormatError> {
+fn decode_record(r: &mut FieldReader<'_>) -> Result<JournalRecord, FormatError> {
     let place = |raw: u64| {
         Location::from_raw(raw).ok_or(FormatError::Field {
             what: "location",

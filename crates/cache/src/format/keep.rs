@@ -5,12 +5,12 @@ use crate::format::layout::FileLayout;
 use crate::format::{FieldReader, FormatError};
 
 const MAGIC: [u8; 8] = *b"SwKeeper";
-const WHAT: &str = "the record of a keep";
+const ERROR_SUBJECT: &str = "the record of a keep";
 /// Bytes at the start of a record, which hold the magic number and the record's length.
 pub(crate) const START_BYTES: usize = 16;
 /// Maximum length of an encoded [`Keep`], in bytes.
 pub(crate) const MAX_RECORD_BYTES: u64 = 128 << 20;
-/// Maximum number of keeps in a cache file. Small files allow fewer (see [`slots`]).
+/// Maximum number of keeps in a cache file. Small files allow fewer (see [`slot_count`]).
 const MAX_KEEPS: u64 = 262_144;
 
 /// Protects objects from eviction: see [`RawDiskCache::keep`](crate::RawDiskCache::keep).
@@ -78,15 +78,15 @@ impl Keep {
 
     /// Decodes a complete record into the keep and its sequence number.
     pub(crate) fn decode(record: &[u8]) -> Result<(Self, u64), FormatError> {
-        let mut r = FieldReader::new(record, WHAT);
+        let mut r = FieldReader::new(record, ERROR_SUBJECT);
         r.take(START_BYTES)?;
         let sequence = r.u64()?;
         let until_ms = r.u64()?;
-        let name = text(&mut r)?;
-        let note = Bytes::copy_from_slice(counted(&mut r)?);
+        let name = read_string(&mut r)?;
+        let note = Bytes::copy_from_slice(read_length_prefixed(&mut r)?);
         let mut stems = Vec::new();
         while !r.is_empty() {
-            stems.push(KeepStem { bytes: r.u64()?, stem: text(&mut r)? });
+            stems.push(KeepStem { bytes: r.u64()?, stem: read_string(&mut r)? });
         }
         Ok((Self { name, until_ms, stems, note }, sequence))
     }
@@ -94,9 +94,9 @@ impl Keep {
 
 /// Reads the total length of an encoded [`Keep`] from its first [`START_BYTES`] bytes.
 pub(crate) fn record_len(start: &[u8]) -> Result<usize, FormatError> {
-    let mut r = FieldReader::new(start, WHAT);
+    let mut r = FieldReader::new(start, ERROR_SUBJECT);
     if r.array()? != MAGIC {
-        return Err(FormatError::Magic { what: WHAT });
+        return Err(FormatError::Magic { what: ERROR_SUBJECT });
     }
     let value = r.u64()?;
     let len = usize::try_from(value).ok().filter(|_| value <= MAX_RECORD_BYTES);
@@ -105,7 +105,7 @@ pub(crate) fn record_len(start: &[u8]) -> Result<usize, FormatError> {
 
 /// The number of slots for keep records in a file. Startup looks up every slot, so a small file gets few. Includes one extra slot for use
 /// while a keep is being replaced.
-pub(crate) fn slots(layout: &FileLayout) -> u32 {
+pub(crate) fn slot_count(layout: &FileLayout) -> u32 {
     u32::try_from((layout.capacity() / (16 << 10)).min(MAX_KEEPS) + 1).unwrap_or(u32::MAX)
 }
 
@@ -115,13 +115,13 @@ pub(crate) fn blob_number(slot: u32, piece: u64) -> u64 {
     1 << 62 | u64::from(slot) << 24 | piece
 }
 
-fn counted<'a>(r: &mut FieldReader<'a>) -> Result<&'a [u8], FormatError> {
+fn read_length_prefixed<'a>(r: &mut FieldReader<'a>) -> Result<&'a [u8], FormatError> {
     let len = r.u32()?;
     r.take(len as usize)
 }
 
-fn text(r: &mut FieldReader<'_>) -> Result<String, FormatError> {
-    let bytes = counted(r)?;
+fn read_string(r: &mut FieldReader<'_>) -> Result<String, FormatError> {
+    let bytes = read_length_prefixed(r)?;
     let value = bytes.len() as u64;
     let invalid = FormatError::Field { what: "text of a keep", value, reason: "not UTF-8" };
     std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| invalid)

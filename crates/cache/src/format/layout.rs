@@ -37,11 +37,11 @@ pub(crate) const ENTRIES_PER_PAGE: u64 = 240;
 /// Segments in one block of a checkpoint.
 pub(crate) const SEGMENTS_PER_PAGE: u64 = 96;
 /// The mean object size assumed if none is configured. A checkpoint then has room for `file size / SMALLEST_MEAN_BYTES` index entries, up
-/// to [`EASY_ENTRIES`].
+/// to [`SMALL_OBJECT_ENTRY_CAP`].
 const SMALLEST_MEAN_BYTES: u64 = 660;
-/// A cap in the formula for a file's default index capacity: `min(size / SMALLEST_MEAN_BYTES, EASY_ENTRIES)` entries. A large file gets
-/// `1.25 * size / USUAL_MEAN_BYTES` entries if that is more.
-const EASY_ENTRIES: u64 = 4 << 20;
+/// A cap in the formula for a file's default index capacity: `min(size / SMALLEST_MEAN_BYTES, SMALL_OBJECT_ENTRY_CAP)` entries. A large
+/// file gets `1.25 * size / USUAL_MEAN_BYTES` entries if that is more.
+const SMALL_OBJECT_ENTRY_CAP: u64 = 4 << 20;
 const USUAL_MEAN_BYTES: u64 = 8 * 1024;
 
 /// The target sizes for a new file layout, before they are clamped to their limits.
@@ -55,7 +55,7 @@ struct Sizes {
 }
 
 impl Sizes {
-    fn of(size: u64) -> Self {
+    fn for_file_size(size: u64) -> Self {
         // Some regions are always free or half filled, so a file has at least 512. Smaller files have 256 or 64,
         // because small regions mean small parts, each with a header, and more unused ends.
         let region = (size / 512).max((size / 256).min(8 << 20)).max((size / 64).min(2 << 20));
@@ -74,12 +74,13 @@ impl FileLayout {
         average_object: Option<u64>,
     ) -> Result<Self, FormatError> {
         let entries = match average_object {
-            Some(average) => slots(size, average)?,
+            Some(average) => index_slots_for(size, average)?,
             None => (size / SMALLEST_MEAN_BYTES)
-                .min(EASY_ENTRIES)
-                .max(slots(size, USUAL_MEAN_BYTES).unwrap_or(u64::from(u32::MAX))),
+                .min(SMALL_OBJECT_ENTRY_CAP)
+                .max(index_slots_for(size, USUAL_MEAN_BYTES).unwrap_or(u64::from(u32::MAX))),
         };
-        Self::with_sizes(size, block_size, entries, Sizes::of(size)).map(Self::aligned_to_folios)
+        Self::with_sizes(size, block_size, entries, Sizes::for_file_size(size))
+            .map(Self::aligned_to_folios)
     }
 
     /// Aligns the data area to [`FOLIO_BYTES`], so that no huge page of the page cache spans two regions. Does nothing if regions are
@@ -91,12 +92,12 @@ impl FileLayout {
     }
 
     /// Computes the layout of a file in format version 2, whose superblock does not store the full layout.
-    pub(crate) fn plan_2(
+    pub(crate) fn plan_v2(
         size: u64,
         block_size: u32,
         average_object: u64,
     ) -> Result<Self, FormatError> {
-        let entries = slots(size, average_object)?.next_multiple_of(4);
+        let entries = index_slots_for(size, average_object)?.next_multiple_of(4);
         let sizes =
             Sizes { region: (size / 64).next_power_of_two(), journal: size / 64, growth: 1 };
         Self::with_sizes(size, block_size, entries, sizes)
@@ -149,19 +150,19 @@ impl FileLayout {
             size,
             block_size,
             region_size,
-            regions: narrow(regions),
+            regions: saturate_to_u32(regions),
             probe,
             journal: [journal, journal + journal_blocks * BLOCK],
-            journal_blocks: narrow(journal_blocks),
+            journal_blocks: saturate_to_u32(journal_blocks),
             checkpoint: [checkpoint, checkpoint + pages * BLOCK],
-            checkpoint_blocks: narrow(pages),
-            rule_blocks: narrow(rule_blocks),
+            checkpoint_blocks: saturate_to_u32(pages),
+            rule_blocks: saturate_to_u32(rule_blocks),
             data_offset,
         })
     }
 
     /// Returns the layout after growing the file to `size` bytes. Regions are appended, and no existing area moves.
-    pub(crate) fn grown(&self, size: u64) -> Result<Self, FormatError> {
+    pub(crate) fn grown_to(&self, size: u64) -> Result<Self, FormatError> {
         let refuse = |reason| Err(FormatError::Field { what: "cache size", value: size, reason });
         if size > MAX_FILE_BYTES {
             return refuse("must be at most 16 TiB");
@@ -170,7 +171,7 @@ impl FileLayout {
             return refuse("must be a multiple of the block size");
         }
         let regions = size.saturating_sub(self.data_offset) / self.region_size;
-        let grown = Self { size, regions: narrow(regions), ..*self };
+        let grown = Self { size, regions: saturate_to_u32(regions), ..*self };
         if size > self.max_size() {
             return refuse(
                 "is too far above the size that the file was made with: make a new one of that size",
@@ -189,7 +190,7 @@ impl FileLayout {
     }
 
     /// Whether a layout from disk is valid: all areas are in order and inside the file, and none overlap.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let ring = u64::from(self.journal_blocks) * BLOCK;
         let dump = u64::from(self.checkpoint_blocks) * BLOCK;
         let areas = [
@@ -225,7 +226,7 @@ impl FileLayout {
     }
 
     /// The total size of encoded purge rules that is guaranteed to fit into a checkpoint, however the rules are split across blocks.
-    pub(crate) fn rule_bytes(&self) -> usize {
+    pub(crate) fn max_rule_bytes(&self) -> usize {
         self.rule_blocks as usize * 2000
     }
 
@@ -241,7 +242,7 @@ impl FileLayout {
 }
 
 /// The number of index slots for a file that is full of objects of `average_object` bytes, with a quarter to spare.
-fn slots(size: u64, average_object: u64) -> Result<u64, FormatError> {
+fn index_slots_for(size: u64, average_object: u64) -> Result<u64, FormatError> {
     let refuse = |reason| {
         Err(FormatError::Field { what: "average object size", value: average_object, reason })
     };
@@ -255,7 +256,7 @@ fn slots(size: u64, average_object: u64) -> Result<u64, FormatError> {
     Ok(slots)
 }
 
-fn narrow(value: u64) -> u32 {
+fn saturate_to_u32(value: u64) -> u32 {
     u32::try_from(value).unwrap_or(u32::MAX)
 }
 
@@ -284,9 +285,9 @@ mod tests {
                 prop_assert!(layout.max_entries() >= size / average.unwrap_or(8192));
                 let pages = layout.max_entries().div_ceil(ENTRIES_PER_PAGE) + u64::from(layout.regions).div_ceil(SEGMENTS_PER_PAGE);
                 prop_assert!(pages + u64::from(layout.rule_blocks) < u64::from(layout.checkpoint_blocks));
-                prop_assert!(layout.is_sound());
-                if let Ok(grown) = layout.grown(2 * size) {
-                    prop_assert!(grown.is_sound() && grown.regions >= 2 * layout.regions);
+                prop_assert!(layout.is_valid());
+                if let Ok(grown) = layout.grown_to(2 * size) {
+                    prop_assert!(grown.is_valid() && grown.regions >= 2 * layout.regions);
                     prop_assert_eq!(FileLayout { size: layout.size, regions: layout.regions, ..grown }, layout);
                 }
             }
@@ -312,13 +313,13 @@ mod tests {
         assert_eq!(plan(1100).region_size, plan(1024).region_size);
         assert!(plan(1100).capacity() >= plan(1024).capacity() + (68 << 20));
         assert!(plan(8192).capacity() >= (8 << 30) / 100 * 97);
-        assert!(plan(1024).grown(1 << 38).expect("grows").is_sound());
+        assert!(plan(1024).grown_to(1 << 38).expect("grows").is_valid());
     }
 
     /// This plan must never change, because files of version 2 derive everything from their size.
     #[test]
     fn version_2_is_laid_out_as_it_was() {
-        let layout = FileLayout::plan_2(1 << 30, 4096, 8192).expect("plans");
+        let layout = FileLayout::plan_v2(1 << 30, 4096, 8192).expect("plans");
         assert_eq!(
             (layout.region_size, layout.regions, layout.data_offset),
             (16 << 20, 61, 39_378_944)

@@ -108,7 +108,7 @@ impl Location {
     }
 
     /// Whether two locations refer to the same extent, ignoring their use counts and roles.
-    pub(crate) fn same_place(self, other: Self) -> bool {
+    pub(crate) fn is_same_extent(self, other: Self) -> bool {
         self.get() & PLACE_MASK == other.get() & PLACE_MASK
     }
 }
@@ -145,12 +145,12 @@ mod tests {
             prop_assert_eq!(location.seq_bits(), Location::seq_low(seq));
             prop_assert_eq!(location.freq(), freq);
             prop_assert_eq!(Location::from_raw(location.get()), Some(location));
-            prop_assert!(location.same_place(Location::new(unit, seq, units)));
-            prop_assert!(!location.same_place(Location::new(unit, seq + 1, units)));
+            prop_assert!(location.is_same_extent(Location::new(unit, seq, units)));
+            prop_assert!(!location.is_same_extent(Location::new(unit, seq + 1, units)));
             for role in [ExtentRole::Object, ExtentRole::Divided, ExtentRole::Part, ExtentRole::Internal] {
                 let marked = location.with_role(role);
                 prop_assert_eq!((marked.role(), marked.freq()), (role, freq));
-                prop_assert!(marked.same_place(location));
+                prop_assert!(marked.is_same_extent(location));
                 prop_assert_eq!(marked.with_role(ExtentRole::Object), location);
             }
         }

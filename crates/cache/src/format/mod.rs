@@ -55,7 +55,7 @@ impl<'a> FieldWriter<'a> {
         Self { bytes, at: 0 }
     }
 
-    pub(crate) fn at(&self) -> usize {
+    pub(crate) fn position(&self) -> usize {
         self.at
     }
 

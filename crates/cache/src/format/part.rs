@@ -9,7 +9,7 @@ use crate::format::units::{CHUNK_BYTES, large_extent_len};
 
 /// The usual number of 64 KiB chunks in one part of a large body. Chosen so that 18 parts with their headers fill 99.3 % of a 16 MiB
 /// region.
-const CHUNKS: u64 = 14;
+const CHUNKS_PER_PART: u64 = 14;
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
 /// Describes how a large body is divided into parts.
@@ -23,34 +23,34 @@ pub(crate) struct DividedBody {
 
 impl DividedBody {
     /// The maximum length of the last part, in bytes. It may be up to a quarter longer than the other parts.
-    pub(crate) fn last_bytes(self) -> u64 {
+    pub(crate) fn max_last_part_bytes(self) -> u64 {
         let part = u64::from(self.part_bytes);
         part + part / 4 / CHUNK * CHUNK
     }
 
     /// How many parts a body of `len` bytes has.
-    pub(crate) fn parts(self, len: u64) -> u64 {
-        let before_last = len.saturating_sub(self.last_bytes());
+    pub(crate) fn part_count(self, len: u64) -> u64 {
+        let before_last = len.saturating_sub(self.max_last_part_bytes());
         1 + before_last.div_ceil(u64::from(self.part_bytes).max(1))
     }
 
     /// The disk space used by all parts of a `len`-byte body, including headers, checksums and padding.
     pub(crate) fn extents_len(self, len: u64) -> u64 {
-        let last = self.parts(len) - 1;
-        let of_last = self.range(last, len);
+        let last = self.part_count(len) - 1;
+        let of_last = self.part_range(last, len);
         last * large_extent_len(self.part_bytes.into()) + large_extent_len(len - of_last.start)
     }
 
     /// Returns the index of the part that contains offset `at` of a `len`-byte body.
     pub(crate) fn part_at(self, at: u64, len: u64) -> u64 {
-        (at / u64::from(self.part_bytes).max(1)).min(self.parts(len) - 1)
+        (at / u64::from(self.part_bytes).max(1)).min(self.part_count(len) - 1)
     }
 
     /// Returns the byte range that part number `part` covers in a `len`-byte body.
-    pub(crate) fn range(self, part: u64, len: u64) -> Range<u64> {
+    pub(crate) fn part_range(self, part: u64, len: u64) -> Range<u64> {
         let start = part * u64::from(self.part_bytes);
         let end =
-            if part + 1 == self.parts(len) { len } else { start + u64::from(self.part_bytes) };
+            if part + 1 == self.part_count(len) { len } else { start + u64::from(self.part_bytes) };
         start..end
     }
 }
@@ -78,16 +78,16 @@ pub(crate) fn is_key(key: &str) -> bool {
 }
 
 /// Parses the body ID from the internal key of a body part.
-pub(crate) fn body_of(key: &str) -> Option<u64> {
+pub(crate) fn parse_body_id(key: &str) -> Option<u64> {
     u64::from_str_radix(key.get(1..17)?, 16).ok()
 }
 
 /// Chooses the part size for large bodies, in bytes, so that several parts fit into a region of `region_size` bytes.
-pub(crate) fn bytes(region_size: u64) -> u32 {
+pub(crate) fn choose_size(region_size: u64) -> u32 {
     let chunks = match (region_size / CHUNK / 4).saturating_sub(1) {
         // Four parts of either length fit, and the shorter ones would leave an eighth of the region empty.
-        longer if longer == CHUNKS + 1 => longer,
-        chunks => chunks.clamp(1, CHUNKS),
+        longer if longer == CHUNKS_PER_PART + 1 => longer,
+        chunks => chunks.clamp(1, CHUNKS_PER_PART),
     };
     u32::try_from(chunks * CHUNK).unwrap_or(u32::MAX)
 }
@@ -95,7 +95,7 @@ pub(crate) fn bytes(region_size: u64) -> u32 {
 /// Estimates how many body bytes fit into one region, excluding part headers and padding. The result is at least 3/4 of `region_size`,
 /// because a segment spans several regions if they are too small for a part.
 pub(crate) fn bytes_in_region(region_size: u64) -> u64 {
-    let part = u64::from(bytes(region_size));
+    let part = u64::from(choose_size(region_size));
     (region_size / large_extent_len(part) * part).max(region_size / 4 * 3)
 }
 
@@ -107,12 +107,12 @@ mod tests {
     proptest! {
         #[test]
         fn parts_cover_a_body_without_gaps_or_a_tiny_last_part(len in 1..200_000_000u64, region in 16..27u32) {
-            let divided = DividedBody { body: 1, part_bytes: bytes(1 << region) };
+            let divided = DividedBody { body: 1, part_bytes: choose_size(1 << region) };
             let mut at = 0;
-            for part in 0..divided.parts(len) {
-                let range = divided.range(part, len);
+            for part in 0..divided.part_count(len) {
+                let range = divided.part_range(part, len);
                 prop_assert_eq!(range.start, at);
-                prop_assert!(range.end > at && range.end - at <= divided.last_bytes());
+                prop_assert!(range.end > at && range.end - at <= divided.max_last_part_bytes());
                 prop_assert_eq!(divided.part_at(range.start, len), part);
                 prop_assert_eq!(divided.part_at(range.end - 1, len), part);
                 at = range.end;
@@ -125,14 +125,14 @@ mod tests {
     fn a_part_has_a_key_of_its_own_and_fits_its_region() {
         let text = |body, part| String::from_utf8(key(body, part).to_vec()).expect("ASCII");
         assert_eq!(text(0xabc, 17), "\x000000000000000abc00000011");
-        assert_eq!(body_of(&text(0xabc, 17)), Some(0xabc));
+        assert_eq!(parse_body_id(&text(0xabc, 17)), Some(0xabc));
         assert!(is_key(&text(u64::MAX, 5)) && !is_key("0000000000000000000000000"));
         for region in [1 << 20, 2 << 20, 4 << 20, 16 << 20, 64 << 20] {
-            let divided = DividedBody { body: 1, part_bytes: bytes(region) };
-            assert!(large_extent_len(divided.last_bytes()) <= region);
+            let divided = DividedBody { body: 1, part_bytes: choose_size(region) };
+            assert!(large_extent_len(divided.max_last_part_bytes()) <= region);
             assert!(region == 2 << 20 || bytes_in_region(region) >= region / 16 * 15, "{region}");
         }
-        let usual = DividedBody { body: 1, part_bytes: bytes(16 << 20) };
-        assert_eq!(usual.parts(1 << 20), 1, "a mebibyte is not divided");
+        let usual = DividedBody { body: 1, part_bytes: choose_size(16 << 20) };
+        assert_eq!(usual.part_count(1 << 20), 1, "a mebibyte is not divided");
     }
 }

@@ -9,12 +9,12 @@ use crate::format::{BLOCK_BYTES, FieldWriter, FormatError, seal, unseal};
 /// layout in the superblock.
 pub(crate) const VERSION: u32 = 3;
 /// The oldest format that this program reads.
-const OLDEST: u32 = 2;
+const MIN_READABLE_VERSION: u32 = 2;
 /// The bit mask of the supported feature flags; none are defined yet. A file with any other flag set is rejected.
 const KNOWN_FEATURES: u64 = 0;
 
 const MAGIC: [u8; 8] = *b"STRTWAY\x01";
-const WHAT: &str = "the superblock";
+const ERROR_SUBJECT: &str = "the superblock";
 
 /// A cache file's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,9 +66,9 @@ impl Superblock {
     }
 
     pub(crate) fn decode(block: &[u8; BLOCK_BYTES]) -> Result<Self, FormatError> {
-        let mut r = unseal(block, MAGIC, WHAT)?;
+        let mut r = unseal(block, MAGIC, ERROR_SUBJECT)?;
         let version = r.u32()?;
-        if !(OLDEST..=VERSION).contains(&version) {
+        if !(MIN_READABLE_VERSION..=VERSION).contains(&version) {
             return Err(FormatError::NewerVersion { found: version, supported: VERSION });
         }
         let block_size = r.u32()?;
@@ -84,7 +84,7 @@ impl Superblock {
         let region_size = r.u64()?;
         let data_offset = r.u64()?;
         let layout = if version == 2 {
-            let planned = FileLayout::plan_2(size, block_size, average_object)?;
+            let planned = FileLayout::plan_v2(size, block_size, average_object)?;
             if (planned.region_size, planned.data_offset) != (region_size, data_offset) {
                 let reason = "does not follow from the file's size";
                 return Err(FormatError::Field { what: "data offset", value: data_offset, reason });
@@ -105,7 +105,7 @@ impl Superblock {
                 checkpoint: [r.u64()?, r.u64()?],
             }
         };
-        if !layout.is_sound() {
+        if !layout.is_valid() {
             let reason = "does not hold the areas that the superblock names";
             return Err(FormatError::Field { what: "cache size", value: size, reason });
         }
@@ -115,7 +115,7 @@ impl Superblock {
     }
 
     /// Whether `block` begins with the superblock's magic number, even if the rest is damaged.
-    pub(crate) fn is_ours(block: &[u8; BLOCK_BYTES]) -> bool {
+    pub(crate) fn has_magic(block: &[u8; BLOCK_BYTES]) -> bool {
         block.starts_with(&MAGIC)
     }
 }
@@ -128,7 +128,7 @@ mod tests {
 
     fn sample() -> Superblock {
         let layout = FileLayout::plan(64 << 20, 4096, None).expect("plans");
-        let layout = layout.grown(96 << 20).expect("grows");
+        let layout = layout.grown_to(96 << 20).expect("grows");
         Superblock {
             epoch: 3,
             secret: [7; 16],
@@ -177,7 +177,7 @@ mod tests {
             block[at] = byte;
             seal(&mut block);
             if let Ok(read) = Superblock::decode(&block) {
-                prop_assert!(read.layout.is_sound());
+                prop_assert!(read.layout.is_valid());
             }
         }
     }

@@ -2,7 +2,7 @@
 use bytes::Bytes;
 use straightway_buffer::{AppendBuffer, BufferError, PooledBuffer};
 
-use super::{FRAME_WINDOW, FrameCache, WindowKey, WindowSource};
+use super::{FRAME_WINDOW_BYTES, FrameCache, WindowKey, WindowSource};
 use crate::format::units::{CHUNK_BYTES, LONG_BUFFER_BYTES};
 use crate::sys::arena::{FRAME_BYTES, FrameBytes, FrameSpace};
 
@@ -79,16 +79,16 @@ impl BodyBuffer {
 impl FrameCache {
     /// Allocates a buffer that receives a body directly into this cache, starting at body offset `at`. `left` is the number of remaining
     /// bytes, if known. Returns `None` if the body is short, `at` is not a multiple of 2 MiB, or memory is scarce.
-    pub(crate) fn buffer(&self, at: u64, left: Option<u64>) -> Option<BodyBuffer> {
+    pub(crate) fn allocate_buffer(&self, at: u64, left: Option<u64>) -> Option<BodyBuffer> {
         // A body of unknown length is mostly short, until it has filled a window.
         let is_long = at > 0 || left.is_some_and(|left| left >= CHUNK_BYTES as u64);
         // Less than readers may hold, so that slow uploads and origins leave them some.
-        let has_room = || self.lent() < self.limit() / 8 * 3;
-        if !is_long || !at.is_multiple_of(FRAME_WINDOW) || left == Some(0) || !has_room() {
+        let has_room = || self.bytes_in_use() < self.limit() / 8 * 3;
+        if !is_long || !at.is_multiple_of(FRAME_WINDOW_BYTES) || left == Some(0) || !has_room() {
             return None;
         }
         let left = left.and_then(|left| usize::try_from(left).ok());
-        let space = self.space(left.map_or(FRAME_BYTES, |left| left.min(FRAME_BYTES)))?;
+        let space = self.allocate(left.map_or(FRAME_BYTES, |left| left.min(FRAME_BYTES)))?;
         Some(BodyBuffer(Memory::Framed(space)))
     }
 }
@@ -111,18 +111,18 @@ impl WindowKeeper {
     /// Adds the body's next `chunk` to the in-memory cache, if possible. Cached bytes count as verified, so `chunk` must be the very buffer
     /// that was checksummed.
     pub(crate) fn add(&mut self, frames: &FrameCache, chunk: &Bytes, is_last: bool) {
-        if self.written.is_multiple_of(FRAME_WINDOW) {
+        if self.written.is_multiple_of(FRAME_WINDOW_BYTES) {
             self.window = frames.arena().and_then(|arena| arena.adopt(chunk));
         } else if !chunk.is_empty() {
             self.window.take_if(|window| !window.extend(chunk));
         }
-        let key = WindowKey { body: self.body, number: self.written / FRAME_WINDOW };
+        let key = WindowKey { body: self.body, number: self.written / FRAME_WINDOW_BYTES };
         self.written += chunk.len() as u64;
         // Also before the window is whole, for the readers that follow the body.
         if let Some(window) = &self.window
             && (is_last || window.len().is_multiple_of(LONG_BUFFER_BYTES))
         {
-            frames.keep(key, window.clone(), WindowSource::Writer);
+            frames.insert(key, window.clone(), WindowSource::Writer);
         }
     }
 }

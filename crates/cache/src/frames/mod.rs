@@ -44,12 +44,12 @@ use crate::stats::Counter;
 use crate::sys::arena::{Arena, FRAME_BYTES, Frame, FrameBytes, FrameSpace};
 
 /// The size of a *window*, in bytes. Large bodies are cached in memory in pieces of this size, and each full piece fills one frame.
-pub(crate) const FRAME_WINDOW: u64 = FRAME_BYTES as u64;
+pub(crate) const FRAME_WINDOW_BYTES: u64 = FRAME_BYTES as u64;
 /// Maximum number of evictions attempted to allocate one frame (2 MiB of cache memory). One may not be enough, because the evicted frame
 /// may still have readers, or another thread may take it first.
-const EVICTIONS: usize = 8;
+const MAX_EVICTION_ATTEMPTS: usize = 8;
 /// Maximum read-ahead per reader, in windows (2 MiB pieces of a body).
-const MOST_AHEAD: usize = 4;
+const MAX_WINDOWS_AHEAD: usize = 4;
 
 /// The in-memory cache for large bodies, shared by all disks. Stores 2 MiB pieces of bodies (*windows*) in 2 MiB memory blocks (*frames*).
 /// Allocates nothing until a limit is set.
@@ -108,9 +108,9 @@ impl FrameCache {
 
     /// Recomputes the memory limit from the available memory, and applies it. Returns the delay until the next call, or `None` if no call
     /// is needed before the next allocation.
-    pub(crate) fn follow_budget(&self) -> Option<Duration> {
+    pub(crate) fn update_limit(&self) -> Option<Duration> {
         let _following = self.following.lock();
-        let allowance = self.budget.review(|| self.resident());
+        let allowance = self.budget.update_allowance(|| self.resident_bytes());
         self.set_limit(allowance.limit);
         allowance.pause
     }
@@ -118,7 +118,7 @@ impl FrameCache {
     /// Sets the memory limit, and returns excess memory to the system. Memory that readers still hold is returned by a later call. May
     /// block.
     pub(crate) fn set_limit(&self, bytes: u64) {
-        let wanted = frames_in(bytes);
+        let wanted = bytes_to_frames(bytes);
         let arena = if wanted > 0 { self.reserve(wanted) } else { self.arena() };
         let Some(arena) = arena else { return };
         let limit = wanted.min(arena.capacity());
@@ -134,7 +134,7 @@ impl FrameCache {
     fn reserve(&self, wanted: usize) -> Option<&Arc<Arena>> {
         let arena = self.arena.get_or_init(|| {
             crate::sys::huge_pages::allow_advised(FRAME_BYTES);
-            let max_frames = frames_in(self.most_bytes);
+            let max_frames = bytes_to_frames(self.most_bytes);
             let arena = Arena::new(max_frames).or_else(|_| Arena::new(wanted.min(max_frames)));
             let arena = arena.inspect_err(|error| {
                 tracing::warn!(%error, "the system gives no memory for frames; long bodies pass the page cache");
@@ -155,23 +155,23 @@ impl FrameCache {
     }
 
     /// Whether this in-memory cache is enabled, meaning that its limit is above zero.
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.frame_limit() > 0
     }
 
     /// The current memory limit of this cache, in bytes.
     pub(crate) fn limit(&self) -> u64 {
-        bytes_in(self.frame_limit())
+        frames_to_bytes(self.frame_limit())
     }
 
     /// The memory currently allocated from the system, in bytes.
-    pub(crate) fn resident(&self) -> u64 {
-        bytes_in(self.arena().map_or(0, |arena| arena.resident()))
+    pub(crate) fn resident_bytes(&self) -> u64 {
+        frames_to_bytes(self.arena().map_or(0, |arena| arena.resident()))
     }
 
     /// The bytes of cache memory that readers or writers currently hold, and that therefore cannot be evicted.
-    pub(crate) fn lent(&self) -> u64 {
-        bytes_in(self.arena().map_or(0, |arena| arena.lent()))
+    pub(crate) fn bytes_in_use(&self) -> u64 {
+        frames_to_bytes(self.arena().map_or(0, |arena| arena.lent()))
     }
 
     /// Whether `slice` points into this cache's memory. Compares addresses only.
@@ -182,7 +182,7 @@ impl FrameCache {
     /// Whether clients hold less than half of the memory limit, so that another frame may be handed out. A stalled client blocks eviction
     /// of its frame, so the other half must stay evictable.
     pub(crate) fn may_lend(&self) -> bool {
-        self.lent() < self.limit() / 2
+        self.bytes_in_use() < self.limit() / 2
     }
 
     /// Returns a zero-copy handle to `bytes` for a reader, or `None` if clients already hold [too much memory](Self::may_lend).
@@ -195,14 +195,14 @@ impl FrameCache {
     pub(crate) fn windows_ahead(&self) -> u64 {
         let readers = self.arena().map_or(0, |arena| arena.lent()).max(1);
         (table::probation_frames(self.frame_limit()) / readers / 2)
-            .clamp(usize::from(self.may_lend()), MOST_AHEAD) as u64
+            .clamp(usize::from(self.may_lend()), MAX_WINDOWS_AHEAD) as u64
     }
 
     /// Allocates `len` bytes (at most 2 MiB) for a piece of a body, evicting other pieces if necessary. Returns `None` if no memory is
     /// available.
-    pub(crate) fn space(&self, len: usize) -> Option<FrameSpace> {
+    pub(crate) fn allocate(&self, len: usize) -> Option<FrameSpace> {
         if len < FRAME_BYTES
-            && let Some(space) = self.table.write().cut_shared(len)
+            && let Some(space) = self.table.write().allocate_shared(len)
         {
             return Some(space);
         }
@@ -216,10 +216,11 @@ impl FrameCache {
 
     fn new_frame(&self) -> Option<Arc<Frame>> {
         let arena = self.arena()?;
-        let ceiling = frames_in(self.budget.claim(self.resident(), FRAME_WINDOW)?);
+        let ceiling =
+            bytes_to_frames(self.budget.try_grow(self.resident_bytes(), FRAME_WINDOW_BYTES)?);
         // Shrinking is left to the thread that follows the budget.
         let limit = self.frame_limit().min(ceiling.max(arena.resident()));
-        for _ in 0..EVICTIONS {
+        for _ in 0..MAX_EVICTION_ATTEMPTS {
             if let Some(frame) = arena.take(limit) {
                 return Some(frame);
             }
@@ -231,7 +232,7 @@ impl FrameCache {
     }
 
     /// Caches `bytes`, which must be verified and begin at the start of the body piece `key`.
-    pub(crate) fn keep(&self, key: WindowKey, bytes: FrameBytes, source: WindowSource) {
+    pub(crate) fn insert(&self, key: WindowKey, bytes: FrameBytes, source: WindowSource) {
         self.table.write().insert(key, bytes, source, self.frame_limit());
     }
 
@@ -241,16 +242,16 @@ impl FrameCache {
     }
 
     /// Records a read of `bytes` bytes from the body piece `key`, for the statistics and the eviction order.
-    pub(crate) fn note_read(&self, key: WindowKey, bytes: usize) {
+    pub(crate) fn record_read(&self, key: WindowKey, bytes: usize) {
         let from_disk = self.table.read().note_read(key, bytes);
         self.bytes_from_disk.add(from_disk as u64);
         self.bytes_from_memory.add((bytes - from_disk) as u64);
     }
 
     /// Frees all cached pieces of a removed body. `len` is an upper bound on the body's length.
-    pub(crate) fn forget(&self, body: u64, len: u64) {
+    pub(crate) fn remove_body(&self, body: u64, len: u64) {
         if self.arena().is_some() {
-            for number in 0..len.div_ceil(FRAME_WINDOW) {
+            for number in 0..len.div_ceil(FRAME_WINDOW_BYTES) {
                 self.table.write().remove(WindowKey { body, number });
             }
         }
@@ -269,10 +270,10 @@ impl FrameCache {
     }
 }
 
-fn frames_in(bytes: u64) -> usize {
-    usize::try_from(bytes / FRAME_WINDOW).unwrap_or(usize::MAX)
+fn bytes_to_frames(bytes: u64) -> usize {
+    usize::try_from(bytes / FRAME_WINDOW_BYTES).unwrap_or(usize::MAX)
 }
 
-fn bytes_in(frames: usize) -> u64 {
-    frames as u64 * FRAME_WINDOW
+fn frames_to_bytes(frames: usize) -> u64 {
+    frames as u64 * FRAME_WINDOW_BYTES
 }

@@ -9,7 +9,7 @@ use crate::memory::system::usable_memory;
 use crate::sys::memory::memory_bytes;
 
 /// The number of 256 KiB body buffers that are pooled in huge pages (12 MiB in total).
-pub(crate) const KEPT_LONG_BUFFERS: usize = 48;
+pub(crate) const POOLED_LONG_BUFFERS: usize = 48;
 
 /// The in-memory body cache and the buffer pools. Clones share them, so an additional disk needs no additional memory here, and the disk
 /// with the hottest bodies gets the largest share.
@@ -37,7 +37,7 @@ impl MemoryPools {
         Ok(Self {
             frames: Arc::new(FrameCache::new(usable_memory().unwrap_or(memory_bytes() as u64))),
             short: LargeBufferPool::new(short),
-            long: BufferPool::in_huge_pages("long", LONG_BUFFER_BYTES, KEPT_LONG_BUFFERS)?,
+            long: BufferPool::in_huge_pages("long", LONG_BUFFER_BYTES, POOLED_LONG_BUFFERS)?,
             spare: BufferPool::new(spare)?,
         })
     }

@@ -13,7 +13,7 @@ use crate::sys::splice::SplicePipe;
 
 const PROBE_BYTES: usize = 16 * 1024;
 /// How long a thread falls back to copying after it has failed to create a pipe for `vmsplice`.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const PIPE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 thread_local! {
     static PIPE: Cell<Option<SplicePipe>> = const { Cell::new(None) };
@@ -23,15 +23,15 @@ thread_local! {
 impl FrameCache {
     /// Returns the index range of the first consecutive `slices` that point into this cache. Returns `None` if there are no such slices, or
     /// zero-copy sends are unsafe.
-    pub(crate) fn first_run(&self, slices: &[IoSlice<'_>]) -> Option<Range<usize>> {
+    pub(crate) fn first_spliceable_run(&self, slices: &[IoSlice<'_>]) -> Option<Range<usize>> {
         let arena = self.arena().filter(|_| self.is_splice_safe())?;
         let start = slices.iter().position(|slice| arena.contains(slice))?;
         let count = slices[start..].iter().take_while(|slice| arena.contains(slice)).count();
         Some(start..start + count)
     }
 
-    /// Sends the slices found by [`Self::first_run`] with `vmsplice`; may send less. Returns `None` if no pipe is available, in which case
-    /// the caller must copy them.
+    /// Sends the slices found by [`Self::first_spliceable_run`] with `vmsplice`; may send less. Returns `None` if no pipe is available, in
+    /// which case the caller must copy them.
     pub(crate) fn splice(
         &self,
         socket: BorrowedFd<'_>,
@@ -49,7 +49,7 @@ impl FrameCache {
     /// could receive another object's data. Tested on the first call.
     pub(crate) fn is_splice_safe(&self) -> bool {
         *self.is_splice_safe.get_or_init(|| {
-            let outcome = reuse_queued_frame();
+            let outcome = probe_splice_safety();
             if !matches!(outcome, Ok(true)) {
                 tracing::info!(
                     ?outcome,
@@ -67,7 +67,7 @@ fn has_pipe() -> bool {
 
 fn take_pipe() -> Option<SplicePipe> {
     PIPE.take().or_else(|| {
-        if REFUSED.get().is_some_and(|at| at.elapsed() < RETRY_PAUSE) {
+        if REFUSED.get().is_some_and(|at| at.elapsed() < PIPE_RETRY_DELAY) {
             return None;
         }
         let refused = |error: &io::Error| {
@@ -87,7 +87,7 @@ fn splice(arena: &Arena, socket: BorrowedFd<'_>, run: &[IoSlice<'_>]) -> Option<
 
 /// Tests `vmsplice`: queues a frame on a socket, reuses the frame for other data, and then reads the socket. Returns `true` if the original
 /// bytes arrive.
-fn reuse_queued_frame() -> io::Result<bool> {
+fn probe_splice_safety() -> io::Result<bool> {
     let arena = Arena::new(1)?;
     let (sender, mut receiver) = socket_pair()?;
     let filled = |byte| {

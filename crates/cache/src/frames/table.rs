@@ -12,12 +12,12 @@ use super::uses::{ONE_READ, UseCount, UseHistory};
 use crate::sys::arena::{FRAME_BYTES, Frame, FrameBytes, FrameSpace};
 
 /// Maximum number of partly filled 2 MiB frames that stay available for short body pieces. A higher number packs the frames more tightly.
-const SHARED_FRAMES: usize = 16;
+const MAX_SHARED_FRAMES: usize = 16;
 /// The number of protected (hot) frames sampled per eviction. The victim is either the least used sample or the oldest frame in the
 /// probation queue (new frames).
-const SAMPLES: usize = 4;
-/// The [`FrameTable::worth`] score of a full frame that was read once, plus a margin for rounding.
-const READ_ONCE: u64 = FRAME_BYTES as u64 * ONE_READ as u64 / 4 * 5;
+const EVICTION_SAMPLES: usize = 4;
+/// The [`FrameTable::score`] score of a full frame that was read once, plus a margin for rounding.
+const READ_ONCE_SCORE: u64 = FRAME_BYTES as u64 * ONE_READ as u64 / 4 * 5;
 
 /// Identifies a window (a 2 MiB piece of a body) by body ID and index. The body ID stays the same when the body is moved on the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -80,7 +80,7 @@ pub(super) fn probation_frames(limit: usize) -> usize {
 
 impl WindowKey {
     /// Hashes this key. Only `number` needs mixing, because `body` is already random.
-    fn mixed(self) -> u64 {
+    fn to_hash(self) -> u64 {
         self.body.wrapping_add(self.number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
 }
@@ -120,8 +120,9 @@ impl FrameTable {
         self.remove(key);
         self.admit(bytes.frame(), limit).windows.push(key);
         let unread = AtomicUsize::new(if source == WindowSource::Disk { bytes.len() } else { 0 });
-        self.windows.insert(key, Window { bytes, uses: self.history.recall(key.mixed()), unread });
-        self.history.fit(self.frames.len(), self.windows.len());
+        self.windows
+            .insert(key, Window { bytes, uses: self.history.recall(key.to_hash()), unread });
+        self.history.grow_for(self.frames.len(), self.windows.len());
     }
 
     /// Removes the body piece `key`, and frees its frame if the frame holds no other piece.
@@ -136,7 +137,7 @@ impl FrameTable {
     }
 
     /// Allocates `len` bytes from the partly filled frame that fits best. Returns `None` if no such frame has room.
-    pub(super) fn cut_shared(&mut self, len: usize) -> Option<FrameSpace> {
+    pub(super) fn allocate_shared(&mut self, len: usize) -> Option<FrameSpace> {
         let fitting = self.shared.iter().filter(|frame| frame.room() >= len);
         fitting.min_by_key(|frame| frame.room())?.cut(len)
     }
@@ -145,7 +146,7 @@ impl FrameTable {
     pub(super) fn share(&mut self, frame: Arc<Frame>, limit: usize) {
         self.admit(&frame, limit);
         self.shared.push(frame);
-        if self.shared.len() > SHARED_FRAMES {
+        if self.shared.len() > MAX_SHARED_FRAMES {
             self.shared.sort_unstable_by_key(|frame| std::cmp::Reverse(frame.room()));
             self.shared.pop();
         }
@@ -163,7 +164,7 @@ impl FrameTable {
         let victim = match (candidate, self.least_used()) {
             (Some(candidate), Some((protected, worth))) if is_due => {
                 // Among frames that were read once, the newer one stays.
-                if worth <= READ_ONCE || worth < self.worth(candidate) {
+                if worth <= READ_ONCE_SCORE || worth < self.score(candidate) {
                     self.enqueue(candidate, Queue::Protected);
                     protected
                 } else {
@@ -224,16 +225,16 @@ impl FrameTable {
         None
     }
 
-    /// Samples the front of the protected queue, and returns the least used frame's index and [`Self::worth`]. Sampled frames move to the
+    /// Samples the front of the protected queue, and returns the least used frame's index and [`Self::score`]. Sampled frames move to the
     /// back, so the next call samples different frames.
     fn least_used(&mut self) -> Option<(usize, u64)> {
         let mut least: Option<(usize, u64)> = None;
-        for _ in 0..SAMPLES {
+        for _ in 0..EVICTION_SAMPLES {
             let Some(index) = self.oldest(Queue::Protected) else { break };
             self.enqueue(index, Queue::Protected);
-            let worth = self.worth(index);
+            let worth = self.score(index);
             least = least.filter(|(_, least)| *least <= worth).or(Some((index, worth)));
-            if worth <= READ_ONCE {
+            if worth <= READ_ONCE_SCORE {
                 break;
             }
         }
@@ -242,7 +243,7 @@ impl FrameTable {
 
     /// Scores a frame for eviction: the number of bytes recently read from it, times [`ONE_READ`]. A higher score makes the frame more
     /// likely to stay.
-    fn worth(&self, index: usize) -> u64 {
+    fn score(&self, index: usize) -> u64 {
         let keys = self.frames.get(&index).into_iter().flat_map(|resident| &resident.windows);
         let windows = keys.filter_map(|key| self.windows.get(key));
         windows
@@ -256,7 +257,7 @@ impl FrameTable {
         self.shared.retain(|frame| frame.index() != index);
         for key in resident.windows {
             if let Some(window) = self.windows.remove(&key) {
-                self.history.remember(key.mixed(), &window.uses);
+                self.history.remember(key.to_hash(), &window.uses);
             }
         }
     }
@@ -266,7 +267,7 @@ impl FrameTable {
 #[cfg(not(any(miri, loom)))]
 mod tests {
     use super::*;
-    use crate::frames::{FRAME_WINDOW, FrameCache};
+    use crate::frames::{FRAME_WINDOW_BYTES, FrameCache};
 
     const LIMIT: u64 = 32;
 
@@ -274,8 +275,8 @@ mod tests {
 
     impl Trial {
         fn new() -> Self {
-            let frames = FrameCache::new(LIMIT * FRAME_WINDOW);
-            frames.set_limit(LIMIT * FRAME_WINDOW);
+            let frames = FrameCache::new(LIMIT * FRAME_WINDOW_BYTES);
+            frames.set_limit(LIMIT * FRAME_WINDOW_BYTES);
             Self(frames)
         }
 
@@ -287,15 +288,15 @@ mod tests {
                 let key = WindowKey { body, number: *number };
                 let is_hit = frames.peek(key).is_some();
                 if !is_hit {
-                    let mut space = frames.space(FRAME_BYTES).expect("a frame");
+                    let mut space = frames.allocate(FRAME_BYTES).expect("a frame");
                     space.advance(FRAME_BYTES);
-                    frames.keep(key, space.filled(), WindowSource::Disk);
+                    frames.insert(key, space.filled(), WindowSource::Disk);
                 }
-                (0..8).for_each(|_| frames.note_read(key, FRAME_BYTES / 8));
+                (0..8).for_each(|_| frames.record_read(key, FRAME_BYTES / 8));
                 is_hit
             };
             let hits = (0..windows).filter(is_hit).count() as u64;
-            assert!(frames.resident() <= frames.limit());
+            assert!(frames.resident_bytes() <= frames.limit());
             hits
         }
     }
@@ -304,7 +305,7 @@ mod tests {
     fn a_scan_of_any_length_displaces_no_hot_frame() {
         let trial = Trial::new();
         assert_eq!([trial.read(1, 20), trial.read(1, 20)], [0, 20]);
-        let _being_filled = [(); 3].map(|()| trial.0.space(FRAME_BYTES));
+        let _being_filled = [(); 3].map(|()| trial.0.allocate(FRAME_BYTES));
         trial.read(2, 100 * LIMIT);
         assert_eq!(trial.read(1, 20), 20);
     }
@@ -335,16 +336,17 @@ mod tests {
     #[test]
     fn short_windows_fill_their_frames_and_go_with_their_bodies() {
         let Trial(frames) = Trial::new();
-        let lens = (1..).map(|body| (body, 65_536 + body * 611_953 % (FRAME_WINDOW - 65_536)));
+        let lens =
+            (1..).map(|body| (body, 65_536 + body * 611_953 % (FRAME_WINDOW_BYTES - 65_536)));
         let mut bytes = 0;
         for (body, len) in lens.take(50) {
-            let mut space = frames.space(len.try_into().expect("short")).expect("room");
+            let mut space = frames.allocate(len.try_into().expect("short")).expect("room");
             space.advance(FRAME_BYTES);
-            frames.keep(WindowKey { body, number: 0 }, space.filled(), WindowSource::Writer);
+            frames.insert(WindowKey { body, number: 0 }, space.filled(), WindowSource::Writer);
             bytes += len;
         }
-        assert!(bytes > frames.resident() / 5 * 4, "{bytes} of {}", frames.resident());
-        (1..=50).for_each(|body| frames.forget(body, 1));
+        assert!(bytes > frames.resident_bytes() / 5 * 4, "{bytes} of {}", frames.resident_bytes());
+        (1..=50).for_each(|body| frames.remove_body(body, 1));
         assert_eq!(frames.arena().expect("reserved").in_use(), 0);
     }
 }

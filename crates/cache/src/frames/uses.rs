@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 /// ranges also counts as one read.
 pub(super) const ONE_READ: u32 = 256;
 /// The maximum use count. The cap limits how long formerly hot data stays cached.
-const MOST: u32 = 16 * ONE_READ - 1;
-const COUNT_BITS: u32 = MOST.count_ones();
+const MAX_USE_COUNT: u32 = 16 * ONE_READ - 1;
+const COUNT_BITS: u32 = MAX_USE_COUNT.count_ones();
 /// All use counts are halved after `READS_BEFORE_HALVING * n` repeated reads, where `n` is the number of cached body pieces plus history
 /// slots.
 const READS_BEFORE_HALVING: u64 = 2;
@@ -36,8 +36,8 @@ impl UseHistory {
     pub(super) fn count(&self, uses: &UseCount) -> u32 {
         let stored = uses.0.load(Ordering::Relaxed);
         let now = self.halvings.load(Ordering::Relaxed);
-        let age = (now << COUNT_BITS).wrapping_sub(stored & !MOST) >> COUNT_BITS;
-        (stored & MOST).checked_shr(age).unwrap_or(0)
+        let age = (now << COUNT_BITS).wrapping_sub(stored & !MAX_USE_COUNT) >> COUNT_BITS;
+        (stored & MAX_USE_COUNT).checked_shr(age).unwrap_or(0)
     }
 
     /// Adds to `uses` a read of `bytes` bytes from a body piece of `len` bytes. Concurrent updates may be lost.
@@ -46,7 +46,7 @@ impl UseHistory {
         let share = u32::try_from(share).unwrap_or(ONE_READ);
         let before = self.count(uses);
         let now = self.halvings.load(Ordering::Relaxed);
-        uses.0.store(now << COUNT_BITS | (before + share).min(MOST), Ordering::Relaxed);
+        uses.0.store(now << COUNT_BITS | (before + share).min(MAX_USE_COUNT), Ordering::Relaxed);
         let remembered = (self.ghosts.len() + self.windows) as u64;
         let period = READS_BEFORE_HALVING * remembered * u64::from(ONE_READ);
         if before >= ONE_READ && self.repeats.fetch_add(share.into(), Ordering::Relaxed) >= period {
@@ -57,7 +57,7 @@ impl UseHistory {
 
     /// Grows the eviction history to suit a cache of `frames` frames. Growing clears the history, so the size is rounded up to a power of
     /// two to make that rare.
-    pub(super) fn fit(&mut self, frames: usize, windows: usize) {
+    pub(super) fn grow_for(&mut self, frames: usize, windows: usize) {
         self.windows = windows;
         let wanted = (frames * GHOSTS_PER_FRAME).next_power_of_two();
         if self.ghosts.len() < wanted {
@@ -67,7 +67,7 @@ impl UseHistory {
 
     /// Saves the use count of an evicted body piece under its `hash`.
     pub(super) fn remember(&mut self, hash: u64, uses: &UseCount) {
-        let (place, mark) = self.place(hash);
+        let (place, mark) = self.slot_and_tag(hash);
         if let Some(ghost) = self.ghosts.get_mut(place) {
             *ghost = (mark, uses.0.load(Ordering::Relaxed));
         }
@@ -75,13 +75,13 @@ impl UseHistory {
 
     /// Returns the use count that [`Self::remember`] saved under `hash`, or zero if there is no entry.
     pub(super) fn recall(&self, hash: u64) -> UseCount {
-        let (place, mark) = self.place(hash);
+        let (place, mark) = self.slot_and_tag(hash);
         let ghost = self.ghosts.get(place).filter(|(ghost_mark, _)| *ghost_mark == mark);
         UseCount(AtomicU32::new(ghost.map_or(0, |(_, uses)| *uses)))
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "each is a part of the hash")]
-    fn place(&self, hash: u64) -> (usize, u32) {
+    fn slot_and_tag(&self, hash: u64) -> (usize, u32) {
         (hash as usize & self.ghosts.len().wrapping_sub(1), (hash >> 32) as u32)
     }
 }

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::priority::run_after_others;
+use crate::priority::lower_thread_priority;
 use crate::queue::{self, Receiver, Sender};
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -27,7 +27,7 @@ const MAX_QUEUED_FOR_HINTS: usize = 64;
 impl BlockingPool {
     /// Creates a pool of low-priority threads.
     pub(crate) fn new(threads: usize) -> io::Result<Self> {
-        Self::with_start(threads, run_after_others)
+        Self::with_start(threads, lower_thread_priority)
     }
 
     /// Creates a pool whose threads call `start` before their first job.
@@ -39,7 +39,7 @@ impl BlockingPool {
                 let receiver = receiver.clone();
                 std::thread::Builder::new().name(format!("sw-io-{number}")).spawn(move || {
                     start();
-                    work(&receiver);
+                    run_worker(&receiver);
                 })
             })
             .collect();
@@ -85,7 +85,7 @@ impl Drop for BlockingPool {
     }
 }
 
-fn work(receiver: &Receiver<Job>) {
+fn run_worker(receiver: &Receiver<Job>) {
     while let Some(job) = receiver.recv() {
         if catch_unwind(AssertUnwindSafe(job)).is_err() {
             tracing::error!("an I/O job panicked");

@@ -20,11 +20,11 @@ pub(crate) struct RewriteSafety {
 
 /// The read timeout of the probe's socket. It is generous, because queued bytes may arrive late on a busy machine, and
 /// a failed test means that all objects are served by copying.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PROBE_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Tests whether overwriting the file changes bytes that `sendfile` has already queued. Sends the scratch area to a socket, overwrites the
 /// area, and reads the socket. `sendfile` is safe only if the old bytes arrive; otherwise a client could receive another object's data.
-pub(crate) fn rewrite_hazard(
+pub(crate) fn probe_rewrite_safety(
     file: &CacheFile,
     buffer: &mut PooledBuffer,
     scratch: u64,
@@ -62,7 +62,7 @@ fn write_pattern(
 
 fn queue_by_sendfile(file: &CacheFile, range: FileRange) -> io::Result<(TcpStream, usize)> {
     let (sender, receiver) = socket_pair()?;
-    let sent = file.queue_by_reference(sender.as_fd(), range)?;
+    let sent = file.sendfile_unchecked(sender.as_fd(), range)?;
     Ok((receiver, sent))
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn socket_pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let sender = TcpStream::connect(listener.local_addr()?)?;
     let (receiver, _) = listener.accept()?;
-    receiver.set_read_timeout(Some(PATIENCE))?;
+    receiver.set_read_timeout(Some(PROBE_READ_TIMEOUT))?;
     sender.set_nonblocking(true)?;
     Ok((sender, receiver))
 }

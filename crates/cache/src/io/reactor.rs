@@ -16,9 +16,9 @@ use tokio::sync::oneshot;
 use crate::sys::socket::Registration;
 
 /// The event that ends the thread.
-const STOP: Token = Token(0);
+const STOP_TOKEN: Token = Token(0);
 /// Limit on the events that one system call returns.
-const MOST_EVENTS: usize = 256;
+const MAX_EVENTS: usize = 256;
 
 /// A thread that waits for sockets to become writable. Dropping the `Reactor` stops the thread.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Reactor {
     pub(crate) fn start() -> io::Result<Self> {
         let poll = Poll::new()?;
         let registry = poll.registry().try_clone()?;
-        let stop = Waker::new(&registry, STOP)?;
+        let stop = Waker::new(&registry, STOP_TOKEN)?;
         let shared = Arc::new(Shared { waiting: Mutex::new(Some(HashMap::new())), stop });
         let thread = std::thread::Builder::new().name("sw-sockets".to_owned()).spawn({
             let shared = shared.clone();
@@ -54,7 +54,7 @@ impl Reactor {
         Ok(Self {
             registry,
             shared,
-            next_token: AtomicUsize::new(STOP.0 + 1),
+            next_token: AtomicUsize::new(STOP_TOKEN.0 + 1),
             thread: Some(thread),
         })
     }
@@ -75,7 +75,7 @@ impl Reactor {
         loop {
             // The counter can wrap where it has 32 bits.
             let token = Token(self.next_token.fetch_add(1, Ordering::Relaxed));
-            if token != STOP {
+            if token != STOP_TOKEN {
                 return token;
             }
         }
@@ -95,16 +95,16 @@ impl Drop for Reactor {
 }
 
 impl Shared {
-    /// Runs the event loop, which wakes each task whose socket has become writable. Returns on the [`STOP`] event.
+    /// Runs the event loop, which wakes each task whose socket has become writable. Returns on the [`STOP_TOKEN`] event.
     fn dispatch(&self, mut poll: Poll) -> io::Result<()> {
-        let mut events = Events::with_capacity(MOST_EVENTS);
+        let mut events = Events::with_capacity(MAX_EVENTS);
         loop {
             match poll.poll(&mut events, None) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 polled => polled?,
             }
             for event in &events {
-                if event.token() == STOP {
+                if event.token() == STOP_TOKEN {
                     return Ok(());
                 }
                 if let Some(notify) = self.remove(event.token()) {

@@ -26,7 +26,7 @@ impl Seen {
 /// rose.
 ///
 /// Waits within one tick (1 to 10 ms) are missed. In return, the counters are read at most twice a tick and not for each call.
-pub(crate) fn watched<T>(call: impl FnOnce() -> T) -> (T, bool) {
+pub(crate) fn detect_disk_wait<T>(call: impl FnOnce() -> T) -> (T, bool) {
     let started_ms = tick_ms();
     let mut seen = SEEN.get();
     if seen.tick_ms != started_ms {
@@ -39,7 +39,7 @@ pub(crate) fn watched<T>(call: impl FnOnce() -> T) -> (T, bool) {
 }
 
 /// Resamples this thread's disk read counter, so that the intentional reads made so far are not reported as a stall.
-pub(crate) fn forget() {
+pub(crate) fn reset_baseline() {
     Seen::now(tick_ms());
 }
 
@@ -58,6 +58,6 @@ mod tests {
             }
         };
         // The system may read a page of this program meanwhile, which counts.
-        wait_until("a call without a read", || !watched(past_a_tick).1);
+        wait_until("a call without a read", || !detect_disk_wait(past_a_tick).1);
     }
 }

@@ -37,7 +37,7 @@ enum Finish {
 }
 
 /// Maximum number of operations in flight in the kernel.
-const DEPTH: u32 = 128;
+const QUEUE_DEPTH: u32 = 128;
 /// Maximum number of requests waiting to be submitted. Each writer and reader has only a few.
 const MAX_WAITING: usize = 64 * 1024;
 
@@ -45,7 +45,7 @@ impl UringEngine {
     /// Sets up io_uring and starts the thread that drives it. Fails if the kernel does not support or allow io_uring.
     pub(crate) fn start(device: Arc<CacheFile>) -> io::Result<Self> {
         let wake = Arc::new(EventFd::new()?);
-        let mut ring = Ring::new(DEPTH)?;
+        let mut ring = Ring::new(QUEUE_DEPTH)?;
         ring.probe()?;
         let (requests, receiver) = crossbeam_channel::bounded(MAX_WAITING);
         let thread = {
@@ -101,25 +101,25 @@ impl Drop for UringEngine {
     }
 }
 
-const WAKE: u64 = 0;
+const WAKE_ID: u64 = 0;
 /// The delay before retrying after a failed wait for io_uring completions.
-const RETRY_PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
+const RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(10);
 
 /// The ring's thread. Submits requests while there is room, waits for completions, and answers the callers. Ends when
 /// the channel is closed and no operation is under way.
 fn drive(mut ring: Ring, file: &CacheFile, requests: &Receiver<Request>, eventfd: &EventFd) {
     let mut under_way: HashMap<u64, Request> = HashMap::new();
-    let mut next_id = WAKE + 1;
+    let mut next_id = WAKE_ID + 1;
     let mut open = true;
     let mut waker_armed = false;
     while open || !under_way.is_empty() {
         if open && !waker_armed {
-            waker_armed = ring.read_wake(eventfd, WAKE).is_ok();
+            waker_armed = ring.read_wake(eventfd, WAKE_ID).is_ok();
         }
-        while under_way.len() < DEPTH as usize - 2 {
+        while under_way.len() < QUEUE_DEPTH as usize - 2 {
             match requests.try_recv() {
                 Ok(request) => {
-                    start(&mut ring, file, request, next_id, &mut under_way);
+                    submit_request(&mut ring, file, request, next_id, &mut under_way);
                     next_id += 1;
                 }
                 Err(error) => {
@@ -134,20 +134,20 @@ fn drive(mut ring: Ring, file: &CacheFile, requests: &Receiver<Request>, eventfd
         if let Err(error) = ring.wait() {
             tracing::error!(%error, "waiting for io_uring failed; retrying");
             // The kernel lacks a resource for now, so do not try again at once.
-            std::thread::sleep(RETRY_PAUSE);
+            std::thread::sleep(RETRY_DELAY);
         }
         while let Some((id, result)) = ring.completed() {
-            if id == WAKE {
+            if id == WAKE_ID {
                 waker_armed = false;
             } else if let Some(request) = under_way.remove(&id) {
-                go_on(&mut ring, file, request, result, id, &mut under_way);
+                handle_completion(&mut ring, file, request, result, id, &mut under_way);
             }
         }
     }
     ring.forget_wake();
 }
 
-fn start(
+fn submit_request(
     ring: &mut Ring,
     file: &CacheFile,
     mut request: Request,
@@ -162,7 +162,7 @@ fn start(
 }
 
 /// Handles a completion. Resubmits the remainder after a short read or write, and otherwise sends the result to the caller.
-fn go_on(
+fn handle_completion(
     ring: &mut Ring,
     file: &CacheFile,
     mut request: Request,
@@ -172,7 +172,7 @@ fn go_on(
 ) {
     match request.operation.advance(result) {
         Ok(true) => finish(request, Ok(())),
-        Ok(false) => start(ring, file, request, id, under_way),
+        Ok(false) => submit_request(ring, file, request, id, under_way),
         Err(error) => finish(request, Err(error)),
     }
 }

@@ -15,16 +15,16 @@ use crate::format::{BLOCK_BYTES, FieldReader, FieldWriter, FormatError, crc32c};
 pub(super) const BLOCK: usize = BLOCK_BYTES;
 const SUM_BYTES: usize = 4;
 const HEAD_BYTES: usize = SUM_BYTES + 8 + 2 + 1 + 1;
-const USED_AT: usize = SUM_BYTES + 8;
-const WHAT: &str = "a block of keys";
+const USED_LEN_OFFSET: usize = SUM_BYTES + 8;
+const ERROR_SUBJECT: &str = "a block of keys";
 /// Values below this take one byte as a varint, all others two.
-const TWO_BYTES_FROM: usize = 0x80;
+const MIN_TWO_BYTE_VARINT: usize = 0x80;
 
 // Every name fits into a block of its own.
 const _: () = assert!(HEAD_BYTES + 2 + 2 + MAX_NAME_BYTES <= BLOCK);
 
 /// Encodes a block's address as `(blob << 8) | block`. Each block stores its address, so that a misdirected read is detected.
-pub(super) fn place(blob: u64, block: usize) -> u64 {
+pub(super) fn block_address(blob: u64, block: usize) -> u64 {
     (blob << 8) | block as u64
 }
 
@@ -52,7 +52,7 @@ impl NameBlocks {
         let Some(used) = self.bytes.len().checked_sub(1).map(|last| last % BLOCK + 1) else {
             return false;
         };
-        let shared = shared_len(&self.last, name);
+        let shared = common_prefix_len(&self.last, name);
         let rest = name.len() - shared;
         used + varint_len(shared) + varint_len(rest) + rest <= BLOCK
     }
@@ -60,7 +60,7 @@ impl NameBlocks {
     /// Appends the entry `name`, which must sort after the previous entry. Starts a new block if the current block is full.
     pub(super) fn push(&mut self, name: &[u8]) {
         let shared = if self.has_room_for(name) {
-            shared_len(&self.last, name)
+            common_prefix_len(&self.last, name)
         } else {
             self.end_block();
             self.bytes.resize(self.bytes.len() + HEAD_BYTES, 0);
@@ -79,7 +79,8 @@ impl NameBlocks {
             return;
         };
         let used = u16::try_from(self.bytes.len() - start).unwrap_or(u16::MAX);
-        self.bytes[start + USED_AT..start + USED_AT + 2].copy_from_slice(&used.to_le_bytes());
+        self.bytes[start + USED_LEN_OFFSET..start + USED_LEN_OFFSET + 2]
+            .copy_from_slice(&used.to_le_bytes());
         self.bytes.resize(start + BLOCK, 0);
     }
 
@@ -91,9 +92,9 @@ impl NameBlocks {
         tables.end_block();
         self.bytes.extend_from_slice(&tables.bytes);
         for (number, block) in self.bytes.chunks_exact_mut(BLOCK).enumerate() {
-            let used = [block[USED_AT], block[USED_AT + 1]];
+            let used = [block[USED_LEN_OFFSET], block[USED_LEN_OFFSET + 1]];
             let mut head = FieldWriter::new(&mut block[SUM_BYTES..HEAD_BYTES]);
-            head.u64(place(blob, number));
+            head.u64(block_address(blob, number));
             head.put(&used);
             head.put(&counts);
             let sum = crc32c(&block[SUM_BYTES..]);
@@ -124,10 +125,10 @@ pub(super) fn open(block: &[u8], place: u64) -> io::Result<(BlockCounts, NameRea
 }
 
 fn parse_head(block: &[u8], place: u64) -> Result<(BlockCounts, usize), FormatError> {
-    let mut head = FieldReader::new(block, WHAT);
+    let mut head = FieldReader::new(block, ERROR_SUBJECT);
     let sum = head.u32()?;
     if crc32c(&block[SUM_BYTES..]) != sum {
-        return Err(FormatError::Checksum { what: WHAT });
+        return Err(FormatError::Checksum { what: ERROR_SUBJECT });
     }
     let found = head.u64()?;
     if found != place {
@@ -177,22 +178,22 @@ impl NameReader {
     }
 }
 
-fn shared_len(before: &[u8], name: &[u8]) -> usize {
+fn common_prefix_len(before: &[u8], name: &[u8]) -> usize {
     before.iter().zip(name).take_while(|(a, b)| a == b).count()
 }
 
 fn varint_len(value: usize) -> usize {
-    if value < TWO_BYTES_FROM { 1 } else { 2 }
+    if value < MIN_TWO_BYTE_VARINT { 1 } else { 2 }
 }
 
 /// Appends a varint of at most 16,383. The longest name is far shorter than that.
 fn put_varint(bytes: &mut Vec<u8>, value: usize) {
-    let low = u8::try_from(value % TWO_BYTES_FROM).unwrap_or(0);
-    if value < TWO_BYTES_FROM {
+    let low = u8::try_from(value % MIN_TWO_BYTE_VARINT).unwrap_or(0);
+    if value < MIN_TWO_BYTE_VARINT {
         bytes.push(low);
     } else {
         bytes.push(low | 0x80);
-        bytes.push(u8::try_from(value / TWO_BYTES_FROM).unwrap_or(u8::MAX));
+        bytes.push(u8::try_from(value / MIN_TWO_BYTE_VARINT).unwrap_or(u8::MAX));
     }
 }
 
@@ -204,7 +205,7 @@ fn take_varint(bytes: &mut &[u8]) -> io::Result<usize> {
     }
     let (second, rest) = bytes.split_first().ok_or_else(malformed)?;
     *bytes = rest;
-    Ok(usize::from(first & 0x7f) + usize::from(*second) * TWO_BYTES_FROM)
+    Ok(usize::from(first & 0x7f) + usize::from(*second) * MIN_TWO_BYTE_VARINT)
 }
 
 fn malformed() -> io::Error {
@@ -227,7 +228,7 @@ mod tests {
         let mut names = Vec::new();
         let mut name = Vec::new();
         for (number, block) in bytes.chunks(BLOCK).enumerate() {
-            let (_, mut position) = open(block, place(blob, number))?;
+            let (_, mut position) = open(block, block_address(blob, number))?;
             while position.next(block, &mut name)? {
                 names.push(name.clone());
             }
@@ -252,8 +253,8 @@ mod tests {
 
         #[test]
         fn nothing_panics_on_arbitrary_names_under_a_right_checksum(mut block in proptest::collection::vec(any::<u8>(), BLOCK)) {
-            block[SUM_BYTES..USED_AT].copy_from_slice(&place(3, 0).to_le_bytes());
-            block[USED_AT + 1] &= 0x0f;
+            block[SUM_BYTES..USED_LEN_OFFSET].copy_from_slice(&block_address(3, 0).to_le_bytes());
+            block[USED_LEN_OFFSET + 1] &= 0x0f;
             let sum = crc32c(&block[SUM_BYTES..]);
             block[..SUM_BYTES].copy_from_slice(&sum.to_le_bytes());
             let _any = read(&block, 3);

@@ -68,7 +68,7 @@ impl<'a> NameCollection<'a> {
         state.is_pending = true;
         // The stored list reports these names as missing until they are written.
         if !state.newest.is_empty() {
-            state.set_newest_aside();
+            state.rotate_memtable();
         }
         drop(state);
         self.keys.count_change();

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::blobs::BlobStore;
-use super::block::{self, BLOCK, NameReader, place};
+use super::block::{self, BLOCK, NameReader, block_address};
 use super::run::{SortedRun, blob_of};
 
 /// Maximum number of blocks that a cursor fetches in one read. The first read fetches one block.
@@ -102,7 +102,7 @@ impl<'a> RunCursor<'a> {
         }
         self.start = (self.next_block - self.read.start) * BLOCK;
         let block = &self.buffer[self.start..self.start + BLOCK];
-        (_, self.names) = block::open(block, place(blob, self.next_block))?;
+        (_, self.names) = block::open(block, block_address(blob, self.next_block))?;
         self.next_block += 1;
         Ok(())
     }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 /// Number of key index entries that a cursor copies in its first batch. It is small, because most searches need no more.
-const FIRST_COPIED_NAMES: usize = 2;
+const FIRST_BATCH_NAMES: usize = 2;
 /// Maximum number of key index entries that a cursor copies in one batch. Copying holds a lock that blocks commits.
-const MAX_COPIED_NAMES: usize = 128;
+const MAX_BATCH_NAMES: usize = 128;
 /// Estimated memory overhead per key index entry, for the allocator's and the B-tree's bookkeeping.
 const NAME_OVERHEAD_BYTES: usize = 48;
 
@@ -89,8 +89,8 @@ pub(super) struct FreshCursor {
 impl FreshCursor {
     /// Creates a cursor positioned at the first entry `>= from`.
     pub(super) fn new(fresh: Arc<FreshNames>, from: &[u8]) -> Self {
-        let names = fresh.copy(Bound::Included(from), FIRST_COPIED_NAMES);
-        Self { fresh, names, copied: FIRST_COPIED_NAMES }
+        let names = fresh.copy(Bound::Included(from), FIRST_BATCH_NAMES);
+        Self { fresh, names, copied: FIRST_BATCH_NAMES }
     }
 
     /// The entry under the cursor, or `None` after the last entry.
@@ -101,7 +101,7 @@ impl FreshCursor {
     pub(super) fn advance(&mut self) {
         let Some(current) = self.names.pop_front() else { return };
         if self.names.is_empty() {
-            self.copied = MAX_COPIED_NAMES.min(4 * self.copied);
+            self.copied = MAX_BATCH_NAMES.min(4 * self.copied);
             self.names = self.fresh.copy(Bound::Excluded(&*current), self.copied);
         }
     }

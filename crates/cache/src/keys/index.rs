@@ -16,7 +16,7 @@ const MAX_FRESH_BYTES: usize = 6 << 20;
 
 /// The lowest valid value of the stored-object counter. A lower value comes from an older release, whose key index may be silently
 /// incomplete.
-const FIRST_COUNT: u64 = 1 << 62;
+const MIN_STORED_COUNT: u64 = 1 << 62;
 
 /// A sorted index of the keys and tags of all objects, for listing and purging by prefix or tag.
 #[derive(Debug)]
@@ -35,12 +35,12 @@ impl KeyIndex {
     /// The on-disk key index counts as complete only if it was saved with the same counter value. After a crash the counter restarts at a
     /// random value, so that the values differ and the index is rebuilt.
     pub(crate) fn new(stored: Option<u64>) -> Self {
-        let random = || FIRST_COUNT + RandomState::new().hash_one(()) % FIRST_COUNT;
-        let stored = stored.filter(|stored| *stored >= FIRST_COUNT).unwrap_or_else(random);
-        Self::with_full_sets_of(plan::MAX_FRESH_NAMES, stored)
+        let random = || MIN_STORED_COUNT + RandomState::new().hash_one(()) % MIN_STORED_COUNT;
+        let stored = stored.filter(|stored| *stored >= MIN_STORED_COUNT).unwrap_or_else(random);
+        Self::with_max_fresh_names(plan::MAX_FRESH_NAMES, stored)
     }
 
-    pub(super) fn with_full_sets_of(max_fresh_names: usize, stored: u64) -> Self {
+    pub(super) fn with_max_fresh_names(max_fresh_names: usize, stored: u64) -> Self {
         let state = Mutex::new(KeyIndexState::new(stored));
         Self {
             state,
@@ -84,10 +84,11 @@ impl KeyIndex {
         if name::is_internal(key) {
             return;
         }
-        let tags = tags.filter_map(|tag| name::of_tag(tag, hash)).map(Vec::into_boxed_slice);
+        let tags =
+            tags.filter_map(|tag| name::encode_tag_entry(tag, hash)).map(Vec::into_boxed_slice);
         let (names, bytes) = state.newest.add(tags.chain([key.as_bytes().into()]), since);
         if names >= self.max_fresh_names || bytes >= MAX_FRESH_BYTES {
-            state.set_newest_aside();
+            state.rotate_memtable();
             self.changed.notify_all();
         }
     }
@@ -98,10 +99,10 @@ impl KeyIndex {
     }
 
     /// Asks the worker thread to flush the in-memory entries to disk, unless a flush is already pending. Called by checkpoints.
-    pub(crate) fn write_soon(&self) {
-        self.change(|state| {
+    pub(crate) fn request_flush(&self) {
+        self.update_and_notify(|state| {
             if !state.newest.is_empty() && state.full.is_empty() {
-                state.set_newest_aside();
+                state.rotate_memtable();
             }
         });
     }
@@ -122,19 +123,19 @@ impl KeyIndex {
     /// Marks the key index as permanently incomplete, so that all later scans are refused.
     #[cfg(test)]
     pub(crate) fn lose_for_good(&self) {
-        self.change(|state| {
+        self.update_and_notify(|state| {
             state.is_stopped = true;
-            state.lose(MissingSince::Ever);
+            state.mark_incomplete(MissingSince::Ever);
         });
     }
 
     /// Stops [`Self::run`] and any rebuild of the key index.
     pub(crate) fn stop(&self) {
-        self.change(|state| state.is_stopped = true);
+        self.update_and_notify(|state| state.is_stopped = true);
     }
 
     /// Waits for work, with `at_most` as the optional timeout. Returns `false` on shutdown.
-    pub(super) fn pause(&self, at_most: Option<Duration>) -> bool {
+    pub(super) fn wait_for_work(&self, at_most: Option<Duration>) -> bool {
         let mut state = self.state.lock();
         while !state.is_pending && !state.is_stopped {
             match at_most {
@@ -152,7 +153,7 @@ impl KeyIndex {
     }
 
     /// Changes the state and wakes all waiting threads.
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut KeyIndexState) -> T) -> T {
+    pub(super) fn update_and_notify<T>(&self, change: impl FnOnce(&mut KeyIndexState) -> T) -> T {
         let result = change(&mut self.state.lock());
         self.count_change();
         self.changed.notify_all();
@@ -160,12 +161,12 @@ impl KeyIndex {
     }
 
     /// Retires an unreadable sorted run and schedules a rebuild of the key index. Returns the read error.
-    pub(super) fn give_up(&self, unreadable: UnreadableRun) -> io::Error {
+    pub(super) fn retire_unreadable(&self, unreadable: UnreadableRun) -> io::Error {
         let UnreadableRun { run, error } = unreadable;
-        self.change(|state| {
+        self.update_and_notify(|state| {
             if state.retire(run.number) {
                 tracing::warn!(%error, run = run.number, "a run of keys cannot be read; the keys are collected again");
-                state.lose(MissingSince::Ever);
+                state.mark_incomplete(MissingSince::Ever);
             }
         });
         error

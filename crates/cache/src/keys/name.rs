@@ -37,7 +37,7 @@ pub(super) fn tag_prefix(tag: &str) -> Option<Vec<u8>> {
 }
 
 /// Builds the key index entry `NUL tag NUL hash`, where `hash` is the tagged object's key hash. Returns `None` for an invalid tag.
-pub(super) fn of_tag(tag: &str, hash: u64) -> Option<Vec<u8>> {
+pub(super) fn encode_tag_entry(tag: &str, hash: u64) -> Option<Vec<u8>> {
     let mut name = tag_prefix(tag)?;
     name.extend_from_slice(&hash.to_be_bytes());
     Some(name)
@@ -68,13 +68,17 @@ mod tests {
 
     #[test]
     fn tags_and_keys_are_distinguished() {
-        let name = of_tag("news", 7).expect("a tag");
+        let name = encode_tag_entry("news", 7).expect("a tag");
         assert_eq!(ParsedName::parse(&name), Some(ParsedName::Tagged(7)));
         assert!(name.as_slice() < FIRST_KEY && name.len() <= MAX_NAME_BYTES);
         assert_eq!(ParsedName::parse(b"news/1"), Some(ParsedName::Key("news/1")));
         assert_eq!(ParsedName::parse(b"\xff"), None);
-        assert_eq!((of_tag("", 7), of_tag("a\0b", 7)), (None, None), "no purge names these");
-        let other = of_tag("news2", 7).expect("a tag");
+        assert_eq!(
+            (encode_tag_entry("", 7), encode_tag_entry("a\0b", 7)),
+            (None, None),
+            "no purge names these"
+        );
+        let other = encode_tag_entry("news2", 7).expect("a tag");
         assert!(!other.starts_with(&tag_prefix("news").expect("a tag")));
     }
 }

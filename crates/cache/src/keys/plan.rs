@@ -4,13 +4,13 @@ use super::run::RunSize;
 /// Maximum number of names (keys and tag entries) held in memory before they are written to disk as a sorted run.
 pub(super) const MAX_FRESH_NAMES: usize = 1 << 16;
 /// The merge fan-in: this many sorted runs of similar size are merged into one.
-const MERGED_RUNS: usize = 8;
+const MERGE_FAN_IN: usize = 8;
 /// Maximum number of sorted runs. Merging keeps the count far lower: about seven runs per size class.
 pub(super) const MAX_RUNS: usize = 96;
 /// Number of deleted or duplicate keys that are always tolerated, so that a small index is not merged over and over.
-const TOLERATED_NAMES: u64 = 4 * MAX_FRESH_NAMES as u64;
+const TOLERATED_STALE_NAMES: u64 = 4 * MAX_FRESH_NAMES as u64;
 /// Maximum number of key index entries per object: one for the key and one per tag.
-const NAMES_PER_OBJECT: u64 = 1 + crate::format::extent::MAX_TAGS as u64;
+const MAX_NAMES_PER_OBJECT: u64 = 1 + crate::format::extent::MAX_TAGS as u64;
 
 /// Chooses the sorted runs to merge next, as indices into `sizes`. Returns `None` if no merge is due.
 ///
@@ -20,27 +20,27 @@ pub(super) fn next_merge(sizes: &[RunSize], objects: u64, fruitless: u64) -> Opt
     let (keys, names) =
         sizes.iter().fold((0, 0), |(keys, names), size| (keys + size.keys, names + size.names()));
     // At least half of the keys are dead or repeated. So these merges write each key about twice.
-    if keys > 2 * objects + TOLERATED_NAMES && names > fruitless + fruitless / 2 {
+    if keys > 2 * objects + TOLERATED_STALE_NAMES && names > fruitless + fruitless / 2 {
         return Some((0..sizes.len()).collect());
     }
-    let classes = sizes.iter().map(|size| class(*size));
+    let classes = sizes.iter().map(|size| size_tier(*size));
     (0..=classes.max()?).find_map(|wanted| {
-        let similar = (0..sizes.len()).filter(|run| class(sizes[*run]) == wanted);
-        let similar: Vec<_> = similar.take(MERGED_RUNS).collect();
-        (similar.len() == MERGED_RUNS).then_some(similar)
+        let similar = (0..sizes.len()).filter(|run| size_tier(sizes[*run]) == wanted);
+        let similar: Vec<_> = similar.take(MERGE_FAN_IN).collect();
+        (similar.len() == MERGE_FAN_IN).then_some(similar)
     })
 }
 
 /// Returns the size tier of a sorted run. Each tier holds runs eight times larger than the tier below.
-fn class(size: RunSize) -> u32 {
+fn size_tier(size: RunSize) -> u32 {
     let smallest = MAX_FRESH_NAMES as u64 / 2;
-    (size.names() / smallest).checked_ilog(MERGED_RUNS as u64).map_or(0, |class| class + 1)
+    (size.names() / smallest).checked_ilog(MERGE_FAN_IN as u64).map_or(0, |class| class + 1)
 }
 
 /// Whether a merged run is so large that most of its tag entries must belong to replaced objects. A merge cannot drop such entries, because
 /// only an object's header lists its current tags.
 pub(super) fn has_stale_tags(size: RunSize, objects: u64) -> bool {
-    size.names() > 2 * NAMES_PER_OBJECT * objects + TOLERATED_NAMES
+    size.names() > 2 * MAX_NAMES_PER_OBJECT * objects + TOLERATED_STALE_NAMES
 }
 
 #[cfg(test)]
@@ -87,7 +87,10 @@ mod tests {
         assert!(runs <= 7 * 4 && stored == 2000 * set && written <= 4 * stored, "{runs} {written}");
         let live = 1_000_000;
         let (runs, most_keys, written) = simulate(2000, live);
-        assert!(runs <= 7 * 3 && most_keys <= 2 * live + TOLERATED_NAMES, "{runs} {most_keys}");
+        assert!(
+            runs <= 7 * 3 && most_keys <= 2 * live + TOLERATED_STALE_NAMES,
+            "{runs} {most_keys}"
+        );
         assert!(written <= 4 * 2000 * set, "{written}");
     }
 

@@ -9,7 +9,7 @@
 use std::io;
 
 use super::blobs::{BlobStore, MAX_BLOB_BYTES};
-use super::block::{self, BLOCK, BlockCounts, NameBlocks, place};
+use super::block::{self, BLOCK, BlockCounts, NameBlocks, block_address};
 use super::name::ParsedName;
 use super::recent::RecentReads;
 
@@ -54,7 +54,7 @@ pub(super) struct RunPart {
 
 impl SortedRun {
     /// Opens a stored run by reading the first block of each of its `parts` blobs. Fails if such a block is missing or corrupt.
-    pub(super) fn find(
+    pub(super) fn open(
         blobs: &dyn BlobStore,
         number: u32,
         parts: u32,
@@ -65,7 +65,7 @@ impl SortedRun {
         for part in 0..parts as usize {
             let blob = blob_of(number, part);
             blobs.read(blob, 0, &mut bytes)?;
-            let (counts, mut names) = block::open(&bytes, place(blob, 0))?;
+            let (counts, mut names) = block::open(&bytes, block_address(blob, 0))?;
             let mut first = Vec::new();
             names.next(&bytes, &mut first)?;
             found.push(RunPart { first: first.into(), counts });
@@ -85,7 +85,7 @@ impl SortedRun {
             self.recent.read(blobs, blob, part.counts.data * BLOCK, &mut bytes)?;
         }
         for (table, bytes) in bytes.chunks_exact(BLOCK).enumerate() {
-            let (_, mut names) = block::open(bytes, place(blob, part.counts.data + table))?;
+            let (_, mut names) = block::open(bytes, block_address(blob, part.counts.data + table))?;
             while names.next(bytes, &mut name)? {
                 if name.as_slice() > from {
                     return Ok((number, data_block));

@@ -10,7 +10,7 @@ impl KeyIndex {
     /// Scans the keys that start with `prefix` and sort after `after`. Returns `None` if the key index is incomplete.
     ///
     /// Reads from the device, so call it on a thread that may block.
-    pub(crate) fn with_prefix<'a>(
+    pub(crate) fn scan_prefix<'a>(
         &'a self,
         blobs: &'a dyn BlobStore,
         prefix: &str,
@@ -19,22 +19,26 @@ impl KeyIndex {
         // The lowest name after `after` is `after` with a NUL byte appended.
         let after = after.map_or(Vec::new(), |after| [after.as_bytes(), &[0]].concat());
         let from = name::FIRST_KEY.max(prefix.as_bytes()).max(&after);
-        Some(KeyScan::new(self, self.merge(blobs, from)?, prefix))
+        Some(KeyScan::new(self, self.merge_cursor(blobs, from)?, prefix))
     }
 
     /// Scans the key hashes of all objects with `tag`. Returns `None` if the key index is incomplete or the tag is invalid.
     ///
     /// Reads from the device, so call it on a thread that may block.
-    pub(crate) fn with_tag<'a>(
+    pub(crate) fn scan_tag<'a>(
         &'a self,
         blobs: &'a dyn BlobStore,
         tag: &str,
     ) -> Option<TagScan<'a>> {
         let prefix = name::tag_prefix(tag)?;
-        Some(TagScan::new(self, self.merge(blobs, &prefix)?, prefix))
+        Some(TagScan::new(self, self.merge_cursor(blobs, &prefix)?, prefix))
     }
 
-    fn merge<'a>(&'a self, blobs: &'a dyn BlobStore, from: &[u8]) -> Option<MergeCursor<'a>> {
+    fn merge_cursor<'a>(
+        &'a self,
+        blobs: &'a dyn BlobStore,
+        from: &[u8],
+    ) -> Option<MergeCursor<'a>> {
         let (runs, sets) = {
             let state = self.state.lock();
             if !state.is_loaded || state.missing.is_some() {
@@ -44,7 +48,7 @@ impl KeyIndex {
             (state.runs.clone(), sets)
         };
         MergeCursor::new(blobs, &runs, sets, from)
-            .map_err(|unreadable| self.give_up(unreadable))
+            .map_err(|unreadable| self.retire_unreadable(unreadable))
             .ok()
     }
 }
@@ -72,7 +76,7 @@ impl NameScan<'_> {
                 self.at_end = false;
                 Some(Ok(name))
             }
-            Err(unreadable) => Some(Err(self.keys.give_up(unreadable))),
+            Err(unreadable) => Some(Err(self.keys.retire_unreadable(unreadable))),
         }
     }
 }

@@ -11,10 +11,10 @@ use super::run::{SortedRun, blob_of};
 
 /// Maximum number of full memtables waiting to be written. Further memtables are dropped, and their entries are rebuilt later from the
 /// object headers.
-const MAX_FULL: usize = 2;
+const MAX_FULL_SETS: usize = 2;
 /// How many run IDs beyond the key index's manifest are checked at startup for leftovers of a crash. A sorted run is written before the
 /// manifest lists it, so a merge and each memtable flushed at shutdown can leave one.
-const UNLISTED_RUNS: u32 = 8;
+const MAX_UNLISTED_RUNS: u32 = 8;
 
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "four independent facts")]
@@ -74,7 +74,7 @@ impl KeyIndexState {
     pub(super) fn load(&mut self, loaded: LoadedRuns, stored: u64) {
         if loaded.since != MissingSince::Stored(stored) {
             // Counts from before a crash cannot be compared with those after it.
-            self.lose(MissingSince::Ever);
+            self.mark_incomplete(MissingSince::Ever);
         }
         self.runs = loaded.runs;
         self.retired = loaded.retired;
@@ -91,19 +91,19 @@ impl KeyIndexState {
 
     /// Queues the current memtable for writing, and starts an empty memtable. If the queue is full, drops the entries and schedules a
     /// rebuild instead, except at shutdown.
-    pub(super) fn set_newest_aside(&mut self) {
+    pub(super) fn rotate_memtable(&mut self) {
         let next = FreshNames::new(MissingSince::Stored(self.stored));
         let full = mem::replace(&mut self.newest, next);
-        if self.full.len() < MAX_FULL || self.is_stopped {
+        if self.full.len() < MAX_FULL_SETS || self.is_stopped {
             self.full.push_back(full);
         } else {
-            self.lose(full.since());
+            self.mark_incomplete(full.since());
         }
         self.is_pending = true;
     }
 
     /// Records that the objects from `since` on may be missing from the key index, which triggers a rebuild.
-    pub(super) fn lose(&mut self, since: MissingSince) {
+    pub(super) fn mark_incomplete(&mut self, since: MissingSince) {
         self.missing = Some(self.missing.map_or(since, |missing| missing.min(since)));
         self.losses += 1;
         self.is_unlisted = true;
@@ -120,12 +120,12 @@ impl KeyIndexState {
     }
 
     /// Builds the manifest of the current sorted runs, from which the key index is loaded after a restart.
-    pub(super) fn list(&self) -> RunList {
+    pub(super) fn to_run_list(&self) -> RunList {
         let sets = self.full.iter().chain([&self.newest]).map(|set| set.since());
         let since = sets.chain(self.missing).min().unwrap_or(MissingSince::Ever);
         let listed = |run: &Arc<SortedRun>| ListedRun {
             number: run.number,
-            parts: count(run.parts.len()),
+            parts: saturate_u32(run.parts.len()),
             size: run.size,
         };
         RunList {
@@ -145,15 +145,19 @@ impl KeyIndexState {
 
 impl RetiredRun {
     pub(super) fn new(run: &Arc<SortedRun>) -> Self {
-        Self { number: run.number, parts: count(run.parts.len()), readers: Arc::downgrade(run) }
+        Self {
+            number: run.number,
+            parts: saturate_u32(run.parts.len()),
+            readers: Arc::downgrade(run),
+        }
     }
 
     /// Creates the cleanup entry for a merge's output run, so that the output can be deleted after a crash. The part count is an upper
     /// bound.
-    pub(super) fn of_merge(number: u32, inputs: &[Arc<SortedRun>]) -> Self {
+    pub(super) fn for_merge_output(number: u32, inputs: &[Arc<SortedRun>]) -> Self {
         let parts: usize = inputs.iter().map(|run| run.parts.len()).sum();
         // Its blocks may be only half as full as those of the inputs.
-        Self::without_readers(number, count(2 * parts + 1))
+        Self::without_readers(number, saturate_u32(2 * parts + 1))
     }
 
     fn without_readers(number: u32, parts: u32) -> Self {
@@ -194,12 +198,12 @@ impl LoadedRuns {
             list.retired.iter().map(|(run, parts)| RetiredRun::without_readers(*run, *parts));
         let mut loaded = Self {
             since: list.since,
-            next_run: list.next_run.saturating_add(UNLISTED_RUNS),
+            next_run: list.next_run.saturating_add(MAX_UNLISTED_RUNS),
             runs: Vec::new(),
             retired: retired.collect(),
         };
         for run in list.runs {
-            match SortedRun::find(blobs, run.number, run.parts, run.size) {
+            match SortedRun::open(blobs, run.number, run.parts, run.size) {
                 Ok(found) => loaded.runs.push(Arc::new(found)),
                 Err(error) => {
                     tracing::warn!(%error, run = run.number, "a run of keys is damaged; the keys are collected again");
@@ -212,7 +216,7 @@ impl LoadedRuns {
         for number in list.next_run..loaded.next_run {
             let exists =
                 |part: &u32| blobs.read(blob_of(number, *part as usize), 0, &mut [0]).is_ok();
-            let parts = count((0..u32::MAX).take_while(exists).count());
+            let parts = saturate_u32((0..u32::MAX).take_while(exists).count());
             if parts > 0 {
                 loaded.retired.push(RetiredRun::without_readers(number, parts));
             }
@@ -221,6 +225,6 @@ impl LoadedRuns {
     }
 }
 
-fn count(len: usize) -> u32 {
+fn saturate_u32(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(u32::MAX)
 }

@@ -19,10 +19,10 @@ use super::state::{LoadedRuns, RetiredRun};
 const NAMES_PER_STEP: usize = 1 << 14;
 
 /// Delay before a failed write is tried again.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Delay before retrying to delete obsolete sorted runs that still have readers.
-const READERS_PAUSE: Duration = Duration::from_secs(1);
+const DELETE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl KeyIndex {
     /// Runs the worker thread, which flushes and merges the key index. After [`Self::stop`], flushes the remaining entries and returns.
@@ -31,13 +31,13 @@ impl KeyIndex {
         loop {
             let pause = match worker.step() {
                 Ok(StepOutcome::Worked) => Some(Duration::ZERO),
-                Ok(StepOutcome::Idle { has_retired }) => has_retired.then_some(READERS_PAUSE),
+                Ok(StepOutcome::Idle { has_retired }) => has_retired.then_some(DELETE_RETRY_DELAY),
                 Err(error) => {
                     tracing::warn!(%error, "keys could not be written or merged; it is tried again");
-                    Some(RETRY)
+                    Some(RETRY_DELAY)
                 }
             };
-            if !self.pause(pause) {
+            if !self.wait_for_work(pause) {
                 break;
             }
         }
@@ -88,7 +88,7 @@ impl<'a> KeyIndexWorker<'a> {
         objects: &'a dyn ObjectLookup,
     ) -> Self {
         let loaded = LoadedRuns::read(blobs);
-        keys.change(|state| state.load(loaded, keys.stored_at_start));
+        keys.update_and_notify(|state| state.load(loaded, keys.stored_at_start));
         Self { keys, blobs, objects, merging: None, is_unsettled: false, fruitless: 0 }
     }
 
@@ -101,7 +101,7 @@ impl<'a> KeyIndexWorker<'a> {
         }
         let has_retired = self.remove_retired()?;
         if let Some(merging) = self.merging.take() {
-            self.go_on(merging)?;
+            self.continue_merge(merging)?;
         } else if !self.begin_merge() {
             return Ok(StepOutcome::Idle { has_retired });
         }
@@ -113,10 +113,10 @@ impl<'a> KeyIndexWorker<'a> {
         if let Some(mut merging) = self.merging.take() {
             self.abandon(&mut merging.writer);
         }
-        self.keys.change(|state| {
+        self.keys.update_and_notify(|state| {
             state.is_stopped = true;
             if !state.newest.is_empty() {
-                state.set_newest_aside();
+                state.rotate_memtable();
             }
         });
         while self.write_full_set()? {}
@@ -126,14 +126,14 @@ impl<'a> KeyIndexWorker<'a> {
     }
 
     fn write_full_set(&mut self) -> io::Result<bool> {
-        let next = self.keys.change(|state| {
+        let next = self.keys.update_and_notify(|state| {
             let set = state.full.front().filter(|_| state.runs.len() < MAX_RUNS)?.clone();
             Some((set, state.take_run_number()))
         });
         let Some((set, number)) = next else { return Ok(false) };
         let mut writer = RunWriter::new(number);
         let run = self.write_run(&mut writer, set).inspect_err(|_| self.abandon(&mut writer))?;
-        self.keys.change(|state| {
+        self.keys.update_and_notify(|state| {
             state.full.pop_front();
             state.runs.extend(run.map(Arc::new));
             state.is_unlisted = true;
@@ -165,25 +165,25 @@ impl<'a> KeyIndexWorker<'a> {
             self.objects.settle()?;
             self.is_unsettled = false;
         }
-        let list = self.keys.change(|state| {
+        let list = self.keys.update_and_notify(|state| {
             state.is_unlisted = false;
-            state.list()
+            state.to_run_list()
         });
         list.write(self.blobs)
-            .inspect_err(|_| self.keys.change(|state| state.is_unlisted = true))?;
+            .inspect_err(|_| self.keys.update_and_notify(|state| state.is_unlisted = true))?;
         Ok(true)
     }
 
     /// Deletes the obsolete sorted runs that have no readers. Returns `true` if any obsolete runs remain.
     fn remove_retired(&self) -> io::Result<bool> {
         loop {
-            let next = self.keys.change(|state| {
+            let next = self.keys.update_and_notify(|state| {
                 let unread = |run: &RetiredRun| run.readers.strong_count() == 0;
                 state.retired.iter().position(unread).map(|at| state.retired.swap_remove(at))
             });
             let Some(run) = next else { break };
             if let Err(error) = run.remove(self.blobs) {
-                self.keys.change(|state| state.retired.push(run));
+                self.keys.update_and_notify(|state| state.retired.push(run));
                 return Err(error);
             }
         }
@@ -192,7 +192,7 @@ impl<'a> KeyIndexWorker<'a> {
 
     fn begin_merge(&mut self) -> bool {
         let objects = self.objects.count();
-        let next = self.keys.change(|state| {
+        let next = self.keys.update_and_notify(|state| {
             if state.retired.len() > MAX_RUNS {
                 return None;
             }
@@ -200,7 +200,7 @@ impl<'a> KeyIndexWorker<'a> {
             let chosen = next_merge(&sizes, objects, self.fruitless)?;
             let inputs: Vec<_> = chosen.iter().map(|run| state.runs[*run].clone()).collect();
             let number = state.take_run_number();
-            state.merging = Some(RetiredRun::of_merge(number, &inputs));
+            state.merging = Some(RetiredRun::for_merge_output(number, &inputs));
             Some((inputs, chosen.len() == sizes.len(), number))
         });
         let Some((inputs, is_of_all, number)) = next else { return false };
@@ -210,14 +210,14 @@ impl<'a> KeyIndexWorker<'a> {
                 self.merging = Some(Merging { inputs, merge, writer, dropped: 0, is_of_all });
             }
             Err(unreadable) => {
-                self.keys.change(|state| state.merging = None);
-                drop(self.keys.give_up(unreadable));
+                self.keys.update_and_notify(|state| state.merging = None);
+                drop(self.keys.retire_unreadable(unreadable));
             }
         }
         true
     }
 
-    fn go_on(&mut self, mut merging: Merging<'a>) -> io::Result<()> {
+    fn continue_merge(&mut self, mut merging: Merging<'a>) -> io::Result<()> {
         let mut name = Vec::new();
         for _ in 0..NAMES_PER_STEP {
             match merging.merge.next(&mut name) {
@@ -229,7 +229,7 @@ impl<'a> KeyIndexWorker<'a> {
                 Ok(false) => return self.end_merge(merging),
                 Err(unreadable) => {
                     self.abandon(&mut merging.writer);
-                    drop(self.keys.give_up(unreadable));
+                    drop(self.keys.retire_unreadable(unreadable));
                     return Ok(());
                 }
             }
@@ -257,7 +257,7 @@ impl<'a> KeyIndexWorker<'a> {
             let names: u64 = inputs.iter().map(|run| run.size.names()).sum();
             self.fruitless = if size.names() > names / 4 * 3 { size.names() } else { 0 };
         }
-        self.keys.change(|state| {
+        self.keys.update_and_notify(|state| {
             for input in &inputs {
                 state.retire(input.number);
             }
@@ -268,7 +268,7 @@ impl<'a> KeyIndexWorker<'a> {
                 while let Some(number) = state.runs.first().map(|run| run.number) {
                     state.retire(number);
                 }
-                state.lose(MissingSince::Ever);
+                state.mark_incomplete(MissingSince::Ever);
             }
         });
         Ok(())
@@ -279,7 +279,7 @@ impl<'a> KeyIndexWorker<'a> {
     fn abandon(&self, writer: &mut RunWriter) {
         let unfinished = RetiredRun::new(&Arc::new(writer.abandon()));
         let is_left = unfinished.remove(self.blobs).is_err();
-        self.keys.change(|state| {
+        self.keys.update_and_notify(|state| {
             state.merging.take_if(|merging| merging.number == unfinished.number);
             state.retired.extend(is_left.then_some(unfinished));
             // The next attempt has another number.

@@ -31,31 +31,31 @@ pub struct ObjectIter {
 /// parse numbers as doubles do not corrupt a cursor. Two keys are very unlikely to share these 53 bits.
 const CURSOR_SHIFT: u32 = 11;
 /// Maximum number of matching objects to collect up front from the key index. With more matches, the iterator scans all objects instead.
-const MOST_LISTED: u64 = 50_000;
+const MAX_INDEX_MATCHES: u64 = 50_000;
 /// Number of object headers to read in one batch. Headers are scattered over the file, so single reads would each pay the device latency.
-const READ_AHEAD: usize = 128;
+const READ_AHEAD_HEADERS: usize = 128;
 /// The cursor value of a finished iteration.
-const END: u64 = 1 << (64 - CURSOR_SHIFT);
+const END_CURSOR: u64 = 1 << (64 - CURSOR_SHIFT);
 
 impl ObjectIter {
     pub(crate) fn new(reads: Arc<ReadSide>, cursor: u64) -> Self {
-        let from = (cursor < END).then_some(cursor << CURSOR_SHIFT);
+        let from = (cursor < END_CURSOR).then_some(cursor << CURSOR_SHIFT);
         Self { reads, from, entries: Vec::new(), listed: false, read_to: None }
     }
 
     /// Creates an iterator over the objects whose keys start with `prefix`. It may also yield other objects, so the caller must filter.
     /// Blocks.
     pub(crate) fn with_prefix(listing: &Arc<ListContext>, prefix: &str, cursor: u64) -> Self {
-        Self::within(listing, &RuleScope::Prefix(prefix.into()), cursor)
+        Self::with_scope(listing, &RuleScope::Prefix(prefix.into()), cursor)
     }
 
     /// Creates an iterator over the objects that match `scope`. It may also yield other objects, so the caller must filter. Blocks.
-    pub(crate) fn within(listing: &Arc<ListContext>, scope: &RuleScope, cursor: u64) -> Self {
+    pub(crate) fn with_scope(listing: &Arc<ListContext>, scope: &RuleScope, cursor: u64) -> Self {
         let mut walk = Self::new(listing.reads.clone(), cursor);
         // If many objects match, a walk over all objects finds them soon enough.
-        let many = (walk.reads.catalog.index.client_objects() / 8).clamp(1000, MOST_LISTED);
+        let many = (walk.reads.catalog.index.client_objects() / 8).clamp(1000, MAX_INDEX_MATCHES);
         if let Some(from) = walk.from
-            && let Some(mut hashes) = names::covered(listing, scope, many)
+            && let Some(mut hashes) = names::hashes_in_scope(listing, scope, many)
         {
             hashes.retain(|hash| *hash >= from);
             hashes.sort_unstable_by(|a, b| b.cmp(a));
@@ -88,7 +88,7 @@ impl ObjectIter {
     /// advanced.
     pub(crate) async fn step(&mut self) -> (Option<Result<ObjectMeta, CacheError>>, bool) {
         let Some((hash, location)) = self.peek() else { return (None, false) };
-        if self.read_to < Some(hash) && unknown(&self.reads, location).is_some() {
+        if self.read_to < Some(hash) && pin_if_uncached(&self.reads, location).is_some() {
             self.read_ahead().await;
             // The object may have been moved meanwhile.
             return (None, false);
@@ -96,11 +96,11 @@ impl ObjectIter {
         let found = match pin(&self.reads, location) {
             Some((version, _guard)) => match self.reads.catalog.descriptions.peek(version) {
                 Some(description) => Ok(Some(description)),
-                None => self.reads.load(version).await,
+                None => self.reads.load_header(version).await,
             },
             None => Ok(None),
         };
-        self.pass(hash);
+        self.advance_past(hash);
         let catalog = &self.reads.catalog;
         let listed = found.map(|found| {
             let shown = found.filter(|description| {
@@ -117,18 +117,18 @@ impl ObjectIter {
         match self.from {
             // Rounded up, so that no object is returned twice.
             Some(from) => from.div_ceil(1 << CURSOR_SHIFT),
-            None => END,
+            None => END_CURSOR,
         }
     }
 
     /// Pins and returns the next object. Blocks, so it is meant for the cache's background threads.
     pub(crate) fn next_pinned_blocking(&mut self) -> Option<Result<Object, CacheError>> {
         let (hash, location) = self.peek()?;
-        self.pass(hash);
-        Some(Object::pin_blocking(&self.reads, hash, location).map(Object::holding))
+        self.advance_past(hash);
+        Some(Object::pin_blocking(&self.reads, hash, location).map(Object::with_pinned_parts))
     }
 
-    /// Returns the next index entry without advancing. Call [`Self::pass`] to advance.
+    /// Returns the next index entry without advancing. Call [`Self::advance_past`] to advance.
     fn peek(&mut self) -> Option<(u64, Location)> {
         let index = &self.reads.catalog.index;
         if self.listed {
@@ -162,24 +162,26 @@ impl ObjectIter {
         None
     }
 
-    fn pass(&mut self, hash: u64) {
+    fn advance_past(&mut self, hash: u64) {
         self.entries.pop();
         self.from = hash.checked_add(1);
     }
 
     /// Prefetches the headers of the next entries. Errors are ignored here, and surface when each entry is read.
     async fn read_ahead(&mut self) {
-        let next = self.entries[self.entries.len().saturating_sub(READ_AHEAD)..].to_vec();
+        let next = self.entries[self.entries.len().saturating_sub(READ_AHEAD_HEADERS)..].to_vec();
         self.read_to = next.first().map(|(hash, _)| *hash);
         let reads = self.reads.clone();
         let job = move || {
             if let Some(file) = reads.disk.device.file() {
-                for (version, _pin) in next.iter().filter_map(|(_, at)| unknown(&reads, *at)) {
+                for (version, _pin) in
+                    next.iter().filter_map(|(_, at)| pin_if_uncached(&reads, *at))
+                {
                     file.will_need(version.unit * UNIT_BYTES, BLOCK_BYTES);
                 }
             }
-            for (version, _pin) in next.iter().filter_map(|(_, at)| unknown(&reads, *at)) {
-                if let Ok(description) = reads.load_blocking(version) {
+            for (version, _pin) in next.iter().filter_map(|(_, at)| pin_if_uncached(&reads, *at)) {
+                if let Ok(description) = reads.load_header_blocking(version) {
                     reads.catalog.descriptions.insert(description);
                 }
             }
@@ -195,7 +197,7 @@ fn pin(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'
 
 /// Pins the extent at `location` if its header still has to be read from disk. Returns `None` if the header is cached or the extent is
 /// gone.
-fn unknown(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'_>)> {
+fn pin_if_uncached(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'_>)> {
     pin(reads, location).filter(|(version, _)| reads.catalog.descriptions.peek(*version).is_none())
 }
 
@@ -209,7 +211,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
         let cache = builder.open().await.expect("opens");
-        for number in 0..READ_AHEAD + 20 {
+        for number in 0..READ_AHEAD_HEADERS + 20 {
             cache.store(&format!("a/{number}"), "body".into()).await.expect("stored");
         }
         let engine = cache.engine();
@@ -220,12 +222,13 @@ mod tests {
             engine.catalog.descriptions.remove(pin(&engine.reads, *location).expect("pinned").0);
         }
         walk.next().await.expect("an object").expect("read");
-        let left = walk.entries.iter().filter(|(_, at)| unknown(&engine.reads, *at).is_some());
+        let left =
+            walk.entries.iter().filter(|(_, at)| pin_if_uncached(&engine.reads, *at).is_some());
         assert_eq!(left.count(), 20);
         let mut count = 1;
         while let Some(meta) = walk.next().await {
             count += usize::from(meta.is_ok());
         }
-        assert_eq!(count, READ_AHEAD + 20);
+        assert_eq!(count, READ_AHEAD_HEADERS + 20);
     }
 }

@@ -5,10 +5,10 @@ use crate::format::location::{ExtentRole, Location};
 use crate::format::units::UNIT_BYTES;
 use crate::list::ListContext;
 use crate::list::names::KeyIndexBackend;
-use crate::list::walk::{VisitedHeader, WalkError, walk, walk_over};
+use crate::list::walk::{VisitedHeader, WalkError, walk, walk_entries};
 
 /// Maximum number of headers read in one pass over the file. The index entries for one pass take 8 MiB.
-const READ_TOGETHER: usize = 512 * 1024;
+const MAX_HEADERS_PER_PASS: usize = 512 * 1024;
 
 /// Calls `visit` with the key, disk usage and attributes of each object under `prefixes`. The attributes may be empty unless
 /// `needs_attributes(key)` is true. Returns `false` if the scan was incomplete.
@@ -27,7 +27,7 @@ pub(crate) fn measure(
 }
 
 /// Calls `visit` with each key that starts with one of `prefixes`. Returns `false` if the scan was incomplete.
-pub(crate) fn each_key(
+pub(crate) fn for_each_key(
     listing: &Arc<ListContext>,
     prefixes: &[String],
     mut visit: impl FnMut(&str),
@@ -45,12 +45,12 @@ fn scan(
     let catalog = &listing.catalog;
     let mut unread = Vec::new();
     for (done, prefix) in prefixes.iter().enumerate() {
-        let Some(keys) = listing.keys.with_prefix(&keeper, prefix, None) else {
+        let Some(keys) = listing.keys.scan_prefix(&keeper, prefix, None) else {
             let is_left = |key: &str| prefixes[done..].iter().any(|prefix| key.starts_with(prefix));
-            return read(listing, &mut unread, &mut visit)
+            return visit_headers(listing, &mut unread, &mut visit)
                 && walk(&listing.reads, |header| {
                     if is_left(header.key) {
-                        visit(header.key, bytes(header), header.attributes);
+                        visit(header.key, disk_usage_of(header), header.attributes);
                     }
                     true
                 })
@@ -66,24 +66,26 @@ fn scan(
             } else {
                 visit(&key, location.size_units() * UNIT_BYTES, &[]);
             }
-            if unread.len() == READ_TOGETHER && !read(listing, &mut unread, &mut visit) {
+            if unread.len() == MAX_HEADERS_PER_PASS
+                && !visit_headers(listing, &mut unread, &mut visit)
+            {
                 return false;
             }
         }
     }
-    read(listing, &mut unread, &mut visit)
+    visit_headers(listing, &mut unread, &mut visit)
 }
 
 /// Reads the header of each entry, passes its key, size and attributes to `visit`, and clears `entries`. Returns `false` if some headers
 /// could not be read.
-fn read(
+fn visit_headers(
     listing: &ListContext,
     entries: &mut Vec<(u64, Location)>,
     visit: &mut impl FnMut(&str, u64, &[u8]),
 ) -> bool {
     let is_whole = entries.is_empty()
-        || walk_over(&listing.reads, entries, &mut |header| {
-            visit(header.key, bytes(header), header.attributes);
+        || walk_entries(&listing.reads, entries, &mut |header| {
+            visit(header.key, disk_usage_of(header), header.attributes);
             true
         })
         .inspect_err(WalkError::log)
@@ -92,7 +94,7 @@ fn read(
     is_whole
 }
 
-fn bytes(header: &VisitedHeader<'_>) -> u64 {
+fn disk_usage_of(header: &VisitedHeader<'_>) -> u64 {
     let parts = header.divided.map_or(0, |divided| divided.extents_len(header.body_len));
     header.location.size_units() * UNIT_BYTES + parts
 }
@@ -129,7 +131,7 @@ mod tests {
         writer.finish(None).await.expect("stored");
         assert!(cache.remove("a/gone").await.expect("removed"));
         let listing = &cache.engine().listing;
-        let is_sorted = || crate::list::names::sorted(listing, "", None, 1).is_some();
+        let is_sorted = || crate::list::names::sorted_keys(listing, "", None, 1).is_some();
         wait_until("the sorted keys", is_sorted);
         let found = measured(&cache);
         assert_eq!(found.keys().collect::<Vec<_>>(), ["a/large", "a/small", "c"]);

@@ -52,7 +52,7 @@ pub(crate) fn run(listing: &Arc<ListContext>) {
 }
 
 /// Runs the thread that rebuilds missing key index entries from the object headers. Returns when the key index is stopped.
-pub(crate) fn collect(listing: &Arc<ListContext>) {
+pub(crate) fn run_rebuilder(listing: &Arc<ListContext>) {
     while let Some(collection) = listing.keys.wait_until_missing() {
         let add = |header: &VisitedHeader<'_>| {
             collection.add(header.key, header.tags.iter().copied(), header.hash)
@@ -65,7 +65,7 @@ pub(crate) fn collect(listing: &Arc<ListContext>) {
 
 /// Returns up to `at_most` keys, in order, that start with `prefix` and sort after `after`. Returns `None` if the key index is incomplete.
 /// Blocks.
-pub(crate) fn sorted(
+pub(crate) fn sorted_keys(
     listing: &Arc<ListContext>,
     prefix: &str,
     after: Option<&str>,
@@ -73,7 +73,7 @@ pub(crate) fn sorted(
 ) -> Option<Vec<String>> {
     let keeper = KeyIndexBackend(listing);
     let mut keys = Vec::new();
-    let mut found = listing.keys.with_prefix(&keeper, prefix, after)?;
+    let mut found = listing.keys.scan_prefix(&keeper, prefix, after)?;
     while keys.len() < at_most
         && let Some(key) = found.next()
     {
@@ -87,7 +87,7 @@ pub(crate) fn sorted(
 
 /// Returns the key hashes of all objects that match `scope`, possibly with false positives. Returns `None` if the key index is incomplete,
 /// the prefix is empty, or there are more than `at_most` hashes. Blocks.
-pub(crate) fn covered(
+pub(crate) fn hashes_in_scope(
     listing: &Arc<ListContext>,
     scope: &RuleScope,
     at_most: u64,
@@ -102,10 +102,10 @@ pub(crate) fn covered(
         RuleScope::Prefix(prefix) if prefix.is_empty() => false,
         RuleScope::Prefix(prefix) => listing
             .keys
-            .with_prefix(&keeper, prefix, None)?
+            .scan_prefix(&keeper, prefix, None)?
             .all(|key| key.is_ok_and(|key| add(listing.catalog.hash(&key)))),
         RuleScope::Tag(tag) => {
-            listing.keys.with_tag(&keeper, tag)?.all(|hash| hash.is_ok_and(&mut add))
+            listing.keys.scan_tag(&keeper, tag)?.all(|hash| hash.is_ok_and(&mut add))
         }
     };
     complete.then_some(hashes)
@@ -131,7 +131,7 @@ mod tests {
             cache.store_with(&key, "body".into(), options).await.expect("stored");
         }
         for scope in [RuleScope::Prefix("few/".into()), RuleScope::Tag("few".into())] {
-            let found = || covered(&cache.engine().listing, &scope, 20);
+            let found = || hashes_in_scope(&cache.engine().listing, &scope, 20);
             // A new cache first looks for names that it may have stored before.
             wait_until("the sorted keys", || found().is_some());
             assert_eq!(found().map(|hashes| hashes.len()), Some(5), "{scope:?}");

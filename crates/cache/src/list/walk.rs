@@ -16,18 +16,18 @@ use crate::read::{Object, ReadSide};
 use crate::state::disk::Disk;
 
 /// Number of index entries that are sorted by file offset in one batch. A batch takes 32 MiB.
-const SORTED_TOGETHER: usize = 2 << 20;
+const SORT_BATCH_ENTRIES: usize = 2 << 20;
 /// Number of index entries whose headers are prefetched together.
-const AHEAD: usize = 64;
+const PREFETCH_HEADERS: usize = 64;
 /// If object headers are less than this many bytes apart on average, a scan uses large sequential reads instead of one read per header.
-const DENSE_BYTES: u64 = 16 * 1024;
+const DENSE_GAP_BYTES: u64 = 16 * 1024;
 /// The size of each sequential read when scanning closely spaced object headers.
 const DENSE_READ_BYTES: usize = 256 * 1024;
 
 /// Maximum number of consecutive unreadable headers. Each one drops its object, so at this limit the scan assumes a failing disk and stops.
-const MAX_LOST: u32 = 8;
+const MAX_UNREADABLE_HEADERS: u32 = 8;
 /// Delay after a failed header scan, so that a retry does not immediately fail again or drop more objects.
-const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+const FAILED_SCAN_DELAY: Duration = Duration::from_millis(250);
 
 /// Why a scan of the headers ended early.
 #[derive(Debug, Error)]
@@ -77,10 +77,10 @@ pub(crate) fn walk(
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut shard_entries);
         entries.extend(shard_entries.drain(..).filter(|(_, at)| !at.is_internal()));
-        if entries.len() < SORTED_TOGETHER && shard + 1 < index.shards() {
+        if entries.len() < SORT_BATCH_ENTRIES && shard + 1 < index.shards() {
             continue;
         }
-        walk_over(reads, &mut entries, &mut visit)?;
+        walk_entries(reads, &mut entries, &mut visit)?;
         entries.clear();
     }
     Ok(())
@@ -88,17 +88,17 @@ pub(crate) fn walk(
 
 /// Sorts `entries` by file offset, and calls `visit` with each object's header. Fails if `visit` returns `false` or reads
 /// fail. Blocks.
-pub(crate) fn walk_over(
+pub(crate) fn walk_entries(
     reads: &Arc<ReadSide>,
     entries: &mut [(u64, Location)],
     visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
 ) -> Result<(), WalkError> {
-    let buffer = reads.disk.aligned(DENSE_READ_BYTES).map_err(WalkError::NoBuffer)?;
+    let buffer = reads.disk.aligned_buffer(DENSE_READ_BYTES).map_err(WalkError::NoBuffer)?;
     let mut window = Window { disk: &reads.disk, buffer, held: 0..0, has_failed: false };
     let mut lost = 0;
     entries.sort_unstable_by_key(|(_, location)| location.unit());
-    for some in entries.chunks(AHEAD) {
-        let is_dense = window.look_ahead(some);
+    for some in entries.chunks(PREFETCH_HEADERS) {
+        let is_dense = window.check_dense_or_prefetch(some);
         for (hash, location) in some {
             match window.visit(*hash, *location, is_dense, visit) {
                 Some(true) => {}
@@ -107,8 +107,8 @@ pub(crate) fn walk_over(
             }
             let is_lost = window.has_failed && reads.catalog.is_gone(*hash, *location);
             lost = if is_lost { lost + 1 } else { 0 };
-            if lost == MAX_LOST {
-                std::thread::sleep(FAILURE_PAUSE);
+            if lost == MAX_UNREADABLE_HEADERS {
+                std::thread::sleep(FAILED_SCAN_DELAY);
                 return Err(WalkError::Lost);
             }
         }
@@ -124,7 +124,7 @@ fn visit_pinned(
     visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
 ) -> Result<(), WalkError> {
     let object = Object::try_pin_latest(reads, hash, location).map_err(|error| {
-        std::thread::sleep(FAILURE_PAUSE);
+        std::thread::sleep(FAILED_SCAN_DELAY);
         WalkError::Read(error)
     })?;
     let Some(object) = object else {
@@ -158,10 +158,10 @@ struct Window<'a> {
 
 impl Window<'_> {
     /// Returns `true` if the headers of `entries` are close enough together for sequential reads. Otherwise starts to prefetch each header.
-    fn look_ahead(&self, entries: &[(u64, Location)]) -> bool {
+    fn check_dense_or_prefetch(&self, entries: &[(u64, Location)]) -> bool {
         let offsets = || entries.iter().map(|(_, location)| location.unit() * UNIT_BYTES);
         let span = offsets().next_back().unwrap_or(0) - offsets().next().unwrap_or(0);
-        let is_dense = span < entries.len() as u64 * DENSE_BYTES && entries.len() > 1;
+        let is_dense = span < entries.len() as u64 * DENSE_GAP_BYTES && entries.len() > 1;
         if let Some(file) = self.disk.device.file().filter(|_| !is_dense) {
             offsets().for_each(|offset| file.will_need(offset, BLOCK_BYTES));
         }

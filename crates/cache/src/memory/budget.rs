@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::decide::{self, LONGEST_PAUSE};
-use super::hidden::{BALLAST_PAUSE, HiddenLimit};
+use super::decide::{self, MAX_CHECK_INTERVAL};
+use super::hidden::{BALLAST_CHECK_INTERVAL, HiddenLimit};
 use super::system::{MemoryReading, SystemMemory};
 
 /// While the RAM cache is idle, the thread that monitors memory stops polling, unless memory pressure holds the cache's limit below this
 /// size. Such a small cache might never allocate, so nothing would wake the thread to raise the limit.
-const USEFUL_BYTES: u64 = 64 << 20;
+const MIN_IDLE_LIMIT_BYTES: u64 = 64 << 20;
 /// Available memory is measured again whenever the RAM cache has allocated this many bytes, because the polling interval allows only for
 /// the growth of other processes.
 const GROWTH_STEP_BYTES: u64 = 32 << 20;
 /// Delay before retrying a failed measurement of the available memory.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How many times more a disk read costs per byte for a small object than for a 2 MiB frame. Used to split memory between the page cache
 /// and frames (the RAM cache).
 const SMALL_READ_WEIGHT: u64 = 32;
@@ -90,7 +90,7 @@ impl MemoryBudget {
     }
 
     /// Measures available memory, and returns the new limit for frames (the RAM cache). `resident` returns their current size in bytes.
-    pub(crate) fn review(&self, resident: impl Fn() -> u64) -> FrameAllowance {
+    pub(crate) fn update_allowance(&self, resident: impl Fn() -> u64) -> FrameAllowance {
         let before = resident();
         let reading = self.system().read();
         // Frames that came or went during the reading may count as available, and must not count twice.
@@ -100,14 +100,14 @@ impl MemoryBudget {
         // Only the second idle reading rests, because a frame that was just allowed may not be resident yet.
         let is_resting = std::mem::replace(&mut state.is_idle, after == 0) && after == 0;
         match &mut state.hidden {
-            Some(hidden) if is_resting => hidden.rest(),
-            Some(_) if after > 0 => self.measure(&mut state, after),
+            Some(hidden) if is_resting => hidden.free_ballast(),
+            Some(_) if after > 0 => self.probe_hidden_limit(&mut state, after),
             _ => {}
         }
         let limit = state.ceiling().min(state.setting);
         let pause = match after {
-            0 if is_resting && limit >= state.setting.min(USEFUL_BYTES) => None,
-            0 => Some(LONGEST_PAUSE),
+            0 if is_resting && limit >= state.setting.min(MIN_IDLE_LIMIT_BYTES) => None,
+            0 => Some(MAX_CHECK_INTERVAL),
             _ => Some(pause),
         };
         FrameAllowance { limit, pause }
@@ -115,7 +115,7 @@ impl MemoryBudget {
 
     /// Requests `bytes` more memory for the RAM cache, whose current size is `resident` bytes. Returns the size to which available memory
     /// lets the cache grow, or `None` if the request is denied. Usually makes no system call, or one if a cgroup limit is unreadable.
-    pub(crate) fn claim(&self, resident: u64, bytes: u64) -> Option<u64> {
+    pub(crate) fn try_grow(&self, resident: u64, bytes: u64) -> Option<u64> {
         let mut state = self.state.lock();
         let is_full = |state: &State| state.hidden.as_ref().is_some_and(HiddenLimit::is_full);
         let has_slack = |state: &State| {
@@ -130,7 +130,7 @@ impl MemoryBudget {
                 && state.hidden.as_mut().is_some_and(|hidden| !hidden.has_ballast())
         {
             self.note_reading(&mut state, self.system().read(), resident);
-            self.measure(&mut state, resident);
+            self.probe_hidden_limit(&mut state, resident);
             self.wake(&mut state);
         }
         if is_full(&state) || !has_slack(&state) {
@@ -152,7 +152,7 @@ impl MemoryBudget {
 
     /// Probes for an unreadable cgroup limit by refilling the ballast (reclaimable probe memory). Lowers the memory limit if the ballast
     /// does not fit, unless a visible cgroup limit is the cause.
-    fn measure(&self, state: &mut State, resident: u64) {
+    fn probe_hidden_limit(&self, state: &mut State, resident: u64) {
         let Some(hidden) = state.hidden.as_mut().filter(|_| !state.is_at_limit) else { return };
         let missing = hidden.restore_ballast();
         if missing > 0 && !self.system().read().is_ok_and(|reading| reading.is_at_limit) {
@@ -171,7 +171,7 @@ impl MemoryBudget {
         let Ok(MemoryReading { rooms, is_hidden, is_at_limit }) = reading else {
             // Without figures, frames must take no new pages.
             state.estimate = Some(Estimate { ceiling: state.ceiling().min(resident), slack: 0 });
-            return RETRY_PAUSE;
+            return RETRY_DELAY;
         };
         let shared = decide::ceiling(resident, &rooms);
         let slack = decide::slack(&rooms);
@@ -181,7 +181,11 @@ impl MemoryBudget {
         state.estimate = Some(Estimate { ceiling: shared - for_page_cache, slack });
         state.is_at_limit = is_at_limit;
         state.hidden = is_hidden.then(|| state.hidden.take().unwrap_or_default());
-        decide::pause(slack).min(if is_hidden { BALLAST_PAUSE } else { LONGEST_PAUSE })
+        decide::next_check_delay(slack).min(if is_hidden {
+            BALLAST_CHECK_INTERVAL
+        } else {
+            MAX_CHECK_INTERVAL
+        })
     }
 
     /// Waits until the next memory measurement is due. Returns `false` on shutdown.
@@ -229,7 +233,7 @@ mod tests {
     fn budget() -> (MemoryBudget, impl Fn(u64)) {
         let root = tempfile::tempdir().expect("a folder");
         std::fs::create_dir(root.path().join("proc")).expect("made");
-        let system = SystemMemory::below(root.path()).into();
+        let system = SystemMemory::with_root(root.path()).into();
         let budget = MemoryBudget { system, ..MemoryBudget::default() };
         budget.set(500 * MIB);
         assert!(budget.wait(None));
@@ -244,7 +248,7 @@ mod tests {
         let (budget, leave) = budget();
         for (available, resident, limit) in [(900, 0, 500), (28, 500, 400), (700, 400, 500)] {
             leave(available);
-            assert_eq!(budget.review(|| resident * MIB).limit, limit * MIB);
+            assert_eq!(budget.update_allowance(|| resident * MIB).limit, limit * MIB);
         }
     }
 
@@ -253,11 +257,11 @@ mod tests {
         let (budget, leave) = budget();
         leave(900);
         assert_eq!(
-            [0, 0].map(|resident| budget.review(|| resident).pause),
-            [Some(LONGEST_PAUSE), None]
+            [0, 0].map(|resident| budget.update_allowance(|| resident).pause),
+            [Some(MAX_CHECK_INTERVAL), None]
         );
         leave(130);
-        assert_eq!(budget.claim(0, 2 * MIB), Some(2 * MIB));
+        assert_eq!(budget.try_grow(0, 2 * MIB), Some(2 * MIB));
         assert!(budget.wait(None));
     }
 
@@ -266,10 +270,10 @@ mod tests {
         for (kept_mib, expected) in [(0, 100), (2, 32)] {
             let (budget, leave) = budget();
             leave(128);
-            budget.review(|| 400 * MIB);
+            budget.update_allowance(|| 400 * MIB);
             let is_replaced = |count: &u64| {
                 leave(128 - count * kept_mib);
-                budget.claim(400 * MIB, 2 * MIB).is_some()
+                budget.try_grow(400 * MIB, 2 * MIB).is_some()
             };
             assert_eq!((0..100).take_while(is_replaced).count(), expected);
         }
@@ -279,12 +283,12 @@ mod tests {
     fn small_objects_get_up_to_a_third_while_they_miss() {
         let (budget, leave) = budget();
         leave(128);
-        let limit_mib = || budget.review(|| 300 * MIB).limit / MIB;
+        let limit_mib = || budget.update_allowance(|| 300 * MIB).limit / MIB;
         budget.note_small_miss(40 * MIB);
         assert_eq!(limit_mib(), 260);
         budget.note_small_miss(4000 * MIB);
         assert_eq!(limit_mib(), 200);
-        (0..1600).for_each(|_| _ = budget.claim(300 * MIB, 2 * MIB));
+        (0..1600).for_each(|_| _ = budget.try_grow(300 * MIB, 2 * MIB));
         assert_eq!(limit_mib(), 300);
     }
 
@@ -292,11 +296,17 @@ mod tests {
     fn the_thread_rests_only_while_frames_can_wake_it() {
         let (budget, leave) = budget();
         leave(100);
-        budget.review(|| 0);
-        assert_eq!(budget.review(|| 0), FrameAllowance { limit: 0, pause: Some(LONGEST_PAUSE) });
+        budget.update_allowance(|| 0);
+        assert_eq!(
+            budget.update_allowance(|| 0),
+            FrameAllowance { limit: 0, pause: Some(MAX_CHECK_INTERVAL) }
+        );
         budget.set(0);
-        assert_eq!(budget.review(|| 0).pause, None);
-        assert!(budget.review(|| 2 * MIB).pause.is_some(), "a reader still holds a frame");
+        assert_eq!(budget.update_allowance(|| 0).pause, None);
+        assert!(
+            budget.update_allowance(|| 2 * MIB).pause.is_some(),
+            "a reader still holds a frame"
+        );
         budget.stop();
         assert!(!budget.wait(None));
     }

@@ -7,16 +7,16 @@ use super::system::MemoryRoom;
 const SMALL_CACHE_BYTES: u64 = 1 << 30;
 /// How fast another process is assumed to take memory: 4 GiB/s.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
-const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
-pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-const LEAST_HEADROOM_BYTES: u64 = 64 << 20;
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+pub(super) const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const MIN_HEADROOM_BYTES: u64 = 64 << 20;
 /// Maximum memory left free for other processes. This covers their assumed growth over the longest interval between measurements; more
 /// would only shrink the RAM cache on a large, busy machine.
-const MOST_HEADROOM_BYTES: u64 = 4 << 30;
+const MAX_HEADROOM_BYTES: u64 = 4 << 30;
 
 /// Returns the default memory limit for frames (the RAM cache), given a disk cache of `size` bytes. Uses most of a cgroup limit, which is
 /// meant for this process, but only half of a machine's memory, which may be shared.
-pub(crate) fn default_setting(size: u64, machine: u64, group_limit: Option<u64>) -> u64 {
+pub(crate) fn default_memory_limit(size: u64, machine: u64, group_limit: Option<u64>) -> u64 {
     let max_bytes = group_limit.map_or(machine / 2, |limit| limit.saturating_sub(headroom(limit)));
     if size > SMALL_CACHE_BYTES { size.min(max_bytes) } else { 0 }
 }
@@ -24,28 +24,29 @@ pub(crate) fn default_setting(size: u64, machine: u64, group_limit: Option<u64>)
 /// Returns the size to which the RAM cache can grow while the machine and each cgroup keep a reserve of free memory. `resident` is the
 /// cache's current size in bytes.
 pub(super) fn ceiling(resident: u64, rooms: &[MemoryRoom]) -> u64 {
-    let of = |room| resident.saturating_add(available(room)).saturating_sub(headroom(room.limit));
+    let of =
+        |room| resident.saturating_add(available_bytes(room)).saturating_sub(headroom(room.limit));
     rooms.iter().map(of).min().unwrap_or(u64::MAX)
 }
 
 /// Returns how many bytes can be allocated before the machine or a cgroup is down to half of its free headroom.
 pub(super) fn slack(rooms: &[MemoryRoom]) -> u64 {
-    let of = |room| available(room).saturating_sub(headroom(room.limit) / 2);
+    let of = |room| available_bytes(room).saturating_sub(headroom(room.limit) / 2);
     rooms.iter().map(of).min().unwrap_or(u64::MAX)
 }
 
 /// Returns the delay until the next memory measurement: the time that a fast-growing process needs to allocate `slack` bytes, within fixed
 /// bounds.
-pub(super) fn pause(slack: u64) -> Duration {
-    Duration::from_millis(slack / GROWTH_BYTES_PER_MS).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+pub(super) fn next_check_delay(slack: u64) -> Duration {
+    Duration::from_millis(slack / GROWTH_BYTES_PER_MS).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)
 }
 
-fn available(room: &MemoryRoom) -> u64 {
+fn available_bytes(room: &MemoryRoom) -> u64 {
     room.available.min(room.limit)
 }
 
 fn headroom(limit: u64) -> u64 {
-    (limit / 8).clamp(LEAST_HEADROOM_BYTES, MOST_HEADROOM_BYTES)
+    (limit / 8).clamp(MIN_HEADROOM_BYTES, MAX_HEADROOM_BYTES)
 }
 
 #[cfg(test)]
@@ -64,7 +65,7 @@ mod tests {
             (8192, Some(256), 192),
             (8192, Some(50), 0),
         ] {
-            let chosen = default_setting(size * MIB, 16_384 * MIB, limit.map(|mib| mib * MIB));
+            let chosen = default_memory_limit(size * MIB, 16_384 * MIB, limit.map(|mib| mib * MIB));
             assert_eq!(chosen, expected * MIB, "{size} {limit:?}");
         }
     }
@@ -88,9 +89,12 @@ mod tests {
                 available: free * MIB,
             };
             let rooms: Vec<_> = rooms.iter().map(room).collect();
-            let decided = (ceiling(resident * MIB, &rooms) / MIB, pause(slack(&rooms)).as_millis());
+            let decided = (
+                ceiling(resident * MIB, &rooms) / MIB,
+                next_check_delay(slack(&rooms)).as_millis(),
+            );
             assert_eq!(decided, (max_bytes, pause_ms), "{rooms:?}");
         }
-        assert_eq!((ceiling(0, &[]), pause(slack(&[]))), (u64::MAX, LONGEST_PAUSE));
+        assert_eq!((ceiling(0, &[]), next_check_delay(slack(&[]))), (u64::MAX, MAX_CHECK_INTERVAL));
     }
 }

@@ -13,13 +13,13 @@ use crate::sys::ballast::Ballast;
 const BALLAST_BYTES: usize = 64 << 20;
 /// Interval between checks of the ballast (reclaimable probe memory). Also the time that the RAM cache gets to shrink before the ballast is
 /// refilled.
-pub(super) const BALLAST_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const BALLAST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum useful size of frames (the RAM cache), in bytes. A smaller size is not worth the cost of probing for the memory limit.
-const LEAST_BYTES: u64 = 16 << 20;
+const MIN_USEFUL_BYTES: u64 = 16 << 20;
 /// The time in which the RAM cache's limit would grow from zero back to its peak. Sets the rate of recovery after a full cgroup has forced
 /// the limit down.
 const REGROWTH_SECONDS: u64 = 256;
-const LEAST_GROWTH_BYTES_PER_SECOND: u64 = 2 << 20;
+const MIN_GROWTH_BYTES_PER_SECOND: u64 = 2 << 20;
 
 /// Detects a cgroup memory limit that the process cannot read. It holds a *ballast*: probe memory that the kernel reclaims when the cgroup
 /// is full.
@@ -48,9 +48,11 @@ impl Cutback {
     }
 
     fn ceiling(self, now: Instant) -> u64 {
-        let rate = (self.peak / REGROWTH_SECONDS).max(LEAST_GROWTH_BYTES_PER_SECOND);
+        let rate = (self.peak / REGROWTH_SECONDS).max(MIN_GROWTH_BYTES_PER_SECOND);
         let grown = rate.saturating_mul(now.saturating_duration_since(self.at).as_secs());
-        Some(self.left.saturating_add(grown)).filter(|bytes| *bytes >= LEAST_BYTES).unwrap_or(0)
+        Some(self.left.saturating_add(grown))
+            .filter(|bytes| *bytes >= MIN_USEFUL_BYTES)
+            .unwrap_or(0)
     }
 }
 
@@ -60,10 +62,10 @@ impl HiddenLimit {
         self.cutback.map_or(u64::MAX, |cutback| cutback.ceiling(Instant::now()))
     }
 
-    /// Whether the RAM cache must not allocate, because the cgroup was found full within the last [`BALLAST_PAUSE`] or the cache's limit
-    /// has dropped to zero.
+    /// Whether the RAM cache must not allocate, because the cgroup was found full within the last [`BALLAST_CHECK_INTERVAL`] or the cache's
+    /// limit has dropped to zero.
     pub(super) fn is_full(&self) -> bool {
-        self.cutback.is_some_and(|cutback| cutback.at.elapsed() < BALLAST_PAUSE)
+        self.cutback.is_some_and(|cutback| cutback.at.elapsed() < BALLAST_CHECK_INTERVAL)
             || self.ceiling() == 0
     }
 
@@ -80,7 +82,7 @@ impl HiddenLimit {
             return 0;
         }
         // A page cache that turns over displaces an old ballast too. Without a measurement, growth could end the process.
-        let mut missing = || (BALLAST_BYTES - self.renew().unwrap_or(0)) as u64;
+        let mut missing = || (BALLAST_BYTES - self.refill_ballast().unwrap_or(0)) as u64;
         // A system that reclaims ahead of need takes new pages now and then without any limit.
         if missing() == 0 { 0 } else { missing() }
     }
@@ -98,12 +100,12 @@ impl HiddenLimit {
     }
 
     /// Frees the ballast (reclaimable probe memory), which is not needed while the RAM cache is empty.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn free_ballast(&mut self) {
         self.ballast = None;
     }
 
     /// Refills the ballast (reclaimable probe memory), and returns how many of its bytes stayed resident.
-    fn renew(&mut self) -> io::Result<usize> {
+    fn refill_ballast(&mut self) -> io::Result<usize> {
         let ballast = match &mut self.ballast {
             Some(ballast) => ballast,
             none => none.insert(Ballast::new(BALLAST_BYTES)?),

@@ -4,4 +4,4 @@ mod decide;
 mod hidden;
 pub(crate) mod system;
 
-pub(crate) use decide::default_setting;
+pub(crate) use decide::default_memory_limit;

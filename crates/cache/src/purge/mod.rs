@@ -49,9 +49,9 @@ pub struct Purged {
 }
 
 /// How long a purge waits for background cleanup to count the purged objects, before it returns a partial count.
-const COUNT_WAIT: Duration = Duration::from_secs(5);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a purge waits for a free slot when the table of purge rules is full.
-const ROOM_WAIT: Duration = Duration::from_secs(10);
+const RULE_SLOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Purges objects and counts them, for [`crate::RawDiskCache::purge`].
 pub(crate) async fn purge(purging: &Arc<PurgeContext>, what: Purge) -> Result<Purged, CacheError> {
@@ -65,7 +65,7 @@ pub(crate) async fn purge(purging: &Arc<PurgeContext>, what: Purge) -> Result<Pu
     let tally = Arc::new(PurgeTally::default());
     let mut counted = tally.counted.subscribe();
     commit(purging, scope, &tally).await?;
-    let complete = tokio::time::timeout(COUNT_WAIT, counted.wait_for(|done| *done)).await;
+    let complete = tokio::time::timeout(COUNT_TIMEOUT, counted.wait_for(|done| *done)).await;
     let complete = complete.is_ok_and(|outcome| outcome.is_ok());
     Ok(Purged { objects: tally.objects.load(Ordering::Acquire), complete })
 }
@@ -81,13 +81,13 @@ pub(crate) async fn start(purging: &Arc<PurgeContext>, what: Purge) -> Result<()
 fn scope_of(what: Purge) -> Result<RuleScope, CacheError> {
     Ok(match what {
         // A purge of a key has no rule, because its object is removed.
-        Purge::Key(key) | Purge::Prefix(key) => RuleScope::Prefix(checked(&key)?),
-        Purge::Tag(tag) => RuleScope::Tag(checked(&tag)?),
+        Purge::Key(key) | Purge::Prefix(key) => RuleScope::Prefix(validate_scope_text(&key)?),
+        Purge::Tag(tag) => RuleScope::Tag(validate_scope_text(&tag)?),
         Purge::All => RuleScope::Prefix("".into()),
     })
 }
 
-fn checked(text: &str) -> Result<Box<str>, CacheError> {
+fn validate_scope_text(text: &str) -> Result<Box<str>, CacheError> {
     check_key(text)?;
     Ok(text.into())
 }
@@ -98,17 +98,17 @@ async fn commit(
     scope: RuleScope,
     tally: &Arc<PurgeTally>,
 ) -> Result<(), CacheError> {
-    let deadline = tokio::time::Instant::now() + ROOM_WAIT;
+    let deadline = tokio::time::Instant::now() + RULE_SLOT_TIMEOUT;
     let attempt = overdue::PurgeAttempt::purge(purging, PurgeTarget::Scope(scope.clone()));
     loop {
-        let room = purging.catalog.rules.room();
+        let room = purging.catalog.rules.slot_freed();
         let rule = PurgeRule { generation: 0, scope: scope.clone() };
         let change = IndexChange::Purge { rule, tally: tally.clone() };
         if purging.committer.commit(change, None).await?.applied {
-            attempt.decided();
+            attempt.disarm();
             return Ok(());
         }
-        purging.committer.journal.want_checkpoint();
+        purging.committer.journal.request_checkpoint();
         if tokio::time::timeout_at(deadline, room).await.is_err() {
             return Err(CacheError::TooManyPurges { limit: MAX_RULES });
         }

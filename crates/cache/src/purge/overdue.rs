@@ -5,7 +5,7 @@ use crate::error::CacheError;
 use crate::state::overdue::PurgeTarget;
 use crate::state::rules::MAX_RULES;
 
-/// A guard for a removal or purge in progress. If an error or cancellation drops the guard before [`Self::decided`], the purge becomes
+/// A guard for a removal or purge in progress. If an error or cancellation drops the guard before [`Self::disarm`], the purge becomes
 /// overdue: its objects are hidden, and the purge is retried with each commit.
 pub(super) struct PurgeAttempt<'a> {
     purging: &'a PurgeContext,
@@ -23,7 +23,7 @@ impl<'a> PurgeAttempt<'a> {
     }
 
     /// Disarms the guard. Call it once the removal or purge has been applied, or its precondition has failed.
-    pub(super) fn decided(mut self) {
+    pub(super) fn disarm(mut self) {
         self.target = None;
     }
 }
@@ -37,14 +37,14 @@ impl Drop for PurgeAttempt<'_> {
             if self.covers_uploads {
                 catalog.rules.purge_uploads(hash);
             }
-            is_present = catalog.may_hold(hash);
+            is_present = catalog.has_object_or_upload(hash);
         }
         catalog.rules.add_overdue(target, is_present);
     }
 }
 
 /// Retries the overdue (failed or cancelled) purges by forcing commits until none is left. Fails if a commit makes no progress.
-pub(crate) async fn settle(purging: &PurgeContext) -> Result<(), CacheError> {
+pub(crate) async fn retry_all(purging: &PurgeContext) -> Result<(), CacheError> {
     let rules = &purging.catalog.rules;
     let mut left = rules.count_overdue();
     while left > 0 {
@@ -60,7 +60,7 @@ pub(crate) async fn settle(purging: &PurgeContext) -> Result<(), CacheError> {
 
 /// Completes any overdue (failed or cancelled) purges that match `key` or `tags`, so that they cannot remove the object that is about to be
 /// written.
-pub(crate) async fn settle_for(
+pub(crate) async fn retry_matching(
     purging: &PurgeContext,
     key: &str,
     tags: &[String],
@@ -70,7 +70,7 @@ pub(crate) async fn settle_for(
     if !is_covered() {
         return Ok(());
     }
-    let settled = settle(purging).await;
+    let settled = retry_all(purging).await;
     if is_covered() { settled } else { Ok(()) }
 }
 
@@ -102,7 +102,7 @@ mod tests {
             store(&cache, key, "old").await;
             objects.push(cache.open(key).await.expect("read").expect("stored"));
         }
-        device.refuse(EVERYWHERE);
+        device.fail_writes(EVERYWHERE);
         assert!(cache.remove("removed").await.is_err());
         let version = Expect::Version(objects[1].version());
         assert!(cache.remove_if("conditional", version).await.is_err());
@@ -131,7 +131,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let (cache, device) = with_refused_purges(dir.path()).await;
         assert!(cache.settle_purges().await.is_err());
-        device.refuse(0..0);
+        device.fail_writes(0..0);
         cache.close().await.expect("closed");
         drop((cache, device));
         let cache = builder(dir.path()).open().await.expect("opens");
@@ -148,7 +148,7 @@ mod tests {
         let hash = engine.catalog.hash("conditional");
         let from = engine.catalog.index.find(hash).expect("not removed yet");
         let to = engine.catalog.index.find(engine.catalog.hash("other")).expect("stored");
-        device.refuse(0..0);
+        device.fail_writes(0..0);
         let change = super::IndexChange::Move { hash, from, to, units: to.size_units() };
         assert!(!engine.committer.commit(change, None).await.expect("answered").applied);
         cache.settle_purges().await.expect("durable");
@@ -160,7 +160,7 @@ mod tests {
         for key in KEYS {
             let dir = tempfile::tempdir().expect("a folder");
             let (cache, device) = with_refused_purges(dir.path()).await;
-            device.refuse(0..0);
+            device.fail_writes(0..0);
             store(&cache, key, "new").await;
             cache.settle_purges().await.expect("durable");
             assert_eq!(cache.lookup(key).await.expect("read"), Some("new".into()), "{key}");

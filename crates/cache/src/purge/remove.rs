@@ -37,7 +37,7 @@ pub(crate) async fn remove_if(
     let why = RemovalCause::Removed { key: key.to_owned(), live };
     let committed =
         purging.committer.commit(IndexChange::Remove { hash, current, why }, None).await?;
-    attempt.decided();
+    attempt.disarm();
     if !committed.applied {
         return Err(failed());
     }
@@ -60,6 +60,6 @@ pub(super) async fn purge_key(purging: &PurgeContext, key: String) -> Result<boo
         why: RemovalCause::Purged { key, live },
     };
     let committed = purging.committer.commit(change, None).await?;
-    attempt.decided();
+    attempt.disarm();
     Ok(live && committed.previous.is_some())
 }

@@ -12,7 +12,7 @@ pub(super) struct ScopeIndex<'a> {
 }
 
 impl<'a> ScopeIndex<'a> {
-    pub(super) fn of(rules: impl Iterator<Item = &'a PurgeRule>) -> Self {
+    pub(super) fn from_rules(rules: impl Iterator<Item = &'a PurgeRule>) -> Self {
         let mut scopes = Self::default();
         for rule in rules {
             let newest = match &rule.scope {
@@ -28,7 +28,7 @@ impl<'a> ScopeIndex<'a> {
     }
 
     /// Whether any rule purges an object: the object's `generation` (purge counter) predates the rule, and its key or a tag matches.
-    pub(super) fn cover(&self, generation: u64, key: &str, tags: &[&str]) -> bool {
+    pub(super) fn covers(&self, generation: u64, key: &str, tags: &[&str]) -> bool {
         let prefixes = self.prefix_lens.range(..=key.len()).filter_map(|len| key.get(..*len));
         let by_prefix = prefixes.filter_map(|prefix| self.prefixes.get(prefix));
         let by_tag = tags.iter().filter_map(|tag| self.tags.get(tag));
@@ -56,7 +56,7 @@ mod tests {
             let rules: Vec<PurgeRule> = rules.into_iter().map(rule).collect();
             let tags: Vec<&str> = tags.iter().map(String::as_str).collect();
             let expected = rules.iter().any(|rule| rule.covers(generation, &key, tags.iter()));
-            prop_assert_eq!(ScopeIndex::of(rules.iter()).cover(generation, &key, &tags), expected);
+            prop_assert_eq!(ScopeIndex::from_rules(rules.iter()).covers(generation, &key, &tags), expected);
         }
     }
 }

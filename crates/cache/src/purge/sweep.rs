@@ -18,35 +18,36 @@ use crate::state::rules::{LiveRule, PurgeRules};
 /// The number of purged objects whose removals are committed in one batch.
 const SWEEP_BATCH: usize = 256;
 /// Throttles full scans for purged objects: the pause after a scan is its duration times this factor, unless the rule table is filling up.
-const REST_FACTOR: u32 = 100;
+const SCAN_DELAY_FACTOR: u32 = 100;
 
 /// Runs the background thread that removes purged objects from the index, until [`PurgeRules::stop`] is called.
 pub(crate) fn run(purging: &Arc<PurgeContext>) {
     let rules = &purging.catalog.rules;
     let mut rested = Instant::now();
     while rules.wait() {
-        let is_counted = count_by_names(purging);
-        let is_due = rules.is_crowded() || Instant::now() >= rested;
-        if !is_counted || is_due && !rules.provable().is_empty() {
+        let is_counted = remove_by_key_index(purging);
+        let is_due = rules.is_filling_up() || Instant::now() >= rested;
+        if !is_counted || is_due && !rules.sweepable_rules().is_empty() {
             let began = Instant::now();
             remove_by_walk(purging);
-            rested = Instant::now() + began.elapsed() * REST_FACTOR;
+            rested = Instant::now() + began.elapsed() * SCAN_DELAY_FACTOR;
         }
-        if rules.is_crowded() && !rules.swept().is_empty() {
-            purging.committer.journal.want_checkpoint();
+        if rules.is_filling_up() && !rules.swept_generations().is_empty() {
+            purging.committer.journal.request_checkpoint();
         }
     }
 }
 
 /// Removes and counts the objects of new purge rules, using the key index. Returns `false` if a rule needs a full scan instead, because the
 /// key index is incomplete or has too many matches.
-fn count_by_names(purging: &Arc<PurgeContext>) -> bool {
+fn remove_by_key_index(purging: &Arc<PurgeContext>) -> bool {
     let index = &purging.catalog.index;
     let mut is_counted = true;
-    for live in purging.catalog.rules.unswept().iter().filter(|live| !*live.tally.counted.borrow())
+    for live in
+        purging.catalog.rules.unswept_rules().iter().filter(|live| !*live.tally.counted.borrow())
     {
         let few = index.client_objects() / 4;
-        let Some(hashes) = names::covered(&purging.listing, &live.rule.scope, few) else {
+        let Some(hashes) = names::hashes_in_scope(&purging.listing, &live.rule.scope, few) else {
             is_counted = false;
             continue;
         };
@@ -69,18 +70,18 @@ fn count_by_names(purging: &Arc<PurgeContext>) -> bool {
 /// began before the purge could still add a matching object.
 fn remove_by_walk(purging: &Arc<PurgeContext>) {
     let rules = &purging.catalog.rules;
-    let provable = rules.provable();
+    let provable = rules.sweepable_rules();
     let mut generation = rules.generation();
-    let present = rules.unswept();
-    let scopes = ScopeIndex::of(present.iter().map(|live| &live.rule));
+    let present = rules.unswept_rules();
+    let scopes = ScopeIndex::from_rules(present.iter().map(|live| &live.rule));
     let mut removal = RemovalBatch::new(purging);
     let walked = walk(&purging.reads, |header| {
         // A purge that arrives during a long walk waits for its count.
         if generation != rules.generation() {
             generation = rules.generation();
-            count_by_names(purging);
+            remove_by_key_index(purging);
         }
-        if scopes.cover(header.generation, header.key, &header.tags) {
+        if scopes.covers(header.generation, header.key, &header.tags) {
             removal.add(header.hash, header.location)
         } else {
             !rules.is_stopped()
@@ -88,7 +89,7 @@ fn remove_by_walk(purging: &Arc<PurgeContext>) {
     });
     let is_whole = walked.inspect_err(WalkError::log).is_ok();
     if removal.finish() && is_whole {
-        PurgeRules::proved(&provable);
+        PurgeRules::mark_swept(&provable);
         for live in &present {
             live.tally.counted.send_replace(true);
         }
@@ -110,20 +111,20 @@ impl<'a> RemovalBatch<'a> {
 
     /// Queues an object for removal if it matches a purge rule. Returns `false` on shutdown.
     fn add(&mut self, hash: u64, location: Location) -> bool {
-        self.judge(hash, location);
+        self.queue_if_purged(hash, location);
         if self.found.len() >= SWEEP_BATCH {
             self.commit();
         }
         !self.purging.catalog.rules.is_stopped()
     }
 
-    fn judge(&mut self, hash: u64, location: Location) {
+    fn queue_if_purged(&mut self, hash: u64, location: Location) {
         let catalog = &self.purging.catalog;
         let Some(object) = Object::pin_latest(&self.purging.reads, hash, location) else {
             self.failed |= !catalog.is_gone(hash, location);
             return;
         };
-        if let Some(live) = catalog.rules.covering(object.description()) {
+        if let Some(live) = catalog.rules.covering_rule(object.description()) {
             let listed = object.description().is_listed(catalog.clock.now_ms());
             self.found.push(Covered { live, hash, location: object.location(), listed });
         }
@@ -139,7 +140,7 @@ impl<'a> RemovalBatch<'a> {
     fn commit(&mut self) {
         let PurgeContext { catalog, committer, .. } = &**self.purging;
         // Each removed large object leaves parts to be removed.
-        catalog.orphans.wait_while_crowded();
+        catalog.orphans.wait_while_backlogged();
         while !self.found.is_empty() {
             let hand_in = |covered: Covered| {
                 let current = ExpectedExtent::Is(Some(covered.location));
@@ -147,7 +148,7 @@ impl<'a> RemovalBatch<'a> {
                     IndexChange::Remove { hash: covered.hash, current, why: RemovalCause::Swept };
                 let (reply, answer) = tokio::sync::oneshot::channel();
                 // If the committer has stopped, the answer is an error too.
-                drop(committer.hand_in(change, None, reply));
+                drop(committer.submit(change, None, reply));
                 (covered, answer)
             };
             for (covered, answer) in self.found.drain(..).map(hand_in).collect::<Vec<_>>() {
@@ -162,7 +163,7 @@ impl<'a> RemovalBatch<'a> {
                     }
                     Ok(Ok(_)) => {
                         if let Some(moved) = catalog.index.find(covered.hash) {
-                            self.judge(covered.hash, moved);
+                            self.queue_if_purged(covered.hash, moved);
                         }
                     }
                     _ => self.failed = true,
@@ -196,14 +197,14 @@ mod tests {
             cache.store(&key, "x".into()).await.expect("stored");
         }
         let engine = cache.engine();
-        let named = || names::sorted(&engine.listing, "p/", None, 9);
+        let named = || names::sorted_keys(&engine.listing, "p/", None, 9);
         straightway_testing::wait_until("sorted keys", || named().is_some());
         engine.listing.keys.forget_all();
         assert_eq!(named(), Some(Vec::new()));
 
         cache.purge(Purge::Prefix("p/".into())).await.expect("purged");
         straightway_testing::wait_until("the end of the rule", || {
-            engine.catalog.rules.unswept().is_empty()
+            engine.catalog.rules.unswept_rules().is_empty()
         });
         cache.close().await.expect("closed");
         drop(cache);
@@ -226,7 +227,7 @@ mod tests {
         let description = engine.reads.peek("k").await.expect("looked up").expect("stored");
         let before = Location::new(now.unit(), description.version.seq + 1, description.units());
         let pinned = Object::pin_latest(&engine.reads, hash, before).expect("found");
-        assert!(pinned.location().same_place(now));
+        assert!(pinned.location().is_same_extent(now));
         engine.catalog.index.remove(hash);
         assert!(Object::pin_latest(&engine.reads, hash, before).is_none(), "it is gone");
     }

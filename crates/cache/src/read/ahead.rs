@@ -20,7 +20,7 @@ impl Object {
     #[doc(hidden)]
     pub fn read_ahead(&self, rest: &Range<u64>, until: u64, is_cold: bool) -> u64 {
         let mut until = if (rest.start..=rest.end).contains(&until) { until } else { rest.start };
-        if let Some(divided) = self.framed() {
+        if let Some(divided) = self.framed_layout() {
             return self.read_windows_ahead(divided, rest, until);
         }
         let end = rest.end.min(self.len()).min(rest.start + RUN_WINDOWS * WINDOW_BYTES);

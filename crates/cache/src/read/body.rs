@@ -24,7 +24,7 @@ impl Object {
     pub fn bytes(&self) -> Option<Bytes> {
         self.lend();
         if let Some(divided) = self.divided() {
-            if divided.parts(self.len()) > 1 {
+            if divided.part_count(self.len()) > 1 {
                 return self.joined_bytes(divided);
             }
             return self.slice(0..self.len());
@@ -35,7 +35,7 @@ impl Object {
             return Some(Bytes::new());
         }
         let slice = file.slice(self.0.description.body, len)?;
-        Some(self.pinning(slice))
+        Some(self.wrap_pinned(slice))
     }
 
     /// Returns the body range from offset `at` to the end of its *window*: a piece of up to about 1 MiB that is contiguous in the file and
@@ -44,7 +44,7 @@ impl Object {
         let len = self.len();
         let end = match self.divided() {
             _ if at >= len => at,
-            Some(divided) => divided.range(divided.part_at(at, len), len).end,
+            Some(divided) => divided.part_range(divided.part_at(at, len), len).end,
             None => ((at / WINDOW_BYTES + 1) * WINDOW_BYTES).min(len),
         };
         at..end
@@ -60,18 +60,18 @@ impl Object {
     /// Returns a view of the memory-mapped body, from which slices can be taken without further allocations. `None` if the file is not
     /// mapped.
     pub fn slices(&self) -> Option<Slices> {
-        let file = self.0.reads.disk.mapped_file()?.whole()?;
-        Some(Slices { object: self.clone(), file: self.pinning(file) })
+        let file = self.0.reads.disk.mapped_file()?.full_slice()?;
+        Some(Slices { object: self.clone(), file: self.wrap_pinned(file) })
     }
 
     /// Whether `range` is verified and in memory, so that sending it now neither blocks nor risks corrupt bytes. If the OS does not report
     /// page evictions, memory-mapped ranges are never ready, so use [`Self::read`] instead.
     pub fn is_ready(&self, range: Range<u64>) -> bool {
-        self.check(&range).is_ok()
+        self.check_range(&range).is_ok()
             && match self.divided() {
                 Some(divided) => self.are_parts_ready(divided, &range),
                 None if self.0.is_ready(&range) => {
-                    self.0.reads.note_sendable(self.0.place(&range));
+                    self.0.reads.note_sendable(self.0.to_file_range(&range));
                     true
                 }
                 None => false,
@@ -84,7 +84,7 @@ impl Object {
         if let Some(divided) = self.divided() {
             return self.are_parts_verified(divided, &range);
         }
-        self.0.has_passed(&range)
+        self.0.was_verified(&range)
     }
 
     /// Whether the file range `part` has stayed in memory since it was verified, so that sending it neither blocks nor risks corrupt bytes.
@@ -113,7 +113,7 @@ impl Object {
             let part = object.reads().joined.resolve(part).ok_or(CacheError::Closed)?;
             match object.reads().owner_of(Some(&object), part) {
                 Some(owner) => owner.page_in_blocking(part),
-                None => object.0.read_through(part),
+                None => object.0.page_in_unverified(part),
             }
         });
         async move { job.await.ok_or(CacheError::Closed)? }
@@ -125,7 +125,7 @@ impl Object {
     /// [`CacheError::Corrupt`] when the bytes fail their checksum, [`CacheError::Io`] when they cannot be read; the
     /// object is dropped from the cache in both cases, unless it is kept and the disk fails as a whole or in many places.
     pub async fn prepare(&self, range: Range<u64>) -> Result<(), CacheError> {
-        self.check(&range)?;
+        self.check_range(&range)?;
         match self.divided() {
             Some(divided) => self.prepare_parts(divided, range).await,
             None => self.prepare_inline(range).await,
@@ -169,7 +169,7 @@ impl Object {
     pub(crate) fn read_blocking(&self, range: &Range<u64>) -> Result<Bytes, CacheError> {
         let mut buffer = self.buffer_for(range)?;
         self.fill_blocking(&mut buffer, range)?;
-        Ok(self.copied(buffer, Reason::SmallRead))
+        Ok(self.finish_copy(buffer, Reason::SmallRead))
     }
 
     /// Copies `range` of the body into `buffer`, which must have the same length, and verifies the bytes. Blocks.
@@ -186,11 +186,11 @@ impl Object {
 
     /// Starts reading `range` into memory in the background. Does not wait, and may do nothing if the I/O threads are busy.
     pub fn prefetch(&self, range: Range<u64>) {
-        if let Some(divided) = self.framed() {
+        if let Some(divided) = self.framed_layout() {
             self.read_windows_ahead(divided, &range, range.start);
             return;
         }
-        if self.check(&range).is_err() || self.is_ready(range.clone()) {
+        if self.check_range(&range).is_err() || self.is_ready(range.clone()) {
             return;
         }
         let object = self.clone();
@@ -201,30 +201,30 @@ impl Object {
     pub(crate) fn prepare_blocking(&self, range: &Range<u64>) -> Result<(), CacheError> {
         match self.divided() {
             Some(divided) => self.prepare_parts_blocking(divided, range),
-            None => self.0.warm(range),
+            None => self.0.load_and_verify(range),
         }
     }
 
     /// Reads the file range `part` into memory, and verifies its checksums. The range must be within this object's body. Blocks.
     pub(crate) fn page_in_blocking(&self, part: FileRange) -> Result<(), CacheError> {
-        let of_part = self.part_with(part)?;
+        let of_part = self.open_part_containing(part)?;
         let pinned = of_part.as_ref().map_or(&self.0, |part| &part.0);
-        let read = pinned.warm(&pinned.range_at(part).ok_or(CacheError::Closed)?);
+        let read = pinned.load_and_verify(&pinned.to_body_range(part).ok_or(CacheError::Closed)?);
         if of_part.is_some()
             && let Err(error) = &read
-            && self.reads().drops_object(error, Some(&self.meta().key))
+            && self.reads().should_drop_object(error, Some(&self.meta().key))
         {
             // If a part is damaged, the whole object is.
-            self.give_up(Removal::Corrupt);
+            self.remove_and_stop_readers(Removal::Corrupt);
         }
         read
     }
 
     /// Returns a verified copy of the file range `place`, which must be within this object's body. Blocks.
-    pub(crate) fn copy_place(&self, place: FileRange) -> Result<Bytes, CacheError> {
-        let part = self.part_with(place)?;
+    pub(crate) fn copy_file_range(&self, place: FileRange) -> Result<Bytes, CacheError> {
+        let part = self.open_part_containing(place)?;
         let extent = part.as_ref().unwrap_or(self);
-        extent.read_blocking(&extent.0.range_at(place).ok_or(CacheError::Closed)?)
+        extent.read_blocking(&extent.0.to_body_range(place).ok_or(CacheError::Closed)?)
     }
 
     /// Verifies the whole body, reading from disk if needed. Calls `go_on` with the byte count after each step of up to 1 MiB, and stops

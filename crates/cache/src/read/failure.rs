@@ -26,11 +26,11 @@ impl ReadSide {
             Err(source) => source,
         };
         self.catalog.counters.io_errors.add(1);
-        let is_bad_sector = match self.reads_superblock().then(read) {
+        let is_bad_sector = match self.can_read_superblock().then(read) {
             Some(Ok(value)) => return Ok(value),
             Some(Err(source)) => {
                 self.is_bad_sector(&source)
-                    && self.bad_sectors.lock().admit(self.up_ms(Instant::now()))
+                    && self.bad_sectors.lock().admit(self.uptime_ms(Instant::now()))
             }
             None => false,
         };
@@ -42,7 +42,7 @@ impl ReadSide {
 
     /// Whether a read error should remove the object from the cache. Corruption and bad sectors always do. Other I/O errors do only if no
     /// keep (eviction exemption) covers `key`. If `key` is `None`, any keep is assumed to cover it.
-    pub(super) fn drops_object(&self, error: &CacheError, key: Option<&str>) -> bool {
+    pub(super) fn should_drop_object(&self, error: &CacheError, key: Option<&str>) -> bool {
         match (error, key) {
             (CacheError::Corrupt { .. } | CacheError::Io { what: READING_BAD_SECTOR, .. }, _) => {
                 true
@@ -54,21 +54,21 @@ impl ReadSide {
     }
 
     /// Whether `error` indicates a bad sector: its kind is not transient, and the disk can still read its superblock. To rule out a brief
-    /// outage, the caller must also have [read the superblock](Self::reads_superblock) before the failed read. Blocks.
+    /// outage, the caller must also have [read the superblock](Self::can_read_superblock) before the failed read. Blocks.
     pub(crate) fn is_bad_sector(&self, error: &io::Error) -> bool {
         use io::ErrorKind::{Interrupted, InvalidInput, OutOfMemory, TimedOut, WouldBlock};
         !matches!(error.kind(), Interrupted | InvalidInput | OutOfMemory | TimedOut | WouldBlock)
-            && self.reads_superblock()
+            && self.can_read_superblock()
     }
 
     /// Whether the superblock is readable. Used to distinguish a bad sector from a failure of the whole disk. Blocks.
-    pub(crate) fn reads_superblock(&self) -> bool {
+    pub(crate) fn can_read_superblock(&self) -> bool {
         self.probe_disk().is_ok()
     }
 
     /// Tests the disk by reading the superblock, bypassing the page cache. Blocks.
     pub(crate) fn probe_disk(&self) -> io::Result<()> {
-        let mut block = self.disk.aligned(BLOCK)?;
+        let mut block = self.disk.aligned_buffer(BLOCK)?;
         block.set_len(BLOCK).map_err(io::Error::other)?;
         self.disk.device.read_direct(&mut [IoSliceMut::new(&mut block)], 0)
     }

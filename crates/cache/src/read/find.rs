@@ -23,16 +23,22 @@ impl Object {
         // A record without bytes says nothing about its neighbours, and is also read to store other objects.
         match hold {
             Some(hold) => {
-                hold.places.segments.iter().for_each(|(leader, _)| last_hits.note(*leader, *since));
+                hold.places
+                    .segments
+                    .iter()
+                    .for_each(|(leader, _)| last_hits.record(*leader, *since));
             }
-            None if description.meta.len > 0 => last_hits.note(*leader, *since),
+            None if description.meta.len > 0 => last_hits.record(*leader, *since),
             None => {}
         }
     }
 
     /// Converts a corruption or I/O error into a miss (`Ok(None)`) if the body is within the `verify_ahead` size limit. Opening such an
     /// object verifies it and reports damage as a miss, so reads behave consistently.
-    pub(crate) fn or_miss<T>(&self, read: Result<T, CacheError>) -> Result<Option<T>, CacheError> {
+    pub(crate) fn damage_to_miss<T>(
+        &self,
+        read: Result<T, CacheError>,
+    ) -> Result<Option<T>, CacheError> {
         match read {
             Err(CacheError::Corrupt { .. } | CacheError::Io { .. })
                 if self.len() <= self.reads().verify_ahead =>
@@ -60,14 +66,14 @@ impl ReadSide {
         let (object, location) = loop {
             let Some(location) = self.catalog.index.find(hash) else { return Ok(None) };
             let Some(object) = self.find_at(key, hash, location).await? else { return Ok(None) };
-            if object.hold().is_some() || object.divided().is_none() {
+            if object.part_pins().is_some() || object.divided().is_none() {
                 break (object, location);
             }
             // If the object was replaced while its description was read, its parts are gone and the new object has
             // others. Try again.
-            if self.catalog.index.find(hash).is_none_or(|now| now.same_place(location)) {
+            if self.catalog.index.find(hash).is_none_or(|now| now.is_same_extent(location)) {
                 // A part is missing because of a crash, or an eviction that is under way.
-                object.give_up(Removal::Evicted);
+                object.remove_and_stop_readers(Removal::Evicted);
                 return Ok(None);
             }
         };
@@ -78,7 +84,7 @@ impl ReadSide {
             if object.description().annex.outlives {
                 return Ok(Some(object).filter(|_| expired));
             }
-            self.catalog.drop_found(object.description(), location, Removal::Expired);
+            self.catalog.drop_unusable(object.description(), location, Removal::Expired);
             return Ok(None);
         }
         Ok(Some(object))
@@ -92,11 +98,11 @@ impl ReadSide {
 
     /// Whether `key` has an object that is visible in listings.
     pub(crate) async fn is_listed(self: &Arc<Self>, key: &str) -> Result<bool, CacheError> {
-        Ok(self.listed(key).await?.is_some())
+        Ok(self.find_listed(key).await?.is_some())
     }
 
     /// Returns the metadata of the object for `key`, or `None` if no such object is visible in listings.
-    pub(crate) async fn listed(
+    pub(crate) async fn find_listed(
         self: &Arc<Self>,
         key: &str,
     ) -> Result<Option<Arc<Description>>, CacheError> {
@@ -118,8 +124,8 @@ impl ReadSide {
         let description = if known.is_some() {
             known
         } else {
-            match self.load(version).await {
-                Err(error) if self.drops_object(&error, Some(key)) => None,
+            match self.load_header(version).await {
+                Err(error) if self.should_drop_object(&error, Some(key)) => None,
                 loaded => loaded?,
             }
         };
@@ -130,7 +136,7 @@ impl ReadSide {
         if description.meta.key != key {
             return Ok(None);
         }
-        let hold = self.hold(&description);
+        let hold = self.pin_parts(&description);
         Ok(Some(guard.into_object(description, location, hold)))
     }
 
@@ -153,7 +159,7 @@ impl ReadSide {
     /// enough.
     pub(crate) async fn open(self: &Arc<Self>, key: &str) -> Result<Option<Object>, CacheError> {
         let found = self.find(key, false).await?;
-        self.serve(found).await
+        self.verify_and_count(found).await
     }
 
     /// Opens the object for `key`, including an expired object stored with `keep_when_expired`. If `is_use`, also counts the lookup, marks
@@ -164,7 +170,7 @@ impl ReadSide {
         is_use: bool,
     ) -> Result<Option<Object>, CacheError> {
         let found = self.find(key, true).await?;
-        if is_use { self.serve(found).await } else { Ok(found) }
+        if is_use { self.verify_and_count(found).await } else { Ok(found) }
     }
 
     /// Opens the object for `key`, which holds one slice of a body of `whole_len` bytes and may have expired. Verifies the slice up front
@@ -176,7 +182,7 @@ impl ReadSide {
     ) -> Result<Option<Object>, CacheError> {
         let found = self.find(key, true).await?;
         if whole_len <= self.verify_ahead {
-            self.serve(found).await
+            self.verify_and_count(found).await
         } else {
             Ok(self.count_lookup(found))
         }
@@ -193,11 +199,14 @@ impl ReadSide {
         found
     }
 
-    async fn serve(self: &Arc<Self>, found: Option<Object>) -> Result<Option<Object>, CacheError> {
+    async fn verify_and_count(
+        self: &Arc<Self>,
+        found: Option<Object>,
+    ) -> Result<Option<Object>, CacheError> {
         let is_sound = match &found {
             Some(object) if object.len() <= self.verify_ahead => {
                 // The damage was counted and logged where it was found. For the reader it is a miss.
-                object.or_miss(object.verify().await)?.is_some()
+                object.damage_to_miss(object.verify().await)?.is_some()
             }
             _ => true,
         };

@@ -13,14 +13,14 @@ use crate::zero_copy::FileRange;
 pub(super) const LONG_BODY_BYTES: u64 = FOLIO_BYTES / 4;
 /// A short body is read in whole folios (2 MiB page cache units) if it is within this many bytes of the previous disk read. Nearby reads
 /// suggest a roughly sequential scan, which will need the neighbouring objects too.
-const NEAR_BYTES: u64 = 4 * FOLIO_BYTES;
+const NEARBY_READ_BYTES: u64 = 4 * FOLIO_BYTES;
 
 impl ReadSide {
     /// Prefetches a body part as folios (2 MiB page cache units) if the body is long or close to the previous disk read. Call this before
     /// reading the part's header, because the kernel cannot create a folio over an already cached 4 KiB page. Blocks.
     pub(super) fn read_folios_of_part(&self, extent: FileRange, body_len: u64) {
         let previous = self.last_cold_part.swap(extent.offset, Ordering::Relaxed);
-        let is_near = (1..=NEAR_BYTES).contains(&previous.abs_diff(extent.offset));
+        let is_near = (1..=NEARBY_READ_BYTES).contains(&previous.abs_diff(extent.offset));
         if body_len >= LONG_BODY_BYTES || is_near {
             self.read_folios(extent);
         }
@@ -41,7 +41,7 @@ impl ReadSide {
             let wanted = FileRange { offset: at, len: end.min(folio.end) - at };
             // A later write would drop the folio under its readers, which also looks like short memory.
             has_all &= file.is_resident(wanted)
-                || self.catalog.segments.is_settled(&folio) && file.read_folio(start, wanted);
+                || self.catalog.segments.is_immutable(&folio) && file.read_folio(start, wanted);
             at = folio.end;
         }
         has_all
@@ -104,7 +104,7 @@ mod tests {
         let segments = &cache.engine().catalog.segments;
         wait_until("the writers are done", || {
             let mut folios = (0..8).map(|number| start + number * FOLIO_BYTES);
-            folios.any(|at| segments.is_settled(&(at..at + FOLIO_BYTES)))
+            folios.any(|at| segments.is_immutable(&(at..at + FOLIO_BYTES)))
         });
     }
 
@@ -143,7 +143,7 @@ mod tests {
         let Some((_dir, cache)) = cache_with(&[3 * MIB]).await else { return };
         wait_until_settled(&cache);
         let reads = &cache.engine().reads;
-        reads.pressure.note_dropped(reads.up_ms(Instant::now()));
+        reads.pressure.note_dropped(reads.uptime_ms(Instant::now()));
         let (_, folio) = begin(&cache, 0).await;
         assert!(!is_resident(&cache, folio));
     }
@@ -154,7 +154,7 @@ mod tests {
         let (_, folio) = begin(&cache, 0).await;
         assert!(!is_resident(&cache, folio));
         let segments = &cache.engine().catalog.segments;
-        let is_settled = || segments.is_settled(&(folio.offset..folio.offset + folio.len));
+        let is_settled = || segments.is_immutable(&(folio.offset..folio.offset + folio.len));
         let unwritten = segments.try_reserve(SegmentClass::LargeProbation, FOLIO_BYTES, 4096);
         assert!(unwritten.is_some() && !is_settled());
         drop(unwritten);

@@ -7,13 +7,13 @@ use straightway_buffer::{Reason, copy_counted};
 
 use crate::error::CacheError;
 use crate::format::location::Location;
-use crate::frames::{FRAME_WINDOW, WindowKey};
+use crate::frames::{FRAME_WINDOW_BYTES, WindowKey};
 use crate::meta::Version;
 use crate::read::Object;
-use crate::read::object::OVERDUE;
+use crate::read::object::PIN_GRACE_PERIOD;
 use crate::read::pin::PinGuard;
 use crate::read::side::ReadSide;
-use crate::read::window::index;
+use crate::read::window::saturate_usize;
 use crate::state::progress::{WriteProgress, WrittenPart};
 
 /// A reader for a large body that is still being written. It returns the bytes that have reached the disk or the RAM cache, even if the
@@ -39,7 +39,7 @@ pub struct PinnedParts {
 impl PinnedParts {
     /// Whether the caller should drop these pins, because they have been held too long and writers are waiting for space.
     pub fn is_revoked(&self) -> bool {
-        self.reads.catalog.is_short_of_space() && self.since.elapsed() > OVERDUE
+        self.reads.catalog.is_short_of_space() && self.since.elapsed() > PIN_GRACE_PERIOD
     }
 }
 
@@ -85,11 +85,11 @@ impl Following {
     /// Dropping the future loses nothing.
     pub async fn copy(&self, at: u64, max_len: usize) -> Result<Option<Bytes>, CacheError> {
         // Before the wait too, because the bytes are in their frame before they are on the device.
-        if let Some(bytes) = self.in_frame(at, max_len) {
+        if let Some(bytes) = self.read_from_frame(at, max_len) {
             return Ok(Some(bytes));
         }
         let Some((part, from, to)) = self.progress.part_at(at).await? else { return Ok(None) };
-        if let Some(bytes) = self.in_frame(at, max_len) {
+        if let Some(bytes) = self.read_from_frame(at, max_len) {
             return Ok(Some(bytes));
         }
         let range = from..to.min(from.saturating_add(max_len as u64));
@@ -97,11 +97,13 @@ impl Following {
     }
 
     /// Returns up to `max_len` bytes at offset `at`, if they are still in the RAM cache.
-    fn in_frame(&self, at: u64, max_len: usize) -> Option<Bytes> {
+    fn read_from_frame(&self, at: u64, max_len: usize) -> Option<Bytes> {
         let frames = self.reads.disk.frames();
-        let window = frames
-            .peek(WindowKey { body: *self.progress.body.get()?, number: at / FRAME_WINDOW })?;
-        let start = index(at % FRAME_WINDOW);
+        let window = frames.peek(WindowKey {
+            body: *self.progress.body.get()?,
+            number: at / FRAME_WINDOW_BYTES,
+        })?;
+        let start = saturate_usize(at % FRAME_WINDOW_BYTES);
         let bytes = window.slice(start..window.len().min(start.saturating_add(max_len)));
         let bytes = bytes.filter(|bytes| bytes.len() > 0)?;
         frames.bytes_from_memory.add(bytes.len() as u64);
@@ -122,7 +124,7 @@ impl Following {
             part.location = location;
             part.seq = seq;
             if leaders.last() != Some(&pin.leader) {
-                leaders.push(pin.keep().1);
+                leaders.push(pin.into_raw().1);
             }
         });
         PinnedParts { reads: self.reads.clone(), leaders, since: Instant::now() }
@@ -133,7 +135,8 @@ impl Following {
         let (location, seq, pin) = self.pin(part).ok_or(CacheError::Closed)?;
         let version = Version { unit: location.unit(), seq };
         let known = self.reads.catalog.descriptions.find(version);
-        let description = if known.is_some() { known } else { self.reads.load(version).await? };
+        let description =
+            if known.is_some() { known } else { self.reads.load_header(version).await? };
         let description = description.filter(|description| description.hash == part.hash);
         let description = description.ok_or(CacheError::Corrupt { key: String::new() })?;
         Ok(pin.into_object(description, location, None))
@@ -149,7 +152,7 @@ impl Following {
                 return Some((part.location, seq, pin));
             }
         }
-        let (location, (leader, seq)) = self.reads.catalog.pin_now(part.hash)?;
+        let (location, (leader, seq)) = self.reads.catalog.find_and_pin(part.hash)?;
         Some((location, seq, PinGuard::new(&self.reads, leader)))
     }
 }

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use straightway_buffer::{Reason, copy_counted};
 
 use super::object::Object;
-use super::window::index;
+use super::window::saturate_usize;
 use crate::error::CacheError;
 use crate::format::part::DividedBody;
 use crate::format::units::CHUNK_BYTES;
-use crate::frames::{FRAME_WINDOW, FrameCache, LoadTicket, WindowKey, WindowSource};
+use crate::frames::{FRAME_WINDOW_BYTES, FrameCache, LoadTicket, WindowKey, WindowSource};
 use crate::sys::arena::FrameBytes;
 use crate::zero_copy::ReadPath;
 
@@ -25,13 +25,15 @@ struct BodyWindow {
 
 impl BodyWindow {
     fn len(&self) -> usize {
-        index(self.range.end - self.range.start)
+        saturate_usize(self.range.end - self.range.start)
     }
 
     /// Slices `bytes`, this window's content, to the body range `range`. The slice is truncated at the end of the window.
-    fn part_of(&self, bytes: &FrameBytes, range: &Range<u64>) -> Option<FrameBytes> {
+    fn slice_to_range(&self, bytes: &FrameBytes, range: &Range<u64>) -> Option<FrameBytes> {
         let end = range.end.min(self.range.end);
-        bytes.slice(index(range.start - self.range.start)..index(end - self.range.start))
+        bytes.slice(
+            saturate_usize(range.start - self.range.start)..saturate_usize(end - self.range.start),
+        )
     }
 }
 
@@ -39,24 +41,24 @@ impl Object {
     /// Whether the body is read through the RAM cache. If so, [`Self::next_bytes`] is cheaper than a memory-mapped [slice](Self::slice).
     #[doc(hidden)]
     pub fn is_framed(&self) -> bool {
-        self.framed().is_some()
+        self.framed_layout().is_some()
     }
 
     /// Returns a prefix of `range` from the RAM cache, or `None` if that is not possible without waiting.
     #[doc(hidden)]
     pub fn next_bytes_now(&self, range: &Range<u64>) -> Option<Bytes> {
-        self.check(range).ok().filter(|()| !range.is_empty())?;
-        let window = self.window(self.framed()?, range.start);
-        self.lend_frame(&window, &window.part_of(&self.frames().peek(window.key)?, range)?)
+        self.check_range(range).ok().filter(|()| !range.is_empty())?;
+        let window = self.window_containing(self.framed_layout()?, range.start);
+        self.lend_frame(&window, &window.slice_to_range(&self.frames().peek(window.key)?, range)?)
     }
 
     /// Returns a prefix of `range` if the RAM cache can supply it without waiting. Does not affect the eviction order, so checking newly
     /// stored bytes does not displace data that clients read.
     #[doc(hidden)]
     pub fn peek_bytes(&self, range: &Range<u64>) -> Option<Bytes> {
-        self.check(range).ok().filter(|()| !range.is_empty())?;
-        let window = self.window(self.framed()?, range.start);
-        self.frames().lend(&window.part_of(&self.frames().peek(window.key)?, range)?)
+        self.check_range(range).ok().filter(|()| !range.is_empty())?;
+        let window = self.window_containing(self.framed_layout()?, range.start);
+        self.frames().lend(&window.slice_to_range(&self.frames().peek(window.key)?, range)?)
     }
 
     /// Returns a verified prefix of `range`. The bytes come from the RAM cache, so they are safe to read and pin no disk space. If the RAM
@@ -66,14 +68,14 @@ impl Object {
     /// As for [`Self::prepare`].
     #[doc(hidden)]
     pub async fn next_bytes(&self, range: Range<u64>) -> Result<Bytes, CacheError> {
-        self.check(&range)?;
+        self.check_range(&range)?;
         let short =
             range.start..range.end.min((range.start + 1).next_multiple_of(CHUNK_BYTES as u64));
-        let Some(divided) = self.framed().filter(|_| !range.is_empty()) else {
+        let Some(divided) = self.framed_layout().filter(|_| !range.is_empty()) else {
             return self.read(short, Reason::SmallRead).await;
         };
-        let window = self.window(divided, range.start);
-        let Some(bytes) = self.in_frame(&window, &range).await? else {
+        let window = self.window_containing(divided, range.start);
+        let Some(bytes) = self.read_via_frame(&window, &range).await? else {
             return self.read_parts(divided, short, Reason::SmallRead).await;
         };
         if let Some(bytes) = self.lend_frame(&window, &bytes) {
@@ -81,13 +83,13 @@ impl Object {
         }
         let mut copy = self.buffer_for(&short)?;
         self.frames()
-            .note_read(window.key, copy_counted(&mut copy, bytes.as_ref(), Reason::SmallRead));
-        Ok(self.hand_out(copy))
+            .record_read(window.key, copy_counted(&mut copy, bytes.as_ref(), Reason::SmallRead));
+        Ok(self.freeze_and_count(copy))
     }
 
     /// Returns the body's part layout if the body is read through the RAM cache, and `None` otherwise.
-    pub(super) fn framed(&self) -> Option<DividedBody> {
-        self.divided().filter(|_| self.frames().is_on() && self.hold().is_some())
+    pub(super) fn framed_layout(&self) -> Option<DividedBody> {
+        self.divided().filter(|_| self.frames().is_enabled() && self.part_pins().is_some())
     }
 
     /// Implements [`Self::read`] through the RAM cache. A read for encryption avoids the copy if `range` is within one 2 MiB frame.
@@ -97,12 +99,12 @@ impl Object {
         range: Range<u64>,
         reason: Reason,
     ) -> Result<Bytes, CacheError> {
-        self.check(&range)?;
+        self.check_range(&range)?;
         let mut copy = None;
         let mut at = range.start;
         while at < range.end {
-            let window = self.window(divided, at);
-            let Some(bytes) = self.in_frame(&window, &(at..range.end)).await? else {
+            let window = self.window_containing(divided, at);
+            let Some(bytes) = self.read_via_frame(&window, &(at..range.end)).await? else {
                 return self.read_parts(divided, range, reason).await;
             };
             if reason == Reason::Encrypt
@@ -116,10 +118,12 @@ impl Object {
                 Some(copy) => copy,
                 none => none.insert(self.buffer_for(&range)?),
             };
-            self.frames().note_read(window.key, bytes.len());
-            at += copy_counted(&mut copy[index(at - range.start)..], bytes.as_ref(), reason) as u64;
+            self.frames().record_read(window.key, bytes.len());
+            at +=
+                copy_counted(&mut copy[saturate_usize(at - range.start)..], bytes.as_ref(), reason)
+                    as u64;
         }
-        Ok(copy.map_or_else(Bytes::new, |copy| self.hand_out(copy)))
+        Ok(copy.map_or_else(Bytes::new, |copy| self.freeze_and_count(copy)))
     }
 
     /// Starts loading the beginning of the body range `rest` into the RAM cache, skipping the bytes before offset `until`. Returns the
@@ -130,16 +134,17 @@ impl Object {
         rest: &Range<u64>,
         until: u64,
     ) -> u64 {
-        let ahead = (rest.start / FRAME_WINDOW + self.frames().windows_ahead()) * FRAME_WINDOW;
+        let ahead =
+            (rest.start / FRAME_WINDOW_BYTES + self.frames().windows_ahead()) * FRAME_WINDOW_BYTES;
         let mut at = until;
         while at < rest.end.min(self.len()).min(ahead) {
-            let window = self.window(divided, at);
+            let window = self.window_containing(divided, at);
             at = window.range.end;
-            if self.whole(&window).is_none()
+            if self.cached_window(&window).is_none()
                 && let Ok(ticket) = self.frames().begin_load(window.key)
             {
                 let object = self.clone();
-                let load = move || drop(object.load_blocking(&window, Some(ticket)));
+                let load = move || drop(object.load_window_blocking(&window, Some(ticket)));
                 self.reads().disk.blocking.try_run(load);
             }
         }
@@ -153,83 +158,87 @@ impl Object {
         if self.are_parts_verified(divided, &whole) {
             return Ok(());
         }
-        for at in whole.clone().step_by(index(FRAME_WINDOW)) {
-            let window = self.window(divided, at);
-            if self.whole(&window).is_some() {
+        for at in whole.clone().step_by(saturate_usize(FRAME_WINDOW_BYTES)) {
+            let window = self.window_containing(divided, at);
+            if self.cached_window(&window).is_some() {
                 continue;
             }
             let rest = window.range.end..whole.end;
             ahead = self.read_windows_ahead(divided, &rest, ahead.max(rest.start));
-            if self.load(window).await?.is_none() {
+            if self.load_window(window).await?.is_none() {
                 return self.verify_parts(divided).await;
             }
         }
-        let parts = self.hold().into_iter().flat_map(|hold| &hold.places.verified);
+        let parts = self.part_pins().into_iter().flat_map(|hold| &hold.places.verified);
         parts.for_each(|is_verified| is_verified.store(true, Ordering::Release));
         Ok(())
     }
 
     fn lend_frame(&self, window: &BodyWindow, bytes: &FrameBytes) -> Option<Bytes> {
-        self.frames().lend(bytes).inspect(|bytes| self.frames().note_read(window.key, bytes.len()))
+        self.frames()
+            .lend(bytes)
+            .inspect(|bytes| self.frames().record_read(window.key, bytes.len()))
     }
 
     /// Returns the prefix of `range` that is within `window`, loading the window into the RAM cache if needed. `None` means that the caller
     /// must read through the page cache instead.
-    async fn in_frame(
+    async fn read_via_frame(
         &self,
         window: &BodyWindow,
         range: &Range<u64>,
     ) -> Result<Option<FrameBytes>, CacheError> {
-        let whole = match self.whole(window) {
+        let whole = match self.cached_window(window) {
             // A reader that cannot hold its frame might have the window read again for each short copy.
             None if range.start > window.range.start && !self.frames().may_lend() => None,
-            None => Box::pin(self.load(window.clone())).await?,
+            None => Box::pin(self.load_window(window.clone())).await?,
             whole => whole,
         };
-        Ok(whole.and_then(|whole| window.part_of(&whole, range)))
+        Ok(whole.and_then(|whole| window.slice_to_range(&whole, range)))
     }
 
     /// Loads `window` from disk into the RAM cache, or waits for a load that is already running.
-    async fn load(&self, window: BodyWindow) -> Result<Option<FrameBytes>, CacheError> {
+    async fn load_window(&self, window: BodyWindow) -> Result<Option<FrameBytes>, CacheError> {
         let ticket = match self.frames().begin_load(window.key) {
             Ok(ticket) => Some(ticket),
             Err(mut other) => {
                 while other.changed().await.is_ok() {}
-                if let Some(bytes) = self.whole(&window) {
+                if let Some(bytes) = self.cached_window(&window) {
                     return Ok(Some(bytes));
                 }
                 None
             }
         };
         let object = self.clone();
-        let job = self.reads().disk.blocking.run(move || object.load_blocking(&window, ticket));
+        let job =
+            self.reads().disk.blocking.run(move || object.load_window_blocking(&window, ticket));
         job.await.ok_or(CacheError::Closed)?
     }
 
-    fn load_blocking(
+    fn load_window_blocking(
         &self,
         window: &BodyWindow,
         _ticket: Option<LoadTicket>,
     ) -> Result<Option<FrameBytes>, CacheError> {
-        if let Some(bytes) = self.whole(window) {
+        if let Some(bytes) = self.cached_window(window) {
             return Ok(Some(bytes));
         }
-        let Some(mut space) = self.frames().space(window.len()) else { return Ok(None) };
+        let Some(mut space) = self.frames().allocate(window.len()) else { return Ok(None) };
         self.read_window(window.divided, &window.range, space.unfilled())?;
         space.advance(window.len());
-        self.frames().keep(window.key, space.filled(), WindowSource::Disk);
+        self.frames().insert(window.key, space.filled(), WindowSource::Disk);
         Ok(Some(space.filled()))
     }
 
     /// Returns the [`BodyWindow`] that contains body offset `at`.
-    fn window(&self, divided: DividedBody, at: u64) -> BodyWindow {
-        let number = at / FRAME_WINDOW;
-        let range = number * FRAME_WINDOW..((number + 1) * FRAME_WINDOW).min(self.len());
+    fn window_containing(&self, divided: DividedBody, at: u64) -> BodyWindow {
+        let number = at / FRAME_WINDOW_BYTES;
+        let range =
+            number * FRAME_WINDOW_BYTES..((number + 1) * FRAME_WINDOW_BYTES).min(self.len());
         BodyWindow { divided, key: WindowKey { body: divided.body, number }, range }
     }
 
     /// Returns the content of `window`, if all of it is in the RAM cache.
-    fn whole(&self, window: &BodyWindow) -> Option<FrameBytes> {
+    fn cached_window(&self, window: &BodyWindow) -> Option<FrameBytes> {
         self.frames().peek(window.key)?.slice(0..window.len())
     }
 

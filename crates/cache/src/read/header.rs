@@ -34,7 +34,7 @@ impl ReadSide {
         len: usize,
     ) -> Result<Option<PooledBuffer>, CacheError> {
         // Even a read that does not wait finds memory for the missing pages, which takes long while memory is short.
-        if self.pressure.is_on(|| self.up_ms(Instant::now())) {
+        if self.pressure.is_active(|| self.uptime_ms(Instant::now())) {
             return Ok(None);
         }
         let mut buffer = self.disk.short_buffer(len)?;
@@ -42,14 +42,14 @@ impl ReadSide {
         match self.disk.device.read_now(&mut buffer, offset) {
             Ok(Some(had)) if had == len => return Ok(Some(buffer)),
             // The call has started a read of the missing pages, but has not waited for it.
-            Ok(Some(_)) => stall::forget(),
+            Ok(Some(_)) => stall::reset_baseline(),
             Ok(None) | Err(_) => {}
         }
         Ok(None)
     }
 
     /// Reads and parses an extent's header from disk. Returns `None` if there is no valid header for `version` at its offset.
-    pub(crate) async fn load(
+    pub(crate) async fn load_header(
         self: &Arc<Self>,
         version: Version,
     ) -> Result<Option<Arc<Description>>, CacheError> {
@@ -61,7 +61,7 @@ impl ReadSide {
                 None => self.disk.io.read(self.disk.short_buffer(len)?, offset, len).await,
             };
             match read {
-                Ok(buffer) => match self.disk.longer_header(&buffer, offset) {
+                Ok(buffer) => match self.disk.longer_header_len(&buffer, offset) {
                     Some(longer) => len = longer,
                     None => break Some(buffer),
                 },
@@ -74,27 +74,30 @@ impl ReadSide {
         };
         let description = match buffer {
             Some(buffer) => self.parse_header(&buffer, version),
-            None => Box::pin(self.load_again(version)).await?,
+            None => Box::pin(self.retry_load_header(version)).await?,
         };
-        Ok(description.map(|description| self.catalog.descriptions.share(description)))
+        Ok(description.map(|description| self.catalog.descriptions.get_or_insert(description)))
     }
 
     /// Retries a failed header read on a blocking thread, which can also test whether the whole disk is failing.
-    async fn load_again(
+    async fn retry_load_header(
         self: &Arc<Self>,
         version: Version,
     ) -> Result<Option<Arc<Description>>, CacheError> {
         let reads = self.clone();
-        let job = self.disk.blocking.run(move || reads.load_blocking(version));
+        let job = self.disk.blocking.run(move || reads.load_header_blocking(version));
         match job.await.ok_or(CacheError::Closed)? {
-            Err(error) if self.drops_object(&error, None) => Ok(None),
+            Err(error) if self.should_drop_object(&error, None) => Ok(None),
             loaded => loaded.map(Some),
         }
     }
 
     /// Reads and parses the object header at the location given by `version`, without caching the result. Fails with
     /// [`CacheError::Corrupt`] if the header is invalid. Blocks.
-    pub(crate) fn load_blocking(&self, version: Version) -> Result<Arc<Description>, CacheError> {
+    pub(crate) fn load_header_blocking(
+        &self,
+        version: Version,
+    ) -> Result<Arc<Description>, CacheError> {
         let offset = version.unit * UNIT_BYTES;
         let buffer = self.read_with_retry("reading a header", || self.disk.read_header(offset))?;
         self.parse_header(&buffer, version)

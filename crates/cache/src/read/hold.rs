@@ -21,14 +21,14 @@ pub(crate) struct PartPins {
 impl Drop for PartPins {
     fn drop(&mut self) {
         let segments = &self.places.segments;
-        self.reads.catalog.pins().more_pins(-signed(segments.len()));
+        self.reads.catalog.pins().count_part_pins(-saturate_i64(segments.len()));
         self.reads.unpin_all(segments);
     }
 }
 
 impl ReadSide {
     /// Pins all parts of a large body. Returns `None` if a part is missing, or if the body is not stored in parts.
-    pub(crate) fn hold(self: &Arc<Self>, description: &Description) -> Option<PartPins> {
+    pub(crate) fn pin_parts(self: &Arc<Self>, description: &Description) -> Option<PartPins> {
         let divided = description.annex.divided?;
         let known = description.places.lock().clone();
         let places = if let Some(known) = known.filter(|known| self.pin_all(&known.segments)) {
@@ -39,16 +39,16 @@ impl ReadSide {
             *description.places.lock() = Some(found.clone());
             found
         };
-        self.catalog.pins().more_pins(signed(places.segments.len()));
+        self.catalog.pins().count_part_pins(saturate_i64(places.segments.len()));
         Some(PartPins { reads: self.clone(), places })
     }
 
     /// Finds and pins the parts of a body.
     fn find_parts(&self, divided: DividedBody, len: u64) -> Option<PartLocations> {
         let mut segments: Vec<(u32, u64)> = Vec::new();
-        let parts = (0..divided.parts(len)).map(|part| {
+        let parts = (0..divided.part_count(len)).map(|part| {
             let (location, pinned) =
-                self.catalog.pin_now(self.catalog.part_hash(divided.body, part))?;
+                self.catalog.find_and_pin(self.catalog.part_hash(divided.body, part))?;
             // Neighbouring parts mostly share a segment.
             if segments.iter().rev().any(|known| *known == pinned) {
                 self.catalog.pins().unpin(pinned.0);
@@ -88,6 +88,6 @@ impl ReadSide {
     }
 }
 
-fn signed(count: usize) -> i64 {
+fn saturate_i64(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }

@@ -5,8 +5,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use straightway_buffer::{Reason, copy_counted};
 
-use super::kept::KEPT_BODY_BYTES;
-use super::object::{HOT_READS, Object};
+use super::kept::MAX_CACHED_BODY_BYTES;
+use super::object::{HOT_READS_PER_TICK, Object};
 use super::verify::WaitPolicy;
 use crate::error::CacheError;
 use crate::state::description::{Description, WINDOW_BYTES};
@@ -19,7 +19,7 @@ impl Object {
         let reads = &self.0.reads;
         let len = self.len();
         self.is_memory_short()
-            && len <= KEPT_BODY_BYTES
+            && len <= MAX_CACHED_BODY_BYTES
             && len < reads.zero_copy.config().mmap_threshold as u64
     }
 
@@ -34,13 +34,13 @@ impl Object {
         config.adaptive &= !self.is_memory_short();
         let frames = self.0.reads.disk.frames();
         config.enable_sendfile &=
-            self.divided().is_none() || !frames.is_on() || frames.can_splice();
-        zero_copy.choose_by(config, len)
+            self.divided().is_none() || !frames.is_enabled() || frames.can_splice();
+        zero_copy.choose_with_config(config, len)
     }
 
     pub(super) fn is_memory_short(&self) -> bool {
         let reads = &self.0.reads;
-        reads.pressure.is_on(|| reads.up_ms(self.0.since))
+        reads.pressure.is_active(|| reads.uptime_ms(self.0.since))
     }
 
     pub(crate) async fn prepare_inline(&self, range: Range<u64>) -> Result<(), CacheError> {
@@ -48,7 +48,7 @@ impl Object {
             return Ok(());
         }
         let pinned = self.0.clone();
-        let job = self.0.reads.disk.blocking.run(move || pinned.warm(&range));
+        let job = self.0.reads.disk.blocking.run(move || pinned.load_and_verify(&range));
         job.await.ok_or(CacheError::Closed)?
     }
 
@@ -58,7 +58,7 @@ impl Object {
         }
         let pinned = self.0.clone();
         let whole = 0..self.len();
-        let job = self.0.reads.disk.blocking.run(move || pinned.warm(&whole));
+        let job = self.0.reads.disk.blocking.run(move || pinned.load_and_verify(&whole));
         job.await.ok_or(CacheError::Closed)?
     }
 
@@ -69,11 +69,11 @@ impl Object {
     ) -> Result<Bytes, CacheError> {
         let started = Instant::now();
         if range.is_empty() {
-            return self.check(&range).map(|()| Bytes::new());
+            return self.check_range(&range).map(|()| Bytes::new());
         }
-        let is_always_copied = reason == Reason::Encrypt && self.len() <= KEPT_BODY_BYTES;
+        let is_always_copied = reason == Reason::Encrypt && self.len() <= MAX_CACHED_BODY_BYTES;
         if (is_always_copied || self.is_better_copied())
-            && let Some(body) = self.kept(&range)
+            && let Some(body) = self.cached_small_body(&range)
         {
             return Ok(body);
         }
@@ -85,7 +85,7 @@ impl Object {
         let is_dropped = self.len() <= WINDOW_BYTES
             && self.is_memory_short()
             && (self.0.reads.disk.mapped_file())
-                .is_some_and(|file| !file.is_resident(self.0.place(&range)));
+                .is_some_and(|file| !file.is_resident(self.0.to_file_range(&range)));
         if is_dropped || !self.0.copy(&mut buffer, &range, WaitPolicy::Never)? {
             let object = self.clone();
             let job = self.0.reads.disk.blocking.run(move || {
@@ -98,18 +98,18 @@ impl Object {
             let spent = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
             self.0.reads.zero_copy.observe_copy(self.len(), spent);
         }
-        let is_hot = || is_always_copied && self.description().copied.add() >= HOT_READS;
+        let is_hot = || is_always_copied && self.description().copied.add() >= HOT_READS_PER_TICK;
         // This read may have been the first to find dropped pages.
         if whole && (self.is_better_copied() || is_hot()) {
             let mut body = vec![0; len];
             copy_counted(&mut body, &buffer, reason);
             self.0.reads.kept.insert(self.version(), body.into());
         }
-        Ok(self.copied(buffer, reason))
+        Ok(self.finish_copy(buffer, reason))
     }
 
     /// Returns `range` from the heap cache of small bodies, or `None` if the body is not cached there.
-    fn kept(&self, range: &Range<u64>) -> Option<Bytes> {
+    fn cached_small_body(&self, range: &Range<u64>) -> Option<Bytes> {
         let body = self.0.reads.kept.find(self.version())?;
         let start = usize::try_from(range.start).ok()?;
         let end = usize::try_from(range.end).ok()?;
@@ -120,7 +120,7 @@ impl Object {
 
     /// Reads `range` of a contiguously stored body into memory, and verifies its checksums. Blocks.
     pub(crate) fn prepare_inline_blocking(&self, range: &Range<u64>) -> Result<(), CacheError> {
-        self.0.warm(range)
+        self.0.load_and_verify(range)
     }
 
     /// Copies `range` of the body into `buffer`, which must have the same length, and verifies the bytes. Blocks.
@@ -154,9 +154,9 @@ impl Object {
         // Without the page map no window ever counts as warm, and the copy is compared with the checksums anyway.
         if self.0.reads.tracks_pages()
             || self.0.reads.disk.mapped_file().is_none()
-            || !self.0.has_passed(range)
+            || !self.0.was_verified(range)
         {
-            self.0.warm(range)?;
+            self.0.load_and_verify(range)?;
         }
         self.0.copy(buffer, range, WaitPolicy::ForDisk).map(drop)
     }
@@ -204,7 +204,7 @@ mod tests {
                 copies += 1;
                 assert!(copies < 100_000, "no copy is kept");
             }
-            assert!(copies >= HOT_READS);
+            assert!(copies >= HOT_READS_PER_TICK);
             assert!(!is_copied(10..20, Reason::Encrypt).await);
             assert!(is_copied(0..1000, Reason::SmallRead).await);
         }
@@ -228,7 +228,7 @@ mod tests {
             way
         };
         assert!((0..5000).map(send).any(|way| way == ReadPath::Mapped));
-        cache.engine().reads.pressure.note_dropped(cache.engine().reads.up_ms(Instant::now()));
+        cache.engine().reads.pressure.note_dropped(cache.engine().reads.uptime_ms(Instant::now()));
         assert!((0..5000).map(send).all(|way| way == ReadPath::Sendfile));
     }
 }

@@ -11,12 +11,12 @@ use parking_lot::{Mutex, RwLock};
 use crate::sys::joined::JoinedMapping;
 use crate::zero_copy::FileRange;
 
-/// Marks a [`FileRange`] as holding a memory address instead of a file offset: `offset = BEYOND_FILES + address`. Needed for multi-part
-/// bodies, which can be contiguous in memory but not in the file. No real file offset is this large.
-const BEYOND_FILES: u64 = 1 << 62;
+/// Marks a [`FileRange`] as holding a memory address instead of a file offset: `offset = ADDRESS_OFFSET_BASE + address`. Needed for
+/// multi-part bodies, which can be contiguous in memory but not in the file. No real file offset is this large.
+const ADDRESS_OFFSET_BASE: u64 = 1 << 62;
 
 /// Maximum total number of parts in the joined mappings (contiguous views of multi-part bodies) that are cached for later readers.
-const KEPT_PARTS: usize = 8 * 1024;
+const MAX_CACHED_PARTS: usize = 8 * 1024;
 /// Maximum total number of parts in all joined mappings (contiguous views of multi-part bodies). Each part uses one of the process's
 /// limited memory mappings.
 const MAX_PARTS: usize = 32 * 1024;
@@ -41,7 +41,7 @@ impl JoinedMaps {
         let mut kept = self.kept.lock();
         kept.push_back(joined.clone());
         let mut parts: usize = kept.iter().map(|joined| joined.parts()).sum();
-        while parts > KEPT_PARTS
+        while parts > MAX_CACHED_PARTS
             && let Some(oldest) = kept.pop_front()
         {
             parts -= oldest.parts();
@@ -58,13 +58,18 @@ impl JoinedMaps {
         let address = slice.as_ptr() as usize;
         let (joined, at) = self.find(address)?;
         let inside = at.checked_add(slice.len())? <= joined.as_ref().as_ref().len();
-        inside.then(|| FileRange { offset: BEYOND_FILES + address as u64, len: slice.len() as u64 })
+        inside.then(|| FileRange {
+            offset: ADDRESS_OFFSET_BASE + address as u64,
+            len: slice.len() as u64,
+        })
     }
 
     /// Translates a range from [`Self::locate`] to the file range of its first contiguous piece. An ordinary file range is returned
     /// unchanged.
     pub(crate) fn resolve(&self, range: FileRange) -> Option<FileRange> {
-        let Some(address) = range.offset.checked_sub(BEYOND_FILES) else { return Some(range) };
+        let Some(address) = range.offset.checked_sub(ADDRESS_OFFSET_BASE) else {
+            return Some(range);
+        };
         let (joined, at) = self.find(usize::try_from(address).ok()?)?;
         let place = joined.place(at)?;
         Some(FileRange { len: place.len.min(range.len), ..place })

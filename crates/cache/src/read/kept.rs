@@ -14,9 +14,9 @@ use quick_cache::sync::Cache;
 use crate::meta::Version;
 
 /// Maximum length of a body in the [`SmallBodyCache`].
-pub(crate) const KEPT_BODY_BYTES: u64 = 16 * 1024;
+pub(crate) const MAX_CACHED_BODY_BYTES: u64 = 16 * 1024;
 /// Memory limit of the [`SmallBodyCache`], in bytes.
-const KEPT_BYTES: u64 = 16 << 20;
+const CAPACITY_BYTES: u64 = 16 << 20;
 /// Estimated memory overhead per cached body: the map entry and the allocator's bookkeeping.
 const OVERHEAD_BYTES: u64 = 96;
 
@@ -39,8 +39,8 @@ impl SmallBodyCache {
     }
 
     pub(crate) fn insert(&self, version: Version, body: Bytes) {
-        let expected = usize::try_from(KEPT_BYTES / 1024).unwrap_or(usize::MAX);
-        let new = || Cache::with_weighter(expected, KEPT_BYTES, ByLength);
+        let expected = usize::try_from(CAPACITY_BYTES / 1024).unwrap_or(usize::MAX);
+        let new = || Cache::with_weighter(expected, CAPACITY_BYTES, ByLength);
         self.0.get_or_init(new).insert(version, body);
     }
 }
@@ -52,13 +52,13 @@ mod tests {
     #[test]
     fn copies_stay_within_their_limit() {
         let kept = SmallBodyCache::default();
-        let len = usize::try_from(KEPT_BODY_BYTES).expect("small");
+        let len = usize::try_from(MAX_CACHED_BODY_BYTES).expect("small");
         let body = Bytes::from(vec![7; len]);
-        for unit in 0..3 * KEPT_BYTES / KEPT_BODY_BYTES {
+        for unit in 0..3 * CAPACITY_BYTES / MAX_CACHED_BODY_BYTES {
             kept.insert(Version { unit, seq: 1 }, body.clone());
         }
         let bodies = kept.0.get().expect("copies");
-        assert!(bodies.weight() <= KEPT_BYTES, "{}", bodies.weight());
+        assert!(bodies.weight() <= CAPACITY_BYTES, "{}", bodies.weight());
         assert!(bodies.len() > 100, "{}", bodies.len());
     }
 }

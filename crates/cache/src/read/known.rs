@@ -20,7 +20,7 @@ impl Object {
 impl ReadSide {
     /// Reopens an object from its cached metadata, without I/O. Returns `None` if a full lookup is needed, for example because the object
     /// has been replaced, moved or purged.
-    pub(crate) fn open_known(self: &Arc<Self>, description: &Arc<Description>) -> Option<Object> {
+    pub(crate) fn reopen(self: &Arc<Self>, description: &Arc<Description>) -> Option<Object> {
         if self.catalog.rules.is_purged(description) {
             return None;
         }
@@ -35,10 +35,10 @@ impl ReadSide {
         if !description.annex.outlives && is_over() {
             return None;
         }
-        let hold = self.hold(description);
+        let hold = self.pin_parts(description);
         let object = guard.into_object(description.clone(), location, hold);
         let is_verified = match object.divided() {
-            Some(_) if object.hold().is_none() => return None,
+            Some(_) if object.part_pins().is_none() => return None,
             Some(divided) => object.are_parts_verified(divided, &(0..object.len())),
             None => description.is_verified_whole(),
         };

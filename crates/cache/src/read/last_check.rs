@@ -104,7 +104,7 @@ mod tests {
         assert!(!may_send_after(PassedCheck { ended, ..recent }));
         assert!(!may_send_after(PassedCheck { cache: 0, ..recent }));
         assert!(!may_send_after(PassedCheck { range: FileRange { len: 1, ..range }, ..recent }));
-        reads.pressure.note_dropped(reads.up_ms(Instant::now()));
+        reads.pressure.note_dropped(reads.uptime_ms(Instant::now()));
         assert!(!may_send_after(recent));
     }
 }

@@ -13,14 +13,14 @@ impl ReadSide {
     /// Finds the open object whose body contains the file range `range`. Tries `likely` first, then the objects registered by
     /// [`Object::lend`].
     pub(crate) fn owner_of(&self, likely: Option<&Object>, range: FileRange) -> Option<Object> {
-        if let Some(object) = likely.filter(|object| object.owns(range)) {
+        if let Some(object) = likely.filter(|object| object.contains_file_range(range)) {
             return Some(object.clone());
         }
         // Not searched under the lock, for which network threads wait.
         let objects = self.lent.lock().clone();
         let open =
             objects.iter().filter_map(|object| object.upgrade()?.downcast::<PinnedExtent>().ok());
-        open.map(Object).find(|object| object.owns(range))
+        open.map(Object).find(|object| object.contains_file_range(range))
     }
 }
 
@@ -44,7 +44,7 @@ impl Object {
     }
 
     /// Whether a range of the file lies in this object's body.
-    pub(crate) fn owns(&self, range: FileRange) -> bool {
-        self.0.range_at(range).is_some() || self.number_of_part_with(range).is_some()
+    pub(crate) fn contains_file_range(&self, range: FileRange) -> bool {
+        self.0.to_body_range(range).is_some() || self.part_number_containing(range).is_some()
     }
 }

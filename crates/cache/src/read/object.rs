@@ -39,10 +39,10 @@ pub(super) struct PinnedExtent {
 }
 
 /// How long a reader may pin an object before the pin can be revoked. Pins are revoked only while writers are out of space.
-pub(super) const OVERDUE: Duration = Duration::from_secs(10);
+pub(super) const PIN_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Number of reads within one timer tick (1 to 10 ms) at which an object counts as hot.
-pub(super) const HOT_READS: u64 = 8;
+pub(super) const HOT_READS_PER_TICK: u64 = 8;
 
 impl Drop for PinnedExtent {
     fn drop(&mut self) {
@@ -81,8 +81,8 @@ impl Object {
     /// writers wait for space. Once true, it stays true.
     pub fn is_revoked(&self) -> bool {
         if self.0.reads.catalog.is_short_of_space()
-            && self.0.since.elapsed() > OVERDUE
-            && !self.lies_among_kept()
+            && self.0.since.elapsed() > PIN_GRACE_PERIOD
+            && !self.is_in_kept_segments()
         {
             // Stays so, because the reader may need a while to get to this object.
             self.0.revoked.store(true, Ordering::Relaxed);
@@ -92,9 +92,9 @@ impl Object {
 
     /// Whether this multi-part object is exempt from eviction, and stored entirely in segments set aside for exempt objects. If so,
     /// revoking its pin would free no space.
-    fn lies_among_kept(&self) -> bool {
+    fn is_in_kept_segments(&self) -> bool {
         let catalog = &self.0.reads.catalog;
-        let hold = self.hold().filter(|_| catalog.kept_until(&self.meta().key).is_some());
+        let hold = self.part_pins().filter(|_| catalog.kept_until(&self.meta().key).is_some());
         hold.is_some_and(|hold| {
             let map = &catalog.segments.space.lock().map;
             let is_kept =
@@ -104,17 +104,17 @@ impl Object {
     }
 
     /// Removes the object from the cache and tells this handle's readers to stop. Used when the body can no longer be served in full.
-    pub(crate) fn give_up(&self, why: Removal) {
+    pub(crate) fn remove_and_stop_readers(&self, why: Removal) {
         self.0.revoked.store(true, Ordering::Relaxed);
-        self.0.reads.catalog.drop_found(&self.0.description, self.0.location, why);
+        self.0.reads.catalog.drop_unusable(&self.0.description, self.0.location, why);
     }
 
     /// Wraps a memory-mapped slice in [`Bytes`] that keep this object pinned.
-    pub(crate) fn pinning(&self, slice: impl AsRef<[u8]> + Send + 'static) -> Bytes {
+    pub(crate) fn wrap_pinned(&self, slice: impl AsRef<[u8]> + Send + 'static) -> Bytes {
         Bytes::from_owner(MappedBody { slice, _pinned: self.0.clone() })
     }
 
-    pub(crate) fn hold(&self) -> Option<&PartPins> {
+    pub(crate) fn part_pins(&self) -> Option<&PartPins> {
         self.0.hold.as_ref()
     }
 
@@ -138,8 +138,8 @@ impl Object {
         let version = Version { unit: location.unit(), seq };
         let description = match reads.catalog.descriptions.find(version) {
             Some(description) => description,
-            None => reads.load_blocking(version).inspect_err(|error| {
-                if reads.drops_object(error, None) {
+            None => reads.load_header_blocking(version).inspect_err(|error| {
+                if reads.should_drop_object(error, None) {
                     reads.catalog.forget_unreadable(hash, location);
                 }
             })?,
@@ -166,7 +166,7 @@ impl Object {
                 Err(error) => error,
             };
             match reads.catalog.index.find(hash) {
-                Some(now) if !now.same_place(location) => location = now,
+                Some(now) if !now.is_same_extent(location) => location = now,
                 Some(_) if matches!(error, CacheError::Io { .. }) => return Err(error),
                 _ => return Ok(None),
             }
@@ -174,10 +174,10 @@ impl Object {
     }
 
     /// Returns a handle that also pins the body's parts, so that they can be read. Returns `self` if there are no parts or pinning fails.
-    pub(crate) fn holding(self) -> Self {
+    pub(crate) fn with_pinned_parts(self) -> Self {
         let reads = self.reads();
         let description = self.description().clone();
-        let hold = reads.hold(&description);
+        let hold = reads.pin_parts(&description);
         // Pinned once more, because the first pin is released with `self`.
         if hold.is_none() || !reads.catalog.segments.pins.pin_leader(self.0.leader) {
             return self;
@@ -193,7 +193,7 @@ impl Object {
         &self.0.description
     }
 
-    pub(crate) fn check(&self, range: &Range<u64>) -> Result<(), CacheError> {
+    pub(crate) fn check_range(&self, range: &Range<u64>) -> Result<(), CacheError> {
         if range.start <= range.end && range.end <= self.len() {
             Ok(())
         } else {
@@ -206,20 +206,20 @@ impl Object {
     }
 
     pub(crate) fn buffer_for(&self, range: &Range<u64>) -> Result<PooledBuffer, CacheError> {
-        self.check(range)?;
+        self.check_range(range)?;
         let len = usize::try_from(range.end - range.start).map_err(|_| self.range_error(range))?;
         let mut buffer = self.0.reads.disk.short_buffer(len)?;
         buffer.set_len(len)?;
         Ok(buffer)
     }
 
-    pub(crate) fn copied(&self, buffer: PooledBuffer, reason: Reason) -> Bytes {
+    pub(crate) fn finish_copy(&self, buffer: PooledBuffer, reason: Reason) -> Bytes {
         straightway_buffer::count_copied(buffer.len(), reason);
-        self.hand_out(buffer)
+        self.freeze_and_count(buffer)
     }
 
     /// Freezes `buffer` into [`Bytes`], and counts it as a copying read in the cache's statistics.
-    pub(super) fn hand_out(&self, buffer: PooledBuffer) -> Bytes {
+    pub(super) fn freeze_and_count(&self, buffer: PooledBuffer) -> Bytes {
         let len = buffer.len();
         self.0.reads.zero_copy.count_copied(len as u64);
         self.0.reads.zero_copy.record(ReadPath::Pread, len as u64);
@@ -235,7 +235,7 @@ impl PinGuard<'_> {
         location: Location,
         hold: Option<PartPins>,
     ) -> Object {
-        let (reads, leader) = self.keep();
+        let (reads, leader) = self.into_raw();
         let since = Instant::now();
         Object(Arc::new(PinnedExtent {
             reads,

@@ -36,25 +36,26 @@ impl Object {
                 return None;
             }
             let part = divided.part_at(at, len);
-            let whole = divided.range(part, len);
+            let whole = divided.part_range(part, len);
             let wanted = at - whole.start..range.end.min(whole.end) - whole.start;
             at = whole.end;
             Some((part, wanted))
         })
     }
 
-    pub(super) fn place(&self, part: u64) -> Result<(Location, Version), CacheError> {
-        let place = self.hold().and_then(|hold| hold.places.parts.get(usize::try_from(part).ok()?));
+    pub(super) fn part_location(&self, part: u64) -> Result<(Location, Version), CacheError> {
+        let place =
+            self.part_pins().and_then(|hold| hold.places.parts.get(usize::try_from(part).ok()?));
         let (location, seq) = *place.ok_or(CacheError::Closed)?;
         Ok((location, Version { unit: location.unit(), seq }))
     }
 
     /// Returns the parsed header of body part number `part`, if that header is cached in memory.
-    fn known_part(&self, part: u64) -> Option<Arc<Description>> {
-        self.reads().catalog.descriptions.find(self.place(part).ok()?.1)
+    fn cached_part_header(&self, part: u64) -> Option<Arc<Description>> {
+        self.reads().catalog.descriptions.find(self.part_location(part).ok()?.1)
     }
 
-    fn part_of(
+    fn pin_part(
         &self,
         description: Arc<Description>,
         location: Location,
@@ -65,64 +66,69 @@ impl Object {
         Ok(guard.into_object(description, location, None))
     }
 
-    async fn part(&self, part: u64) -> Result<Object, CacheError> {
-        if let Some(description) = self.known_part(part) {
-            return self.part_of(description, self.place(part)?.0);
+    async fn open_part(&self, part: u64) -> Result<Object, CacheError> {
+        if let Some(description) = self.cached_part_header(part) {
+            return self.pin_part(description, self.part_location(part)?.0);
         }
         let object = self.clone();
-        let job = self.reads().disk.blocking.run(move || object.part_blocking(part));
+        let job = self.reads().disk.blocking.run(move || object.open_part_blocking(part));
         job.await.ok_or(CacheError::Closed)?
     }
 
     /// Opens a body part as an [`Object`], and caches its header for other readers. Blocks.
-    fn part_blocking(&self, part: u64) -> Result<Object, CacheError> {
-        let (location, _) = self.place(part)?;
-        if let Some(description) = self.known_part(part) {
-            return self.part_of(description, location);
+    fn open_part_blocking(&self, part: u64) -> Result<Object, CacheError> {
+        let (location, _) = self.part_location(part)?;
+        if let Some(description) = self.cached_part_header(part) {
+            return self.pin_part(description, location);
         }
         if let Some(divided) = self.divided() {
-            let body = divided.range(part, self.len());
+            let body = divided.part_range(part, self.len());
             let offset = location.unit() * UNIT_BYTES;
             let len = large_extent_len(body.end - body.start);
             self.reads().read_folios_of_part(FileRange { offset, len }, self.len());
         }
-        let found = self.unshared_part(part)?;
-        let shared = self.reads().catalog.descriptions.share(found.description().clone());
-        self.part_of(shared, location)
+        let found = self.open_part_uncached(part)?;
+        let shared = self.reads().catalog.descriptions.get_or_insert(found.description().clone());
+        self.pin_part(shared, location)
     }
 
     /// Opens a body part without caching its header, so that a background scan does not displace frequently used headers. Blocks.
-    fn unshared_part(&self, part: u64) -> Result<Object, CacheError> {
-        let (location, version) = self.place(part)?;
+    fn open_part_uncached(&self, part: u64) -> Result<Object, CacheError> {
+        let (location, version) = self.part_location(part)?;
         let description = match self.reads().catalog.descriptions.find(version) {
             Some(description) => description,
-            None => self.reads().load_blocking(version).map_err(|error| self.spoiled(error))?,
+            None => self
+                .reads()
+                .load_header_blocking(version)
+                .map_err(|error| self.handle_part_error(error))?,
         };
-        self.part_of(description, location)
+        self.pin_part(description, location)
     }
 
     /// Whether a range is known to have been verified since the cache was opened.
     pub(crate) fn are_parts_verified(&self, divided: DividedBody, range: &Range<u64>) -> bool {
         self.pieces(divided, range).all(|(part, wanted)| {
             self.is_part_verified(part)
-                || self.known_part(part).is_some_and(|description| {
+                || self.cached_part_header(part).is_some_and(|description| {
                     Description::windows(&wanted).all(|window| description.is_verified(window))
                 })
         })
     }
 
     fn is_part_verified(&self, part: u64) -> bool {
-        let Some(noted) = self.verified(part) else { return false };
+        let Some(noted) = self.verified_flag(part) else { return false };
         if !noted.load(Ordering::Acquire)
-            && self.known_part(part).is_some_and(|description| description.is_verified_whole())
+            && self
+                .cached_part_header(part)
+                .is_some_and(|description| description.is_verified_whole())
         {
             noted.store(true, Ordering::Release);
         }
         noted.load(Ordering::Acquire)
     }
 
-    fn verified(&self, part: u64) -> Option<&AtomicBool> {
-        self.hold()?.places.verified.get(usize::try_from(part).ok()?)
+    fn verified_flag(&self, part: u64) -> Option<&AtomicBool> {
+        self.part_pins()?.places.verified.get(usize::try_from(part).ok()?)
     }
 
     pub(crate) fn are_parts_ready(&self, divided: DividedBody, range: &Range<u64>) -> bool {
@@ -133,16 +139,16 @@ impl Object {
     }
 
     fn is_part_sendable(&self, part: u64, wanted: &Range<u64>) -> bool {
-        self.place_of_piece(part, wanted).is_some_and(|place| self.reads().is_sendable(place))
+        self.file_range_of_piece(part, wanted).is_some_and(|place| self.reads().is_sendable(place))
     }
 
-    fn place_of_piece(&self, part: u64, wanted: &Range<u64>) -> Option<FileRange> {
-        let body = self.place(part).ok()?.0.unit() * UNIT_BYTES + BLOCK_BYTES;
+    fn file_range_of_piece(&self, part: u64, wanted: &Range<u64>) -> Option<FileRange> {
+        let body = self.part_location(part).ok()?.0.unit() * UNIT_BYTES + BLOCK_BYTES;
         Some(FileRange { offset: body + wanted.start, len: wanted.end - wanted.start })
     }
 
     /// Translates a body range to a file range. Returns `None` if the range spans several parts.
-    pub(crate) fn place_in_part(
+    pub(crate) fn file_range_in_part(
         &self,
         divided: DividedBody,
         range: &Range<u64>,
@@ -152,7 +158,7 @@ impl Object {
         if pieces.next().is_some() {
             return None;
         }
-        self.place_of_piece(part, &wanted)
+        self.file_range_of_piece(part, &wanted)
     }
 
     /// Loads `range` of a multi-part body into memory, and verifies its checksums.
@@ -176,13 +182,15 @@ impl Object {
         range: Range<u64>,
         reason: Reason,
     ) -> Result<Bytes, CacheError> {
-        self.check(&range)?;
+        self.check_range(&range)?;
         let mut pieces = self.pieces(divided, &range);
         match (pieces.next(), pieces.next()) {
             (None, _) => Ok(Bytes::new()),
             (Some((part, wanted)), None) => {
-                let part = self.part(part).await?;
-                part.read_inline(wanted, reason).await.map_err(|error| self.spoiled(error))
+                let part = self.open_part(part).await?;
+                part.read_inline(wanted, reason)
+                    .await
+                    .map_err(|error| self.handle_part_error(error))
             }
             _ => {
                 let object = self.clone();
@@ -191,7 +199,7 @@ impl Object {
                     object.fill_from_parts(divided, &range, &mut buffer)?;
                     Ok::<_, CacheError>(buffer)
                 });
-                Ok(self.copied(job.await.ok_or(CacheError::Closed)??, reason))
+                Ok(self.finish_copy(job.await.ok_or(CacheError::Closed)??, reason))
             }
         }
     }
@@ -202,9 +210,11 @@ impl Object {
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
         for (part, wanted) in self.pieces(divided, range) {
-            let found = self.part_blocking(part)?;
-            found.prepare_inline_blocking(&wanted).map_err(|error| self.spoiled(error))?;
-            if let Some(noted) = self.verified(part)
+            let found = self.open_part_blocking(part)?;
+            found
+                .prepare_inline_blocking(&wanted)
+                .map_err(|error| self.handle_part_error(error))?;
+            if let Some(noted) = self.verified_flag(part)
                 && found.description().is_verified_whole()
             {
                 noted.store(true, Ordering::Release);
@@ -221,12 +231,13 @@ impl Object {
     ) -> Result<(), CacheError> {
         let mut goes_on = true;
         for (part, _) in self.pieces(divided, &(0..self.len())) {
-            let part = self.unshared_part(part)?;
+            let part = self.open_part_uncached(part)?;
             let mut watched = |bytes| {
                 goes_on = go_on(bytes);
                 goes_on
             };
-            part.verify_inline_blocking(&mut watched).map_err(|error| self.spoiled(error))?;
+            part.verify_inline_blocking(&mut watched)
+                .map_err(|error| self.handle_part_error(error))?;
             if !goes_on {
                 break;
             }
@@ -235,15 +246,18 @@ impl Object {
     }
 
     /// Opens the body part that contains the start of the file range `range`, if there is such a part. Blocks.
-    pub(crate) fn part_with(&self, range: FileRange) -> Result<Option<Object>, CacheError> {
-        self.number_of_part_with(range).map(|part| self.part_blocking(part)).transpose()
+    pub(crate) fn open_part_containing(
+        &self,
+        range: FileRange,
+    ) -> Result<Option<Object>, CacheError> {
+        self.part_number_containing(range).map(|part| self.open_part_blocking(part)).transpose()
     }
 
-    pub(super) fn number_of_part_with(&self, range: FileRange) -> Option<u64> {
+    pub(super) fn part_number_containing(&self, range: FileRange) -> Option<u64> {
         // By the exact length of each part, because that in its location is rounded up.
         let mut parts = self.pieces(self.divided()?, &(0..self.len()));
         let part = parts.find(|(part, whole)| {
-            self.place_of_piece(*part, whole).is_some_and(|place| {
+            self.file_range_of_piece(*part, whole).is_some_and(|place| {
                 range.offset >= place.offset && range.offset - place.offset < place.len
             })
         });
@@ -259,10 +273,11 @@ impl Object {
     ) -> Result<(), CacheError> {
         let mut filled = 0;
         for (part, wanted) in self.pieces(divided, range) {
-            let part = self.part_blocking(part)?;
+            let part = self.open_part_blocking(part)?;
             let len = usize::try_from(wanted.end - wanted.start).unwrap_or(usize::MAX);
             let room = buffer.get_mut(filled..filled + len).unwrap_or_default();
-            part.fill_inline_blocking(room, &wanted).map_err(|error| self.spoiled(error))?;
+            part.fill_inline_blocking(room, &wanted)
+                .map_err(|error| self.handle_part_error(error))?;
             filled += len;
         }
         Ok(())
@@ -273,17 +288,18 @@ impl Object {
         let whole = 0..self.len();
         let reads = self.reads();
         let file = reads.disk.mapped_file()?;
-        let places = &self.hold()?.places;
+        let places = &self.part_pins()?.places;
         let mut known = places.joined.lock();
         if let Some(joined) = known.upgrade() {
-            return Some(self.pinning(JoinedBytes(joined)));
+            return Some(self.wrap_pinned(JoinedBytes(joined)));
         }
         if !reads.joined.has_room(places.parts.len()) {
             return None;
         }
-        let ranges =
-            self.pieces(divided, &whole).map(|(part, wanted)| self.place_of_piece(part, &wanted));
-        let joined = match file.join(&ranges.collect::<Option<Vec<_>>>()?) {
+        let ranges = self
+            .pieces(divided, &whole)
+            .map(|(part, wanted)| self.file_range_of_piece(part, &wanted));
+        let joined = match file.map_contiguous(&ranges.collect::<Option<Vec<_>>>()?) {
             Ok(joined) => Arc::new(joined),
             Err(error) => {
                 tracing::debug!(%error, "parts cannot be mapped side by side");
@@ -292,22 +308,24 @@ impl Object {
         };
         reads.joined.add(&joined);
         *known = Arc::downgrade(&joined);
-        Some(self.pinning(JoinedBytes(joined)))
+        Some(self.wrap_pinned(JoinedBytes(joined)))
     }
 
-    pub(super) fn corrupt(&self) -> CacheError {
+    pub(super) fn corrupt_error(&self) -> CacheError {
         CacheError::Corrupt { key: self.meta().key.clone() }
     }
 
     /// Handles an error from reading a body part, and returns the error to report. If the part is damaged, the whole object is removed.
-    pub(super) fn spoiled(&self, error: CacheError) -> CacheError {
+    pub(super) fn handle_part_error(&self, error: CacheError) -> CacheError {
         match error {
             CacheError::Corrupt { .. } => {
-                self.give_up(Removal::Corrupt);
-                self.corrupt()
+                self.remove_and_stop_readers(Removal::Corrupt);
+                self.corrupt_error()
             }
-            CacheError::Io { .. } if self.reads().drops_object(&error, Some(&self.meta().key)) => {
-                self.give_up(Removal::Corrupt);
+            CacheError::Io { .. }
+                if self.reads().should_drop_object(&error, Some(&self.meta().key)) =>
+            {
+                self.remove_and_stop_readers(Removal::Corrupt);
                 error
             }
             other => other,

@@ -15,7 +15,7 @@ impl<S: AsRef<[u8]>, P> AsRef<[u8]> for MappedBody<S, P> {
     }
 }
 
-/// Releases a pin when it is dropped, unless [`Self::keep`] passed the pin on.
+/// Releases a pin when it is dropped, unless [`Self::into_raw`] passed the pin on.
 pub(crate) struct PinGuard<'a> {
     reads: &'a Arc<ReadSide>,
     pub(super) leader: u32,
@@ -27,7 +27,7 @@ impl<'a> PinGuard<'a> {
     }
 
     /// Consumes the guard without unpinning. The caller must release the pin later.
-    pub(super) fn keep(self) -> (Arc<ReadSide>, u32) {
+    pub(super) fn into_raw(self) -> (Arc<ReadSide>, u32) {
         let pin = (self.reads.clone(), self.leader);
         std::mem::forget(self);
         pin

@@ -2,7 +2,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// How long memory pressure is assumed to last after the OS was seen to evict a page.
-const LASTS_MS: u64 = 60_000;
+const PRESSURE_DURATION_MS: u64 = 60_000;
 
 /// Detects memory pressure by remembering when the OS last evicted a page that the cache was using.
 #[derive(Debug, Default)]
@@ -18,9 +18,9 @@ impl MemoryPressure {
     }
 
     /// Whether there is memory pressure. Calls `now_ms` only if a page eviction was ever recorded.
-    pub(crate) fn is_on(&self, now_ms: impl FnOnce() -> u64) -> bool {
+    pub(crate) fn is_active(&self, now_ms: impl FnOnce() -> u64) -> bool {
         let dropped_ms = self.dropped_ms.load(Ordering::Relaxed);
-        dropped_ms != 0 && now_ms().saturating_sub(dropped_ms) < LASTS_MS
+        dropped_ms != 0 && now_ms().saturating_sub(dropped_ms) < PRESSURE_DURATION_MS
     }
 }
 
@@ -31,11 +31,11 @@ mod tests {
     #[test]
     fn it_lasts_a_minute_from_the_last_dropped_page() {
         let pressure = MemoryPressure::default();
-        assert!(!pressure.is_on(|| unreachable!("the clock is not read")));
+        assert!(!pressure.is_active(|| unreachable!("the clock is not read")));
         pressure.note_dropped(0);
-        assert!(pressure.is_on(|| LASTS_MS));
-        assert!(!pressure.is_on(|| LASTS_MS + 1));
-        pressure.note_dropped(LASTS_MS);
-        assert!(pressure.is_on(|| LASTS_MS + 1));
+        assert!(pressure.is_active(|| PRESSURE_DURATION_MS));
+        assert!(!pressure.is_active(|| PRESSURE_DURATION_MS + 1));
+        pressure.note_dropped(PRESSURE_DURATION_MS);
+        assert!(pressure.is_active(|| PRESSURE_DURATION_MS + 1));
     }
 }

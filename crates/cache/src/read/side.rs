@@ -72,11 +72,11 @@ impl ReadSide {
 
     /// Whether there is memory pressure, meaning that the OS evicted an in-use page of the cache file within the last minute.
     pub(crate) fn is_memory_short(&self) -> bool {
-        self.pressure.is_on(|| self.up_ms(Instant::now()))
+        self.pressure.is_active(|| self.uptime_ms(Instant::now()))
     }
 
     /// Milliseconds from the opening of the cache to `then`.
-    pub(crate) fn up_ms(&self, then: Instant) -> u64 {
+    pub(crate) fn uptime_ms(&self, then: Instant) -> u64 {
         u64::try_from(then.saturating_duration_since(self.opened).as_millis()).unwrap_or(u64::MAX)
     }
 }

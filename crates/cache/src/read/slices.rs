@@ -28,8 +28,8 @@ impl Slices {
             return range.is_empty().then(Bytes::new);
         }
         let place = match self.object.divided() {
-            Some(divided) => self.object.place_in_part(divided, &range)?,
-            None => self.object.0.place(&range),
+            Some(divided) => self.object.file_range_in_part(divided, &range)?,
+            None => self.object.0.to_file_range(&range),
         };
         let start = usize::try_from(place.offset).ok()?;
         let end = start.checked_add(usize::try_from(place.len).ok()?)?;

@@ -37,12 +37,12 @@ pub(super) enum WaitPolicy {
 
 impl PinnedExtent {
     /// The file range that holds a range of the body.
-    pub(super) fn place(&self, range: &Range<u64>) -> FileRange {
+    pub(super) fn to_file_range(&self, range: &Range<u64>) -> FileRange {
         FileRange { offset: self.description.body + range.start, len: range.end - range.start }
     }
 
     /// Translates the file range `part` to a body range. Returns `None` if `part` is not within this extent's body.
-    pub(super) fn range_at(&self, part: FileRange) -> Option<Range<u64>> {
+    pub(super) fn to_body_range(&self, part: FileRange) -> Option<Range<u64>> {
         if self.description.annex.divided.is_some() {
             // The body lies in other extents.
             return None;
@@ -53,13 +53,13 @@ impl PinnedExtent {
     }
 
     /// Whether the range has passed its checksums since the cache was opened. Its bytes may have been damaged since.
-    pub(super) fn has_passed(&self, range: &Range<u64>) -> bool {
+    pub(super) fn was_verified(&self, range: &Range<u64>) -> bool {
         Description::windows(range).all(|window| self.description.is_verified(window))
     }
 
-    /// Whether the body range is already verified, so that it can be served without first being loaded by [`Self::warm`].
+    /// Whether the body range is already verified, so that it can be served without first being loaded by [`Self::load_and_verify`].
     pub(super) fn is_ready(&self, range: &Range<u64>) -> bool {
-        self.has_passed(range) && self.reads.is_sendable(self.place(range))
+        self.was_verified(range) && self.reads.is_sendable(self.to_file_range(range))
     }
 
     /// Verifies a short body without blocking, provided that the body and its checksums are in the page cache. Returns `true` if the whole
@@ -75,7 +75,7 @@ impl PinnedExtent {
         self.note_pack_tail();
         let read = self.reads.read_if_in_memory(description.body, len + description.trailer_len());
         let Some(bytes) = read? else { return Ok(false) };
-        self.accept_sums(&bytes[len..])?;
+        self.parse_and_cache_sums(&bytes[len..])?;
         self.check_chunk(0, &bytes[..len])?;
         description.set_verified(0);
         Ok(true)
@@ -93,7 +93,7 @@ impl PinnedExtent {
             return Ok(true);
         }
         if wait == WaitPolicy::Never
-            && !(self.has_passed(range) && self.description.sums.get().is_some())
+            && !(self.was_verified(range) && self.description.sums.get().is_some())
         {
             return Ok(false);
         }
@@ -103,8 +103,8 @@ impl PinnedExtent {
         // Asked after the copy, so that a page that was dropped before it is noticed.
         let file = self.reads.disk.mapped_file();
         if self.description.meta.len > SHORT_BODY_BYTES
-            && file.is_some_and(|file| file.is_verified(self.place(range)))
-            && self.has_passed(range)
+            && file.is_some_and(|file| file.is_verified(self.to_file_range(range)))
+            && self.was_verified(range)
         {
             return Ok(true);
         }
@@ -135,7 +135,7 @@ impl PinnedExtent {
             }
             self.check_chunk(chunk, &buffer)?;
             if buffer[index(start - whole.start)..index(end - whole.start)] != *copied {
-                return Err(self.corrupt());
+                return Err(self.corrupt_error());
             }
         }
         Ok(true)
@@ -155,18 +155,18 @@ impl PinnedExtent {
         if had.is_some_and(|had| had < buffer.len()) {
             if self.reads.disk.mapped_file().is_some() {
                 // `warm` counts the read, but may find the pages back in memory.
-                self.note_dropped();
+                self.note_page_dropped();
             } else {
                 self.reads.zero_copy.count_cold();
             }
             // The call has started a read of the missing pages, but has not waited for it.
-            stall::forget();
+            stall::reset_baseline();
         }
         Ok(had == Some(buffer.len()))
     }
 
     /// Loads the file range `part` into the page cache, without verifying it. Used for ranges outside this object's body.
-    pub(super) fn read_through(&self, part: FileRange) -> Result<(), CacheError> {
+    pub(super) fn page_in_unverified(&self, part: FileRange) -> Result<(), CacheError> {
         let mut buffer = self.reads.disk.short_buffer(CHUNK_BYTES)?;
         let mut at = part.offset;
         let end = part.offset.saturating_add(part.len);
@@ -182,7 +182,7 @@ impl PinnedExtent {
 
     /// Loads and verifies the windows (1 MiB body ranges) of `range` that are not ready to send. Blocks. An I/O error is returned here
     /// instead of causing a SIGBUS later.
-    pub(super) fn warm(&self, range: &Range<u64>) -> Result<(), CacheError> {
+    pub(super) fn load_and_verify(&self, range: &Range<u64>) -> Result<(), CacheError> {
         for window in Description::windows(range) {
             let bytes = self.description.window(window);
             if self.is_ready(&bytes) {
@@ -194,9 +194,9 @@ impl PinnedExtent {
                 continue;
             }
             let file = self.reads.disk.mapped_file();
-            let place = self.place(&bytes);
-            if self.has_passed(&bytes) && file.is_some_and(|file| !file.is_resident(place)) {
-                self.note_dropped();
+            let place = self.to_file_range(&bytes);
+            if self.was_verified(&bytes) && file.is_some_and(|file| !file.is_resident(place)) {
+                self.note_page_dropped();
             }
             self.note_pack_tail();
             self.reads.zero_copy.count_cold();
@@ -222,10 +222,10 @@ impl PinnedExtent {
 
     /// Reports that a page of this body has left the page cache, which indicates memory pressure. Does nothing if the cache may have
     /// evicted the page itself, by appending a small object to the same block.
-    fn note_dropped(&self) {
+    fn note_page_dropped(&self) {
         let mark = NonZeroU64::new(self.description.tail_mark.load(Ordering::Relaxed));
         if mark.is_none_or(|mark| !self.reads.disk.pack_tail.is_written_since(mark)) {
-            self.reads.pressure.note_dropped(self.reads.up_ms(Instant::now()));
+            self.reads.pressure.note_dropped(self.reads.uptime_ms(Instant::now()));
         }
     }
 
@@ -234,7 +234,7 @@ impl PinnedExtent {
         let Some(file) = self.reads.disk.device.file() else { return };
         let end = end.min(from + 2 * WINDOW_BYTES);
         if self.description.meta.len >= LONG_BODY_BYTES
-            && self.reads.read_folios(self.place(&(from..end)))
+            && self.reads.read_folios(self.to_file_range(&(from..end)))
         {
             return;
         }
@@ -264,22 +264,26 @@ impl PinnedExtent {
             None => self.load_sums()?,
         };
         let expected = usize::try_from(chunk).ok().and_then(|chunk| sums.get(chunk));
-        if expected == Some(&crc32c(bytes).to_le_bytes()) { Ok(()) } else { Err(self.corrupt()) }
+        if expected == Some(&crc32c(bytes).to_le_bytes()) {
+            Ok(())
+        } else {
+            Err(self.corrupt_error())
+        }
     }
 
     fn load_sums(&self) -> Result<&[[u8; 4]], CacheError> {
         let description = &self.description;
         let mut trailer = vec![0; description.trailer_len()];
         self.read_from_disk(&mut trailer, description.trailer)?;
-        self.accept_sums(&trailer)
+        self.parse_and_cache_sums(&trailer)
     }
 
-    fn accept_sums(&self, trailer: &[u8]) -> Result<&[[u8; 4]], CacheError> {
-        let sums = self.description.sums_in(trailer).ok_or_else(|| self.corrupt())?;
+    fn parse_and_cache_sums(&self, trailer: &[u8]) -> Result<&[[u8; 4]], CacheError> {
+        let sums = self.description.parse_sums(trailer).ok_or_else(|| self.corrupt_error())?;
         Ok(self.description.sums.get_or_init(|| sums.into()))
     }
 
-    fn corrupt(&self) -> CacheError {
+    fn corrupt_error(&self) -> CacheError {
         self.drop_damaged();
         CacheError::Corrupt { key: self.description.meta.key.clone() }
     }
@@ -289,7 +293,7 @@ impl PinnedExtent {
         let read = || self.reads.disk.device.read_at(buffer, offset);
         let key = (!self.location.is_internal()).then_some(self.description.meta.key.as_str());
         match self.reads.read_with_retry("reading an object", read) {
-            Err(error) if self.reads.drops_object(&error, key) => {
+            Err(error) if self.reads.should_drop_object(&error, key) => {
                 self.drop_damaged();
                 Err(error)
             }
@@ -300,6 +304,6 @@ impl PinnedExtent {
     /// Drops the object, so that the next reader gets a miss.
     fn drop_damaged(&self) {
         self.revoked.store(true, Ordering::Relaxed);
-        self.reads.catalog.drop_found(&self.description, self.location, Removal::Corrupt);
+        self.reads.catalog.drop_unusable(&self.description, self.location, Removal::Corrupt);
     }
 }

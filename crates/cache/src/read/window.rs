@@ -15,7 +15,7 @@ use crate::format::units::{BLOCK, BLOCK_BYTES, CHUNK_BYTES, UNIT_BYTES, large_ex
 use crate::meta::Version;
 
 /// Scratch memory needed per body part: one block for the header, and two for the unaligned tail and the checksums.
-const AROUND_BYTES: usize = 3 * BLOCK;
+const PART_SCRATCH_BYTES: usize = 3 * BLOCK;
 
 /// The portion of a read that falls within one body part.
 struct Piece {
@@ -49,16 +49,16 @@ impl Object {
     ) -> Result<(), CacheError> {
         let disk = &self.reads().disk;
         let pieces = self.window_pieces(divided, range)?;
-        let mut around = disk.short_buffer(pieces.len() * AROUND_BYTES)?;
-        around.set_len(pieces.len() * AROUND_BYTES)?;
+        let mut around = disk.short_buffer(pieces.len() * PART_SCRATCH_BYTES)?;
+        around.set_len(pieces.len() * PART_SCRATCH_BYTES)?;
         let mut segments = Vec::with_capacity(3 * pieces.len());
-        for (piece, bytes, around) in split(&pieces, memory, &mut around) {
+        for (piece, bytes, around) in split_buffers(&pieces, memory, &mut around) {
             let (header, end) = around.split_at_mut(BLOCK);
             let whole_blocks = piece.wanted.end.min(piece.aligned_len()) - piece.wanted.start;
             let extent_end =
                 piece.offset(0) - BLOCK_BYTES + large_extent_len(piece.part_len as u64);
             let end_at = piece.offset(piece.aligned_len());
-            let end_len = index(extent_end.min(disk.layout.size).saturating_sub(end_at));
+            let end_len = saturate_usize(extent_end.min(disk.layout.size).saturating_sub(end_at));
             segments.push((piece.offset(0) - BLOCK_BYTES, header));
             segments.push((piece.offset(piece.wanted.start), &mut bytes[..whole_blocks]));
             segments.push((end_at, &mut end[..end_len.min(2 * BLOCK)]));
@@ -67,10 +67,10 @@ impl Object {
         let read = || read_segments(&*disk.device, &mut segments);
         self.reads()
             .read_with_retry("reading an object", read)
-            .map_err(|error| self.spoiled(error))?;
-        let is_sound = split(&pieces, memory, &mut around)
+            .map_err(|error| self.handle_part_error(error))?;
+        let is_sound = split_buffers(&pieces, memory, &mut around)
             .all(|(piece, bytes, around)| self.complete_and_check(piece, bytes, around));
-        if is_sound { Ok(()) } else { Err(self.spoiled(self.corrupt())) }
+        if is_sound { Ok(()) } else { Err(self.handle_part_error(self.corrupt_error())) }
     }
 
     fn window_pieces(
@@ -79,12 +79,12 @@ impl Object {
         range: &Range<u64>,
     ) -> Result<Vec<Piece>, CacheError> {
         let piece = |(part, wanted): (u64, Range<u64>)| {
-            let whole = divided.range(part, self.len());
+            let whole = divided.part_range(part, self.len());
             Ok(Piece {
-                version: self.place(part)?.1,
+                version: self.part_location(part)?.1,
                 hash: self.reads().catalog.part_hash(divided.body, part),
-                part_len: index(whole.end - whole.start),
-                wanted: index(wanted.start)..index(wanted.end),
+                part_len: saturate_usize(whole.end - whole.start),
+                wanted: saturate_usize(wanted.start)..saturate_usize(wanted.end),
             })
         };
         self.pieces(divided, range).map(piece).collect()
@@ -102,7 +102,9 @@ impl Object {
         let is_expected_part = part.hash == piece.hash
             && part.meta.len == piece.part_len as u64
             && part.body == piece.offset(0);
-        let Some(sums) = part.sums_in(trailer).filter(|_| is_expected_part) else { return false };
+        let Some(sums) = part.parse_sums(trailer).filter(|_| is_expected_part) else {
+            return false;
+        };
         let mut expected = sums.iter().skip(piece.wanted.start / CHUNK_BYTES);
         let is_right = |chunk| expected.next() == Some(&crc32c(chunk).to_le_bytes());
         bytes.chunks(CHUNK_BYTES).all(is_right)
@@ -110,12 +112,12 @@ impl Object {
 }
 
 /// Pairs each piece with its slice of the output buffer `memory` and its slice of the scratch buffer `around`.
-fn split<'a>(
+fn split_buffers<'a>(
     pieces: &'a [Piece],
     mut memory: &'a mut [u8],
     around: &'a mut [u8],
 ) -> impl Iterator<Item = (&'a Piece, &'a mut [u8], &'a mut [u8])> {
-    pieces.iter().zip(around.chunks_mut(AROUND_BYTES)).map(move |(piece, around)| {
+    pieces.iter().zip(around.chunks_mut(PART_SCRATCH_BYTES)).map(move |(piece, around)| {
         let bytes;
         (bytes, memory) = std::mem::take(&mut memory).split_at_mut(piece.wanted.len());
         (piece, bytes, around)
@@ -139,6 +141,6 @@ fn read_segments(device: &dyn Device, segments: &mut [(u64, &mut [u8])]) -> io::
 }
 
 /// Converts an offset to `usize`, saturating on overflow.
-pub(super) fn index(offset: u64) -> usize {
+pub(super) fn saturate_usize(offset: u64) -> usize {
     usize::try_from(offset).unwrap_or(usize::MAX)
 }

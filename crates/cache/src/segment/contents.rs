@@ -17,7 +17,7 @@ struct SegmentHashes {
 }
 
 /// Number of extra stale hashes that a segment's list may hold, so that a short list is not pruned on every removal.
-const SLACK: usize = 16;
+const STALE_HASH_SLACK: usize = 16;
 
 impl SegmentContents {
     /// Adds the key hash `hash` to the list of the segment that starts at region `leader`.
@@ -37,7 +37,7 @@ impl SegmentContents {
         self.note_changed(leader);
         let Some(listed) = self.by_leader.get_mut(&leader) else { return };
         listed.outdated += 1;
-        if listed.outdated > listed.hashes.len() / 2 + SLACK {
+        if listed.outdated > listed.hashes.len() / 2 + STALE_HASH_SLACK {
             listed.hashes.retain(|hash| is_here(*hash));
             listed.hashes.sort_unstable();
             listed.hashes.dedup();

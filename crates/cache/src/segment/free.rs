@@ -19,12 +19,12 @@ impl FreeRuns {
     }
 
     /// Finds the shortest free run of at least `regions` regions, and returns its start. Best fit saves the longer runs for large objects.
-    pub(super) fn shortest(&self, regions: u32) -> Option<u32> {
+    pub(super) fn best_fit(&self, regions: u32) -> Option<u32> {
         self.by_len.range((regions, 0)..).next().map(|(_, start)| *start)
     }
 
     /// Marks the regions in `run` as free, merging them with adjacent free runs.
-    pub(super) fn give(&mut self, mut run: Range<u32>) {
+    pub(super) fn mark_free(&mut self, mut run: Range<u32>) {
         if let Some(before) = run.start.checked_sub(1).and_then(|last| self.remove_at(last)) {
             run.start = before.start;
         }
@@ -35,7 +35,7 @@ impl FreeRuns {
     }
 
     /// Marks the regions in `run` as used. All of them must be free.
-    pub(super) fn take(&mut self, run: Range<u32>) {
+    pub(super) fn mark_used(&mut self, run: Range<u32>) {
         if let Some(whole) = self.remove_at(run.start) {
             self.insert(whole.start..run.start);
             self.insert(run.end..whole.end);
@@ -70,20 +70,20 @@ mod tests {
         #[test]
         fn it_finds_what_a_look_at_every_region_finds(ops in proptest::collection::vec((0..24u32, 1..5u32), 1..80)) {
             let mut runs = FreeRuns::default();
-            runs.give(0..28);
+            runs.mark_free(0..28);
             let mut free: BTreeSet<u32> = (0..28).collect();
             for (start, len) in ops {
                 let run = start..start + len;
                 if run.clone().all(|region| free.contains(&region)) {
                     free.retain(|region| !run.contains(region));
-                    runs.take(run);
+                    runs.mark_used(run);
                 } else if !run.clone().any(|region| free.contains(&region)) {
                     free.extend(run.clone());
-                    runs.give(run);
+                    runs.mark_free(run);
                 }
                 let all: Vec<u32> = free.iter().copied().collect();
                 let long_enough = all.chunk_by(|region, next| region + 1 == *next).filter(|run| run.len() >= len as usize);
-                prop_assert_eq!(runs.shortest(len), long_enough.min_by_key(|run| run.len()).map(|run| run[0]));
+                prop_assert_eq!(runs.best_fit(len), long_enough.min_by_key(|run| run.len()).map(|run| run[0]));
                 prop_assert_eq!(runs.regions() as usize, all.len());
             }
         }

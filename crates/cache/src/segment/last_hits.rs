@@ -16,7 +16,7 @@ impl LastHits {
     }
 
     /// Records a cache hit in the segment that starts at region `leader`. The caller must hold a pin on that segment.
-    pub(crate) fn note(&self, leader: u32, at: Instant) {
+    pub(crate) fn record(&self, leader: u32, at: Instant) {
         let since_start = at.saturating_duration_since(self.start);
         let now = since_start.as_secs() * 1000 + u64::from(since_start.subsec_millis()) + 1;
         let last = &self.ticks[leader as usize];
@@ -33,7 +33,7 @@ impl LastHits {
 
     /// Returns a predicate that takes a segment's first region, and tells whether the segment was hit within the last `time` (to within 1
     /// ms).
-    pub(crate) fn within(&self, time: Duration) -> impl Fn(u32) -> bool + '_ {
+    pub(crate) fn hit_within(&self, time: Duration) -> impl Fn(u32) -> bool + '_ {
         let before =
             self.start.elapsed().checked_sub(time).map_or(0, |elapsed| elapsed.as_millis() + 1);
         move |leader| u128::from(self.ticks[leader as usize].load(Ordering::Relaxed)) > before
@@ -47,9 +47,9 @@ mod tests {
     #[test]
     fn a_hit_counts_until_it_is_too_old_or_its_segment_is_reused() {
         let hits = LastHits::new(3);
-        let hit = |time| [0, 1, 2].map(hits.within(time));
-        hits.note(0, Instant::now());
-        hits.note(1, Instant::now());
+        let hit = |time| [0, 1, 2].map(hits.hit_within(time));
+        hits.record(0, Instant::now());
+        hits.record(1, Instant::now());
         assert_eq!(hit(Duration::MAX), [true, true, false]);
         assert_eq!(hit(Duration::ZERO), [false; 3]);
         hits.forget(0);

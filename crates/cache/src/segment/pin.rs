@@ -124,7 +124,7 @@ impl PinTable {
     }
 
     /// Marks a segment that is about to be freed. Readers may still pin it.
-    pub(crate) fn drain(&self, leader: u32) {
+    pub(crate) fn mark_draining(&self, leader: u32) {
         self.set_state(leader, DRAINING);
     }
 
@@ -156,7 +156,7 @@ impl PinTable {
     }
 
     /// Adds `change` to the count of pins on body parts, which [`Self::pins_held`] excludes.
-    pub(crate) fn more_pins(&self, change: i64) {
+    pub(crate) fn count_part_pins(&self, change: i64) {
         self.of_parts.fetch_add(change.cast_unsigned(), Ordering::Relaxed);
     }
 
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(table.try_pin(4, low + 1), None, "another segment");
         assert_eq!(table.try_pin(5, low), None, "a region outside");
         assert!(!table.try_free(2), "not draining");
-        table.drain(2);
+        table.mark_draining(2);
         assert!(!table.try_free(2), "pinned");
         assert_eq!(table.pins_held(), 1);
         table.unpin(2);
@@ -210,7 +210,7 @@ mod tests {
     fn a_region_that_went_to_another_segment_is_not_pinned_under_the_old_one() {
         let table = PinTable::new(4);
         table.open(0, 4, 5);
-        table.drain(0);
+        table.mark_draining(0);
         assert!(table.try_free(0));
         table.open(2, 2, 6);
         assert_eq!(table.try_pin(3, 5), None);
@@ -231,7 +231,7 @@ mod models {
         loom::model(|| {
             let table = Arc::new(PinTable::new(1));
             let bytes = Arc::new(AtomicU64::new(1));
-            table.open(0, 1, 1);
+            table.open_segment(0, 1, 1);
             let reader = {
                 let table = table.clone();
                 let bytes = bytes.clone();
@@ -242,10 +242,10 @@ mod models {
                     }
                 })
             };
-            table.drain(0);
+            table.mark_draining(0);
             if table.try_free(0) {
                 bytes.store(2, Ordering::Release);
-                table.open(0, 1, 2);
+                table.open_segment(0, 1, 2);
             }
             reader.join().expect("the reader is content");
             assert_eq!(table.pins_held(), 0, "transient pins are all taken off");
@@ -259,7 +259,7 @@ mod models {
         loom::model(|| {
             let table = Arc::new(PinTable::new(2));
             let bytes = Arc::new(AtomicU64::new(1));
-            table.open(0, 2, 1);
+            table.open_segment(0, 2, 1);
             let reader = {
                 let table = table.clone();
                 let bytes = bytes.clone();
@@ -270,11 +270,11 @@ mod models {
                     }
                 })
             };
-            table.drain(0);
+            table.mark_draining(0);
             if table.try_free(0) {
                 bytes.store(2, Ordering::Release);
-                table.open(1, 1, 2);
-                table.open(0, 1, ALIKE);
+                table.open_segment(1, 1, 2);
+                table.open_segment(0, 1, ALIKE);
             }
             reader.join().expect("the reader is content");
             assert_eq!(table.pins_held(), 0);
@@ -288,9 +288,9 @@ mod models {
         loom::model(|| {
             let table = Arc::new(PinTable::new(1));
             let is_wanted = Arc::new(AtomicU32::new(0));
-            table.open(0, 1, 1);
+            table.open_segment(0, 1, 1);
             assert!(table.pin_leader(0));
-            table.drain(0);
+            table.mark_draining(0);
             let reader = {
                 let table = table.clone();
                 let is_wanted = is_wanted.clone();
@@ -315,7 +315,7 @@ mod models {
         bounded.preemption_bound = Some(3);
         bounded.check(|| {
             let table = Arc::new(PinTable::new(1));
-            table.open(0, 1, 1);
+            table.open_segment(0, 1, 1);
             let readers: Vec<_> = (0..2)
                 .map(|_| {
                     let table = table.clone();
@@ -328,7 +328,7 @@ mod models {
                 })
                 .collect();
             table.seal(0);
-            table.drain(0);
+            table.mark_draining(0);
             let early = table.try_free(0);
             for reader in readers {
                 reader.join().expect("the reader is content");

@@ -38,7 +38,7 @@ pub(crate) struct AllocatorState {
     pub(crate) opens: Vec<SegmentOpening>,
 }
 
-/// A disk space reservation that pins its segment. The segment cannot be reused until this value and all guards from [`Self::keep`] are
+/// A disk space reservation that pins its segment. The segment cannot be reused until this value and all guards from [`Self::io_guard`] are
 /// dropped.
 #[derive(Debug)]
 pub(crate) struct HeldSpace {
@@ -109,7 +109,7 @@ pub(crate) enum ReclaimWork {
 const MAX_WAITING: usize = 1024;
 /// How often the reclaimer (the eviction thread) rechecks a segment that is waiting for its pins to be released, if no unpin wakes the
 /// thread.
-const DRAIN_POLL: Duration = Duration::from_millis(5);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Returns how many of the file's `regions` regions are kept free for eviction, which needs somewhere to copy a segment's surviving objects
 /// before it can free the segment.
@@ -118,7 +118,7 @@ fn spare_regions(regions: u32) -> u32 {
 }
 
 /// The low watermark: background eviction starts when fewer regions than this are free.
-pub(crate) fn low_water(regions: u32) -> u32 {
+pub(crate) fn low_watermark(regions: u32) -> u32 {
     let wanted = (regions / 32).clamp(2, 8).max((regions / 128).min(16));
     wanted.max(spare_regions(regions) + 1).min(regions / 4)
 }
@@ -134,7 +134,7 @@ impl SegmentAllocator {
 
     /// Whether the file range cannot change until its segment is freed. True if the range is in the filled portion of a large-object
     /// segment that has no write in progress.
-    pub(crate) fn is_settled(&self, range: &Range<u64>) -> bool {
+    pub(crate) fn is_immutable(&self, range: &Range<u64>) -> bool {
         let space = self.space.lock();
         let leader = space.map.filled_segment(range);
         leader.is_some_and(|leader| self.writers[leader as usize].load(Ordering::Acquire) == 0)
@@ -147,31 +147,31 @@ impl SegmentAllocator {
         len: u64,
         align: u64,
     ) -> Option<HeldSpace> {
-        self.try_meet(&SpaceNeed::shared(kind, len, align))
+        self.try_allocate(&SpaceNeed::shared(kind, len, align))
     }
 
     /// Reserves and pins the space described by `need` without waiting. Returns `None` if too little space is free.
-    pub(crate) fn try_meet(self: &Arc<Self>, need: &SpaceNeed) -> Option<HeldSpace> {
-        self.try_meet_but(spare_regions(self.regions), need)
+    pub(crate) fn try_allocate(self: &Arc<Self>, need: &SpaceNeed) -> Option<HeldSpace> {
+        self.try_allocate_leaving(spare_regions(self.regions), need)
     }
 
     /// Creates a [`Lane`], which gives the body with ID `body` dedicated segments.
-    pub(crate) fn lane(self: &Arc<Self>, body: u64) -> Arc<Lane> {
+    pub(crate) fn open_lane(self: &Arc<Self>, body: u64) -> Arc<Lane> {
         Arc::new(Lane { segments: self.clone(), body })
     }
 
     /// Reserves and pins `len` bytes without waiting, but does not use the last `spare` free regions. Returns `None` if there is no room.
-    pub(crate) fn try_reserve_but(
+    pub(crate) fn try_reserve_leaving(
         self: &Arc<Self>,
         spare: u32,
         kind: SegmentClass,
         len: u64,
         align: u64,
     ) -> Option<HeldSpace> {
-        self.try_meet_but(spare, &SpaceNeed::shared(kind, len, align))
+        self.try_allocate_leaving(spare, &SpaceNeed::shared(kind, len, align))
     }
 
-    fn try_meet_but(self: &Arc<Self>, spare: u32, need: &SpaceNeed) -> Option<HeldSpace> {
+    fn try_allocate_leaving(self: &Arc<Self>, spare: u32, need: &SpaceNeed) -> Option<HeldSpace> {
         let SpaceNeed { kind, len, align, .. } = *need;
         let body = need.lane.as_ref().map(|lane| lane.body);
         let mut space = self.space.lock();
@@ -213,26 +213,26 @@ impl SegmentAllocator {
     }
 
     /// Marks the segment that starts at region `leader` as the newest, so that it is evicted last.
-    pub(crate) fn renew(&self, leader: u32) {
-        self.space.lock().map.renew(leader);
+    pub(crate) fn mark_newest(&self, leader: u32) {
+        self.space.lock().map.mark_newest(leader);
     }
 
     /// Whether free regions run low.
-    pub(crate) fn is_low(&self) -> bool {
-        self.space.lock().map.free_regions() < low_water(self.regions)
+    pub(crate) fn is_low_on_space(&self) -> bool {
+        self.space.lock().map.free_regions() < low_watermark(self.regions)
     }
 
     /// Releases a reader's pin, and wakes the reclaimer (the eviction thread) if writers are waiting for space.
     pub(crate) fn unpin(&self, leader: u32) {
         self.pins.unpin(leader);
-        self.demand.nudge();
+        self.demand.notify_unpinned();
     }
 
     /// Tries to reserve free space for the first waiting writer. Returns `true` on success, or if no writer is waiting.
-    pub(crate) fn hand_over(self: &Arc<Self>) -> bool {
+    pub(crate) fn serve_first_waiter(self: &Arc<Self>) -> bool {
         let mut state = self.demand.state.lock();
         let Some(request) = state.requests.front() else { return true };
-        let Some(held) = self.try_meet(&request.need) else {
+        let Some(held) = self.try_allocate(&request.need) else {
             return false;
         };
         let unclaimed =
@@ -240,7 +240,7 @@ impl SegmentAllocator {
         self.demand.note_requests(&state);
         state.nudged = true;
         drop(state);
-        self.demand.set_pressed(false);
+        self.demand.set_starved(false);
         if let Some(held) = unclaimed {
             held.shrink(0);
         }
@@ -271,12 +271,12 @@ impl Drop for PinnedForWriting {
 impl HeldSpace {
     /// Returns a guard that pins the segment during a write. Without the guard, the write of an abandoned upload could land in a segment
     /// that has been reused.
-    pub(crate) fn keep(&self) -> IoGuard {
+    pub(crate) fn io_guard(&self) -> IoGuard {
         self.pinned.clone()
     }
 
-    /// Whether a disk write may still be using this space, because a guard from [`Self::keep`] is still alive.
-    pub(crate) fn is_kept(&self) -> bool {
+    /// Whether a disk write may still be using this space, because a guard from [`Self::io_guard`] is still alive.
+    pub(crate) fn has_io_guard(&self) -> bool {
         Arc::strong_count(&self.pinned) > 1
     }
 
@@ -288,11 +288,11 @@ impl HeldSpace {
 
 impl SpaceDemand {
     /// Whether writers are waiting for space and eviction cannot free any.
-    pub(crate) fn is_pressed(&self) -> bool {
+    pub(crate) fn is_starved(&self) -> bool {
         self.pressed.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_pressed(&self, is_pressed: bool) {
+    pub(crate) fn set_starved(&self, is_pressed: bool) {
         self.pressed.store(is_pressed, Ordering::Relaxed);
     }
 
@@ -307,7 +307,7 @@ impl SpaceDemand {
     }
 
     /// Queues a request for space, with the timeout `at_most`. Returns `None` if the queue is full or stopped.
-    pub(crate) fn ask(
+    pub(crate) fn enqueue(
         &self,
         at_most: Duration,
         need: SpaceNeed,
@@ -330,8 +330,8 @@ impl SpaceDemand {
     /// A relaxed load suffices. After the reclaimer has seen a request, it tries to free the draining segments by a read-modify-write
     /// of their pin words ([`PinTable::try_free`]). If the pin was released before that, the reclaimer frees the segment. If it is
     /// released afterwards, the release acquires all that the reclaimer had seen, so the load returns `true`. `segment/pin.rs` has a
-    /// model of this. For pinned segments that are not draining yet, the reclaimer looks again after [`DRAIN_POLL`] at the latest.
-    pub(crate) fn nudge(&self) {
+    /// model of this. For pinned segments that are not draining yet, the reclaimer looks again after [`DRAIN_POLL_INTERVAL`] at the latest.
+    pub(crate) fn notify_unpinned(&self) {
         if !self.is_wanted.load(Ordering::Relaxed) {
             return;
         }
@@ -357,19 +357,19 @@ impl SpaceDemand {
     }
 
     /// If `is_more` is true (eviction has work left), makes the eviction thread's next [`Self::wait`] return immediately.
-    pub(crate) fn go_on_if(&self, is_more: bool) {
+    pub(crate) fn wake_again_if(&self, is_more: bool) {
         self.state.lock().nudged |= is_more;
     }
 
-    /// Blocks the reclaimer (the eviction thread) until there is work, or for at most [`DRAIN_POLL`] if `is_draining`. Returns `None` on
-    /// shutdown.
+    /// Blocks the reclaimer (the eviction thread) until there is work, or for at most [`DRAIN_POLL_INTERVAL`] if `is_draining`. Returns
+    /// `None` on shutdown.
     pub(crate) fn wait(&self, is_draining: bool) -> Option<ReclaimWork> {
         let mut state = self.state.lock();
         let idle = state.requests.is_empty() && !state.nudged && !state.stop;
         if idle && !is_draining {
             self.changed.wait(&mut state);
         } else if !state.nudged && !state.stop {
-            self.changed.wait_for(&mut state, DRAIN_POLL);
+            self.changed.wait_for(&mut state, DRAIN_POLL_INTERVAL);
         }
         if state.stop {
             return None;
@@ -382,7 +382,7 @@ impl SpaceDemand {
         self.note_requests(&state);
         if state.requests.is_empty() {
             // The last writer may have given up without space. Overdue readers can go on.
-            self.set_pressed(false);
+            self.set_starved(false);
         }
         Some(
             state
@@ -410,11 +410,11 @@ mod tests {
     fn readers_are_not_pressed_any_more_once_the_last_writer_gave_up() {
         let demand = SpaceDemand::default();
         let asked = demand
-            .ask(Duration::ZERO, SpaceNeed::shared(SegmentClass::SmallMain, 1, 1))
+            .enqueue(Duration::ZERO, SpaceNeed::shared(SegmentClass::SmallMain, 1, 1))
             .expect("a place in the queue");
-        demand.set_pressed(true);
+        demand.set_starved(true);
         assert_eq!(demand.wait(false), Some(ReclaimWork::FreeAhead), "its time is over");
-        assert!(!demand.is_pressed());
+        assert!(!demand.is_starved());
         drop(asked);
     }
 }

@@ -32,7 +32,7 @@ pub(crate) enum SegmentClass {
 }
 
 /// Number of [`SegmentClass`] variants.
-const KINDS: usize = 6;
+const CLASS_COUNT: usize = 6;
 
 impl SegmentClass {
     /// The segment classes that have their own on-disk code, indexed by that code.
@@ -41,7 +41,7 @@ impl SegmentClass {
 
     /// The kind as a byte on disk.
     pub(crate) fn code(self) -> u8 {
-        (if self.is_kept() { self.promoted() } else { self }) as u8
+        (if self.is_kept() { self.to_main() } else { self }) as u8
     }
 
     /// Decodes the on-disk byte. Returns `None` for an unknown value.
@@ -62,12 +62,12 @@ impl SegmentClass {
     }
 
     /// Returns the class for eviction-exempt objects: `SmallKept` for a small class, `LargeKept` for a large one.
-    pub(crate) fn kept(self) -> Self {
+    pub(crate) fn to_kept(self) -> Self {
         if self.is_small() { Self::SmallKept } else { Self::LargeKept }
     }
 
     /// Returns the class to which objects of this class move when they survive an eviction round: `SmallMain` or `LargeMain`.
-    pub(crate) fn promoted(self) -> Self {
+    pub(crate) fn to_main(self) -> Self {
         if self.is_small() { Self::SmallMain } else { Self::LargeMain }
     }
 }
@@ -126,7 +126,7 @@ pub(crate) struct SpaceMap {
     pub(crate) contents: SegmentContents,
     /// The live bytes of all segments.
     live_bytes: u64,
-    open: [Option<u32>; KINDS],
+    open: [Option<u32>; CLASS_COUNT],
     /// Maps the ID of each long body that has dedicated segments (a lane) to the first region of its open segment.
     lanes: BTreeMap<u64, u32>,
     /// Partly filled segments that were dedicated to one long body, and that other writers may now fill.
@@ -141,14 +141,14 @@ pub(crate) struct SpaceMap {
 /// Maximum number of regions to which a segment is extended, unless a single large reservation needs more. Segments are pinned and evicted
 /// whole, so they should stay small.
 const MAX_EXTENDED_REGIONS: u32 = 4;
-/// When a write does not fit, its segment is extended only if more than `1 / WORTH_EXTENDING_PART` of the segment would otherwise be
+/// When a write does not fit, its segment is extended only if more than `1 / MAX_WASTE_DIVISOR` of the segment would otherwise be
 /// wasted. Extending has a cost, because longer segments make eviction coarser and mix hot and cold objects.
-const WORTH_EXTENDING_PART: u64 = 16;
+const MAX_WASTE_DIVISOR: u64 = 16;
 
 impl SpaceMap {
     pub(crate) fn new(regions: u32, region_size: u64, data_offset: u64) -> Self {
         let mut free = FreeRuns::default();
-        free.give(0..regions);
+        free.mark_free(0..regions);
         Self {
             region_size,
             data_offset,
@@ -157,7 +157,7 @@ impl SpaceMap {
             segments: BTreeMap::new(),
             contents: SegmentContents::default(),
             live_bytes: 0,
-            open: [None; KINDS],
+            open: [None; CLASS_COUNT],
             lanes: BTreeMap::new(),
             ended_lanes: Vec::new(),
             next_seq: 1,
@@ -193,7 +193,7 @@ impl SpaceMap {
             return self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)));
         }
         let wanted = self.regions_for(len);
-        let first = self.free.shortest(wanted).filter(|_| wanted <= max_regions)?;
+        let first = self.free.best_fit(wanted).filter(|_| wanted <= max_regions)?;
         let opened = self.open_segment(first, wanted, kind);
         self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)))
     }
@@ -258,15 +258,15 @@ impl SpaceMap {
             return None;
         }
         let next = self.ended_lanes.remove(at);
-        self.renew(next);
+        self.mark_newest(next);
         let full = self.open[kind as usize].replace(next)?;
         self.close(full);
-        self.renew(full);
+        self.mark_newest(full);
         Some(full)
     }
 
     /// Records that eviction starts (`begins` is true) or stops copying live objects.
-    pub(crate) fn copy_live(&mut self, begins: bool) {
+    pub(crate) fn set_copying_live(&mut self, begins: bool) {
         self.copies_from = begins.then_some(self.next_seq);
     }
 
@@ -293,7 +293,7 @@ impl SpaceMap {
         }
         // Its age is that of its last extent. Otherwise a segment that filled slowly would be evicted at once.
         if let Some(leader) = sealed {
-            self.renew(leader);
+            self.mark_newest(leader);
         }
         let seq = self.next_seq;
         self.next_seq += 1;
@@ -310,7 +310,7 @@ impl SpaceMap {
             freeing: false,
             live_bytes: 0,
         });
-        self.renew(first);
+        self.mark_newest(first);
         self.open[kind as usize] = Some(first);
         SegmentOpening { seq, first, regions, kind, gained_from: first, sealed }
     }
@@ -326,7 +326,7 @@ impl SpaceMap {
             }
         }
         self.free(segment.first);
-        self.free.take(run.clone());
+        self.free.mark_used(run.clone());
         self.live_bytes += segment.live_bytes;
         for region in run {
             if let Some(owner) = self.owner.get_mut(region as usize) {
@@ -348,7 +348,7 @@ impl SpaceMap {
         let Some(segment) = self.segments.remove(&leader) else { return };
         let run = segment.first..segment.first + segment.regions;
         self.owner[run.start as usize..run.end as usize].fill(None);
-        self.free.give(run);
+        self.free.mark_free(run);
         self.live_bytes -= segment.live_bytes;
     }
 
@@ -367,7 +367,7 @@ impl SpaceMap {
     }
 
     /// Marks the segment that starts at region `leader` as the newest, so that it is evicted last.
-    pub(crate) fn renew(&mut self, leader: u32) {
+    pub(crate) fn mark_newest(&mut self, leader: u32) {
         let age = self.next_age;
         self.next_age += 1;
         if let Some(segment) = self.segments.get_mut(&leader) {
@@ -379,8 +379,8 @@ impl SpaceMap {
     /// Prepares the recovered segments for writing after a restart. The newest open segment of each class stays open, and all others are
     /// closed. Write positions are rounded up to a multiple of `block`.
     pub(crate) fn resume(&mut self, block: u64) {
-        self.open = [None; KINDS];
-        let mut youngest: [Option<(u64, u32)>; KINDS] = [None; KINDS];
+        self.open = [None; CLASS_COUNT];
+        let mut youngest: [Option<(u64, u32)>; CLASS_COUNT] = [None; CLASS_COUNT];
         for segment in self.segments.values_mut() {
             segment.cursor = segment.cursor.next_multiple_of(block);
             let slot = &mut youngest[segment.kind as usize];
@@ -421,7 +421,7 @@ impl SpaceMap {
 
     /// The segment that a byte of the file belongs to.
     pub(crate) fn segment_at_mut(&mut self, offset: u64) -> Option<&mut Segment> {
-        self.owner_at(offset).and_then(|leader| self.segments.get_mut(&leader))
+        self.leader_at(offset).and_then(|leader| self.segments.get_mut(&leader))
     }
 
     /// Returns the segment that contains `location`, or `None` if that segment has been freed.
@@ -433,7 +433,7 @@ impl SpaceMap {
     /// Returns the first region of the large-object segment that contains the file range `range`. Returns `None` if there is no such
     /// segment, or if `range` reaches into space that is still open for allocation.
     pub(crate) fn filled_segment(&self, range: &Range<u64>) -> Option<u32> {
-        let segment = self.segment(self.owner_at(range.start)?)?;
+        let segment = self.segment(self.leader_at(range.start)?)?;
         let end = if segment.open { segment.cursor } else { self.segment_end(segment) };
         (!segment.kind.is_small() && range.end <= end).then_some(segment.first)
     }
@@ -500,7 +500,7 @@ impl SpaceMap {
         u32::try_from(region).ok().filter(|region| (*region as usize) < self.owner.len())
     }
 
-    fn owner_at(&self, offset: u64) -> Option<u32> {
+    fn leader_at(&self, offset: u64) -> Option<u32> {
         self.region_of(offset).and_then(|region| self.owner[region as usize])
     }
 
@@ -540,7 +540,7 @@ impl SpaceMap {
         let segment = self.segments.get(&leader)?;
         let end = self.segment_end(segment);
         let bytes = u64::from(segment.regions) * self.region_size;
-        if end.saturating_sub(segment.cursor) <= bytes / WORTH_EXTENDING_PART {
+        if end.saturating_sub(segment.cursor) <= bytes / MAX_WASTE_DIVISOR {
             return None;
         }
         let needed = segment.cursor.next_multiple_of(align).checked_add(len)?.checked_sub(end)?;
@@ -552,7 +552,7 @@ impl SpaceMap {
         if !room || gain > max_regions || segment.regions + gain > cap {
             return None;
         }
-        self.free.take(from..from + gain);
+        self.free.mark_used(from..from + gain);
         for region in from..from + gain {
             self.owner[region as usize] = Some(leader);
         }

@@ -71,9 +71,9 @@ impl Catalog {
     }
 
     /// Whether the entry must not be evicted, because it is internal cache data or part of an upload in progress. It may still be moved.
-    pub(crate) fn must_stay(&self, hash: u64, location: Location) -> bool {
+    pub(crate) fn is_unevictable(&self, hash: u64, location: Location) -> bool {
         location.role() == ExtentRole::Internal
-            || location.role() == ExtentRole::Part && self.claims.has(hash)
+            || location.role() == ExtentRole::Part && self.claims.has_unpinned_part(hash)
     }
 
     /// The unexpired keeps (eviction exemptions), or `None` if there are none.
@@ -83,7 +83,7 @@ impl Catalog {
 
     /// Returns when the last keep (eviction exemption) that covers `key` expires, in Unix milliseconds. `None` if no keep covers the key.
     pub(crate) fn kept_until(&self, key: &str) -> Option<u64> {
-        Some(self.keep_table()?.cover(&self.secret, key)?.until_ms)
+        Some(self.keep_table()?.covering_stem(&self.secret, key)?.until_ms)
     }
 
     /// Bytes reserved by keeps (eviction exemptions), and therefore unavailable to other objects.
@@ -92,39 +92,39 @@ impl Catalog {
     }
 
     /// Whether the key with this hash has a stored object or a running upload.
-    pub(crate) fn may_hold(&self, hash: u64) -> bool {
+    pub(crate) fn has_object_or_upload(&self, hash: u64) -> bool {
         // In this order, because an upload ends after its object is in the index.
         self.rules.has_upload(hash) || self.index.find(hash).is_some()
     }
 
     /// Whether writers are waiting for space and eviction cannot free any.
     pub(crate) fn is_short_of_space(&self) -> bool {
-        self.segments.demand.is_pressed()
+        self.segments.demand.is_starved()
     }
 
     /// Wakes the eviction thread if disk space or index capacity is running low.
     pub(crate) fn free_ahead_if_low(&self) {
-        if self.segments.is_low() || self.index_is_crowded() {
+        if self.segments.is_low_on_space() || self.is_index_nearly_full() {
             self.segments.demand.free_ahead();
         }
     }
 
     /// Whether the index is so full that the oldest objects must be evicted.
-    pub(crate) fn index_is_crowded(&self) -> bool {
+    pub(crate) fn is_index_nearly_full(&self) -> bool {
         self.index.len() > self.max_entries / 16 * 15
     }
 
     /// Cleans up after the index entry `previous` was replaced or removed: updates its segment's live bytes, and queues its body parts for
     /// removal.
-    pub(crate) fn replaced(&self, previous: Option<Location>) {
-        self.gone(previous);
+    pub(crate) fn release_replaced(&self, previous: Option<Location>) {
+        self.subtract_live_bytes(previous);
         if let Some(location) = previous {
-            self.orphan(location);
+            self.queue_orphaned_parts(location);
         }
     }
 
     /// Subtracts the size of the removed entry at `location`, if any, from its segment's live bytes.
-    pub(crate) fn gone(&self, location: Option<Location>) {
+    pub(crate) fn subtract_live_bytes(&self, location: Option<Location>) {
         if let Some(location) = location {
             self.segments.space.lock().map.remove_live(location, |hash| self.index.find(hash));
         }
@@ -138,7 +138,8 @@ impl Catalog {
 
     /// Whether the index entry for `hash` was removed or no longer points to `location`, or the segment there was freed.
     pub(crate) fn is_gone(&self, hash: u64, location: Location) -> bool {
-        self.is_stale(location) || self.index.find(hash).is_none_or(|now| !now.same_place(location))
+        self.is_stale(location)
+            || self.index.find(hash).is_none_or(|now| !now.is_same_extent(location))
     }
 
     pub(crate) fn region_of(&self, location: Location) -> Option<u32> {
@@ -156,19 +157,19 @@ impl Catalog {
 
     /// Looks up `hash` and pins its extent, retrying if the extent moves. Returns the location, and the segment's first region and sequence
     /// number.
-    pub(crate) fn pin_now(&self, hash: u64) -> Option<(Location, (u32, u64))> {
+    pub(crate) fn find_and_pin(&self, hash: u64) -> Option<(Location, (u32, u64))> {
         loop {
             let location = self.index.find(hash)?;
             if let Some(pinned) = self.try_pin(location) {
                 return Some((location, pinned));
             }
-            self.index.find(hash).filter(|now| !now.same_place(location))?;
+            self.index.find(hash).filter(|now| !now.is_same_extent(location))?;
         }
     }
 
     /// Removes an object that a reader found expired or unusable. Returns `false` if the index no longer has the object. An expiry is not
     /// journaled, because the object would still be expired after a restart.
-    pub(crate) fn drop_found(
+    pub(crate) fn drop_unusable(
         &self,
         description: &Description,
         location: Location,
@@ -178,12 +179,12 @@ impl Catalog {
         let is_removed = if why == Removal::Expired {
             remove()
         } else {
-            self.dropped.note(description.hash, remove)
+            self.dropped.remove_and_record(description.hash, remove)
         };
         if !is_removed {
             return false;
         }
-        self.replaced(Some(location));
+        self.release_replaced(Some(location));
         self.descriptions.remove(description.version);
         if location.is_internal() {
             // The removal of the object that it belongs to is reported instead.
@@ -205,8 +206,8 @@ impl Catalog {
     /// Drops an entry whose header is damaged. The damage is counted and logged only once, because the entry leaves the
     /// index here.
     pub(crate) fn forget_unreadable(&self, hash: u64, location: Location) {
-        if self.dropped.note(hash, || self.index.remove_if(hash, location)) {
-            self.gone(Some(location));
+        if self.dropped.remove_and_record(hash, || self.index.remove_if(hash, location)) {
+            self.subtract_live_bytes(Some(location));
             self.counters.checksum_failures.add(1);
             tracing::warn!(
                 offset = location.unit() * UNIT_BYTES,
@@ -216,7 +217,7 @@ impl Catalog {
     }
 
     /// Queues the body parts of the object at `location` for removal, after the object has left the index.
-    pub(crate) fn orphan(&self, location: Location) {
+    pub(crate) fn queue_orphaned_parts(&self, location: Location) {
         if location.role() != ExtentRole::Divided {
             return;
         }

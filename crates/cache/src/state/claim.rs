@@ -15,7 +15,7 @@ use crate::segment::reserve::HeldSpace;
 use crate::state::orphans::{Orphan, OrphanQueue};
 
 /// Number of body parts written to the journal in one batch.
-pub(crate) const TOGETHER: usize = 128;
+pub(crate) const PARTS_PER_BATCH: usize = 128;
 
 /// A body part that has disk space, but no index entry yet.
 #[derive(Debug, Clone, Copy)]
@@ -88,7 +88,7 @@ impl BodyClaims {
     }
 
     /// Whether `hash` identifies a body part of an upload in progress that was indexed early and unpinned. Such a part must not be evicted.
-    pub(crate) fn has(&self, hash: u64) -> bool {
+    pub(crate) fn has_unpinned_part(&self, hash: u64) -> bool {
         self.unpinned.lock().contains(&hash)
     }
 }
@@ -100,9 +100,9 @@ impl BodyClaim {
         let leader = held.reservation.leader;
         if let Some(run) = self.pinned.last_mut().filter(|run| run.leader() == leader) {
             run.parts.push(part);
-            return run.held.keep();
+            return run.held.io_guard();
         }
-        let keep = held.keep();
+        let keep = held.io_guard();
         self.pinned.push(PinnedRun { held, parts: vec![part] });
         keep
     }
@@ -117,9 +117,9 @@ impl BodyClaim {
 
     /// Notes that parts of the body may enter the index. Must be called before a part is committed, so that the part is
     /// removed if the body is abandoned.
-    pub(crate) fn expose(&mut self) {
+    pub(crate) fn mark_maybe_indexed(&mut self) {
         if !std::mem::replace(&mut self.is_exposed, true) {
-            self.claims.orphans.claimed(true);
+            self.claims.orphans.count_claim(true);
         }
     }
 
@@ -136,10 +136,11 @@ impl BodyClaim {
     /// Marks the body as complete, and returns the parts that the caller must now add to the index. The final batch of parts
     /// ([`Self::last`]) is held back, to be committed together with the object.
     pub(crate) fn close(&mut self) -> Vec<NewPart> {
-        self.expose();
+        self.mark_maybe_indexed();
         let mut early: Vec<NewPart> =
             self.pinned.iter().flat_map(|run| &run.parts).copied().collect();
-        self.last = early.split_off(early.len().saturating_sub(1) / TOGETHER * TOGETHER);
+        self.last =
+            early.split_off(early.len().saturating_sub(1) / PARTS_PER_BATCH * PARTS_PER_BATCH);
         early
     }
 
@@ -149,7 +150,7 @@ impl BodyClaim {
     }
 
     /// Consumes the guard without removing the parts. Call it once the object is in the index.
-    pub(crate) fn keep(mut self) {
+    pub(crate) fn disarm(mut self) {
         self.kept = true;
     }
 }
@@ -172,7 +173,7 @@ impl Drop for BodyClaim {
             if !self.kept {
                 claims.orphans.push(Orphan::Body { body, parts: self.parts });
             }
-            claims.orphans.claimed(false);
+            claims.orphans.count_claim(false);
         }
     }
 }

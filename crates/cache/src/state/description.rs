@@ -12,7 +12,7 @@ use crate::format::extent::{ChecksumStamp, ExtentView, HeaderAnnex};
 use crate::format::location::{ExtentRole, Location};
 use crate::format::units::{CHUNK_BYTES, UNIT_BYTES};
 use crate::meta::{ObjectMeta, Version};
-use crate::state::places::{PLACE_BYTES, PartLocations};
+use crate::state::places::{PART_LOCATION_BYTES, PartLocations};
 use crate::state::tick_count::TickCount;
 
 /// The parsed header of a stored object or body part. Also tracks which ranges of the body have been verified.
@@ -171,30 +171,30 @@ impl Description {
 
     /// Parses the chunk checksums from `trailer`, the bytes that follow the body. Returns `None` if the trailer is truncated or was not
     /// written for this object.
-    pub(crate) fn sums_in<'a>(&self, trailer: &'a [u8]) -> Option<&'a [[u8; 4]]> {
+    pub(crate) fn parse_sums<'a>(&self, trailer: &'a [u8]) -> Option<&'a [[u8; 4]]> {
         let (sums, rest) = trailer.as_chunks().0.split_at_checked(self.chunks())?;
         let stamp = ChecksumStamp { hash: self.hash, stored_ms: self.meta.stored_ms };
-        let is_own = !self.is_stamped || rest.first() == Some(&stamp.after(sums.as_flattened()));
+        let is_own = !self.is_stamped || rest.first() == Some(&stamp.compute(sums.as_flattened()));
         is_own.then_some(sums)
     }
 
     /// The latest purge sequence number (generation) that the object was checked against and survived. Saves repeating the check on each
     /// hit.
-    pub(crate) fn judged(&self) -> u64 {
+    pub(crate) fn checked_generation(&self) -> u64 {
         self.judged.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_judged(&self, generation: u64) {
+    pub(crate) fn set_checked_generation(&self, generation: u64) {
         self.judged.fetch_max(generation, Ordering::Relaxed);
     }
 
     pub(crate) fn is_verified(&self, window: u64) -> bool {
-        let (word, bit) = Self::bit(window);
+        let (word, bit) = Self::word_and_mask(window);
         self.verified.get(word).is_some_and(|w| w.load(Ordering::Acquire) & bit != 0)
     }
 
     pub(crate) fn set_verified(&self, window: u64) {
-        let (word, bit) = Self::bit(window);
+        let (word, bit) = Self::word_and_mask(window);
         if let Some(w) = self.verified.get(word)
             && w.fetch_or(bit, Ordering::AcqRel) & bit == 0
         {
@@ -207,7 +207,7 @@ impl Description {
         self.unverified.load(Ordering::Acquire) == 0
     }
 
-    fn bit(window: u64) -> (usize, u64) {
+    fn word_and_mask(window: u64) -> (usize, u64) {
         (usize::try_from(window / 64).unwrap_or(usize::MAX), 1 << (window % 64))
     }
 
@@ -217,8 +217,9 @@ impl Description {
             self.meta.key.len() + self.meta.content_type.as_ref().map_or(0, String::len) + tags;
         // The description, the overhead of three allocations, and a slot of the map.
         let attributes = self.annex.attributes.len();
-        let parts = self.annex.divided.map_or(0, |divided| divided.parts(self.meta.len));
-        let places = PLACE_BYTES * usize::try_from(parts).unwrap_or(usize::MAX / PLACE_BYTES);
+        let parts = self.annex.divided.map_or(0, |divided| divided.part_count(self.meta.len));
+        let places = PART_LOCATION_BYTES
+            * usize::try_from(parts).unwrap_or(usize::MAX / PART_LOCATION_BYTES);
         let checks = self.verified.len() * 8 + self.chunks() * 4;
         (size_of::<Self>() + text + attributes + places + checks + 112) as u64
     }
@@ -269,7 +270,7 @@ impl DescriptionCache {
 
     /// Caches `description` and returns it. If another reader inserted one first, returns that instead, so that both readers share
     /// verification results.
-    pub(crate) fn share(&self, description: Arc<Description>) -> Arc<Description> {
+    pub(crate) fn get_or_insert(&self, description: Arc<Description>) -> Arc<Description> {
         let version = description.version;
         let Ok(shared) =
             self.cache.get_or_insert_with(&version, || Ok::<_, Infallible>(description));

@@ -14,7 +14,7 @@ use crate::format::layout::FileLayout;
 use crate::format::units::{BLOCK, BLOCK_BYTES, LONG_BUFFER_BYTES};
 use crate::frames::FrameCache;
 use crate::frames::buffer::BodyBuffer;
-use crate::frames::pools::{KEPT_LONG_BUFFERS, MemoryPools};
+use crate::frames::pools::{MemoryPools, POOLED_LONG_BUFFERS};
 use crate::io::IoEngine;
 use crate::io::pool::BlockingPool;
 use crate::state::pack_tail::PackTail;
@@ -87,11 +87,11 @@ impl Disk {
 
     /// A buffer of one journal block.
     pub(crate) fn journal_block(&self) -> io::Result<PooledBuffer> {
-        self.aligned(BLOCK)
+        self.aligned_buffer(BLOCK)
     }
 
     /// An aligned buffer from the pool.
-    pub(crate) fn aligned(&self, len: usize) -> io::Result<PooledBuffer> {
+    pub(crate) fn aligned_buffer(&self, len: usize) -> io::Result<PooledBuffer> {
         self.short_buffer(len).map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error))
     }
 
@@ -101,7 +101,7 @@ impl Disk {
         written: u64,
         left: Option<u64>,
     ) -> Result<Option<BodyBuffer>, BufferError> {
-        match self.memory.frames.buffer(written, left) {
+        match self.memory.frames.allocate_buffer(written, left) {
             None => Ok(self.long_buffer(left.unwrap_or(0))?.map(BodyBuffer::from)),
             framed => Ok(framed),
         }
@@ -113,7 +113,7 @@ impl Disk {
         if left < LONG_BUFFER_BYTES as u64 {
             return Ok(None);
         }
-        let has_kept = self.memory.long.stats().outstanding < KEPT_LONG_BUFFERS as u64;
+        let has_kept = self.memory.long.stats().outstanding < POOLED_LONG_BUFFERS as u64;
         let pool = if has_kept { &self.memory.long } else { &self.memory.spare };
         pool.acquire(LONG_BUFFER_BYTES).map(Some)
     }
@@ -123,16 +123,16 @@ impl Disk {
         CacheError::Io { what, path: self.path.clone(), source }
     }
 
-    /// Returns the size of the first read for the header at `offset`: one block, or less at the end of the file. [`Self::longer_header`]
-    /// tells whether a second read is needed.
+    /// Returns the size of the first read for the header at `offset`: one block, or less at the end of the file.
+    /// [`Self::longer_header_len`] tells whether a second read is needed.
     pub(crate) fn header_read_len(&self, offset: u64) -> usize {
         usize::try_from((self.layout.size - offset).min(BLOCK_BYTES)).unwrap_or(0)
     }
 
     /// Returns the full length of the header at `offset`, if the bytes read so far (`found`) hold only its beginning. Returns `None` if the
     /// header is complete or invalid.
-    pub(crate) fn longer_header(&self, found: &[u8], offset: u64) -> Option<usize> {
-        let len = ExtentHeader::len_of(found)?.min(MAX_HEADER_BYTES);
+    pub(crate) fn longer_header_len(&self, found: &[u8], offset: u64) -> Option<usize> {
+        let len = ExtentHeader::peek_len(found)?.min(MAX_HEADER_BYTES);
         let inside = len as u64 <= self.layout.size - offset;
         (len > found.len() && inside).then_some(len)
     }
@@ -141,10 +141,10 @@ impl Disk {
     pub(crate) fn read_header(&self, offset: u64) -> io::Result<PooledBuffer> {
         let mut len = self.header_read_len(offset);
         loop {
-            let mut buffer = self.aligned(len)?;
+            let mut buffer = self.aligned_buffer(len)?;
             buffer.set_len(len).map_err(io::Error::other)?;
             self.device.read_at(&mut buffer, offset)?;
-            match self.longer_header(&buffer, offset) {
+            match self.longer_header_len(&buffer, offset) {
                 Some(longer) => len = longer,
                 None => return Ok(buffer),
             }

@@ -19,7 +19,7 @@ struct State {
 impl DroppedEntries {
     /// Runs `remove`, which takes `hash` out of the index, and queues the removal for the journal. Returns the result of `remove`. Both
     /// steps happen under one lock, so a thread that misses the index entry sees the queued removal.
-    pub(crate) fn note(&self, hash: u64, remove: impl FnOnce() -> bool) -> bool {
+    pub(crate) fn remove_and_record(&self, hash: u64, remove: impl FnOnce() -> bool) -> bool {
         let mut state = self.0.lock();
         let is_removed = remove();
         if is_removed && state.hashes.len() < MAX_WAITING {

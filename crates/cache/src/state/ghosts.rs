@@ -49,20 +49,20 @@ struct State {
 /// The time since a key's eviction is measured in ticks, where one tick is `capacity / TICKS_PER_CACHE` evicted bytes.
 const TICKS_PER_CACHE: u64 = 64;
 /// How long an evicted key is remembered: until its queue has evicted four times the cache's capacity. In ticks (see [`TICKS_PER_CACHE`]).
-const LIFE_TICKS: u64 = 4 * TICKS_PER_CACHE;
+const LIFETIME_TICKS: u64 = 4 * TICKS_PER_CACHE;
 /// An eviction counts as premature if the key is stored again before its queue has evicted another quarter of the cache's capacity. That
 /// queue's target size may then grow. In ticks (see [`TICKS_PER_CACHE`]).
-const SOON_TICKS: u64 = TICKS_PER_CACHE / 4;
+const PREMATURE_TICKS: u64 = TICKS_PER_CACHE / 4;
 /// The minimum and maximum target size of the probation queue (new objects), in percent. The target starts at the minimum.
 const PROBATION_PERCENT: (u64, u64) = (10, 90);
 /// When an evicted object is soon stored again, the target size of the probation queue (new objects) changes by the object's size times
 /// this factor. Few keys return, so smaller steps would adapt too slowly.
 const STEP_FACTOR: u64 = 8;
-/// One object changes the target size of the probation queue (new objects) by at most `capacity / LARGEST_STEP`.
-const LARGEST_STEP: u64 = 25;
+/// One object changes the target size of the probation queue (new objects) by at most `capacity / MAX_STEP_DIVISOR`.
+const MAX_STEP_DIVISOR: u64 = 25;
 /// If the probation queue (new objects) exceeds its target size by more than this many percentage points, keys evicted from it go directly
 /// to the main queue when stored again. The margin is needed because the measured sizes lag behind running uploads.
-const ROOM_PERCENT: u64 = 10;
+const PROBATION_MARGIN_PERCENT: u64 = 10;
 /// The table of evicted keys has one 8-byte slot per this many index entries.
 const ENTRIES_PER_SLOT: u64 = 8;
 
@@ -98,7 +98,7 @@ impl GhostTable {
         let mut state = self.state.lock();
         let evicted = &mut state.evicted[usize::from(from_main)];
         *evicted = evicted.wrapping_add(bytes);
-        let tick = self.tick(*evicted) & TICK_MASK;
+        let tick = self.bytes_to_ticks(*evicted) & TICK_MASK;
         let youngest = state.queues.youngest;
         let used = unused_since.map_or(youngest, |age| age.min(youngest)) & AGE_MASK;
         // Rounded to the nearest power of two, and never zero.
@@ -109,7 +109,7 @@ impl GhostTable {
     }
 
     /// Updates the snapshot of the eviction queues, which decides where an evicted key goes when it is stored again.
-    pub(crate) fn follow(&self, queues: QueueSnapshot) {
+    pub(crate) fn update_queues(&self, queues: QueueSnapshot) {
         let known = &mut self.state.lock().queues;
         *known = QueueSnapshot { youngest: known.youngest.max(queues.youngest), ..queues };
     }
@@ -130,15 +130,15 @@ impl GhostTable {
         }
         let ghost = std::mem::take(slot);
         let from_main = ghost & 1 == 1;
-        let now = self.tick(state.evicted[usize::from(from_main)]);
+        let now = self.bytes_to_ticks(state.evicted[usize::from(from_main)]);
         let ticks = now.wrapping_sub(ghost >> TICK_SHIFT) & TICK_MASK;
         let QueueSnapshot { youngest, oldest_in_main, probation_percent } = state.queues;
         let used = youngest.saturating_sub(youngest.wrapping_sub(ghost >> AGE_SHIFT) & AGE_MASK);
         let beats_main = oldest_in_main.is_some_and(|oldest| used >= oldest);
         // Probation grows at the cost of the oldest objects of main. That gains nothing if the key was used before them.
-        if ticks < SOON_TICKS && (from_main || beats_main) {
+        if ticks < PREMATURE_TICKS && (from_main || beats_main) {
             let bytes = 1u64 << (ghost >> 1 & 63);
-            let step = bytes.saturating_mul(STEP_FACTOR).min(self.capacity / LARGEST_STEP);
+            let step = bytes.saturating_mul(STEP_FACTOR).min(self.capacity / MAX_STEP_DIVISOR);
             // Main loses objects that have proved themselves, so its ghosts count twice.
             let moved = if from_main {
                 state.probation.saturating_sub(2 * step)
@@ -150,21 +150,22 @@ impl GhostTable {
                 moved.clamp(percent * PROBATION_PERCENT.0, percent * PROBATION_PERCENT.1);
         }
         let has_room = oldest_in_main.is_none()
-            || probation_percent > self.percent(state.probation) + ROOM_PERCENT;
+            || probation_percent
+                > self.percent_of_capacity(state.probation) + PROBATION_MARGIN_PERCENT;
         // Main made its room by evicting this key. In a loop, the key would push out the next one, and that one the next.
-        ticks < LIFE_TICKS && (beats_main || has_room && !from_main)
+        ticks < LIFETIME_TICKS && (beats_main || has_room && !from_main)
     }
 
     /// The target size of the probation queue (new objects), as a percentage of the used space.
     pub(crate) fn probation_percent(&self) -> u64 {
-        self.percent(self.state.lock().probation)
+        self.percent_of_capacity(self.state.lock().probation)
     }
 
-    fn percent(&self, bytes: u64) -> u64 {
+    fn percent_of_capacity(&self, bytes: u64) -> u64 {
         bytes / (self.capacity / 100).max(1)
     }
 
-    fn tick(&self, evicted: u64) -> u64 {
+    fn bytes_to_ticks(&self, evicted: u64) -> u64 {
         evicted / (self.capacity / TICKS_PER_CACHE).max(1)
     }
 }
@@ -199,7 +200,7 @@ mod tests {
     #[test]
     fn a_ghost_returns_once_and_only_within_four_caches_of_evictions() {
         let ghosts = GhostTable::new(100 * MIB, 0);
-        ghosts.follow(full(0));
+        ghosts.update_queues(full(0));
         (0..450).for_each(|key| ghosts.add(evicted(key, None)));
         assert!(!ghosts.take(hash(40)), "too old");
         assert!(!ghosts.take(hash(60) ^ 1 << 63), "another key");
@@ -213,7 +214,7 @@ mod tests {
         for oldest in [50, 3 * (AGE_MASK + 1)] {
             let outcome = |queues, object: EvictedObject| {
                 let ghosts = GhostTable::new(100 * MIB, 0);
-                ghosts.follow(queues);
+                ghosts.update_queues(queues);
                 ghosts.add(object);
                 (ghosts.take(object.hash), ghosts.probation_percent())
             };
@@ -238,7 +239,7 @@ mod tests {
     #[test]
     fn the_queue_whose_ghosts_return_soon_grows_within_limits() {
         let ghosts = GhostTable::new(100 * MIB, 0);
-        ghosts.follow(full(0));
+        ghosts.update_queues(full(0));
         for (from_main, times, percent) in
             [(false, 20, 30), (true, 5, 20), (false, 99, 90), (true, 99, 10)]
         {

@@ -163,9 +163,9 @@ impl KeepLimits {
         if len < CHUNK_BYTES as u64 {
             return Footprint { bytes: len + HEADER_BYTES, entries: 1 };
         }
-        let divided = DividedBody { body: 0, part_bytes: part::bytes(region) };
-        let parts = divided.parts(len);
-        let last = divided.range(parts - 1, len);
+        let divided = DividedBody { body: 0, part_bytes: part::choose_size(region) };
+        let parts = divided.part_count(len);
+        let last = divided.part_range(parts - 1, len);
         // Last parts of some lengths fill a region worse than whole parts do.
         let in_region = (region / large_extent_len(len - last.start)).max(1);
         let padded = last.start + part::bytes_in_region(region) / in_region;
@@ -189,7 +189,7 @@ impl KeepLimits {
             return Err(CacheError::KeepTooLarge { needed, allowed, size });
         }
         let entries = self.entries.max(before.claimed().entries);
-        let most_keeps = u64::from(keep::slots(&self.layout)) - 1;
+        let most_keeps = u64::from(keep::slot_count(&self.layout)) - 1;
         check_limit("entries of the index", next.claimed().entries, entries)?;
         check_limit("names of objects", next.stem_count, MAX_STEMS)?;
         check_limit("keeps", next.keep_count, most_keeps)
@@ -219,7 +219,7 @@ impl KeepEntry {
 
 impl KeepTable {
     /// Builds a table from `entries`, which must have distinct names and storage slots.
-    pub(crate) fn of(entries: &[&Arc<KeepEntry>], limits: &KeepLimits) -> Self {
+    pub(crate) fn from_entries(entries: &[&Arc<KeepEntry>], limits: &KeepLimits) -> Self {
         let stem_bytes = sorted_values(entries, |_, bytes| bytes);
         let mut table = Self {
             stem_bytes: SharedSet::from_sorted(&stem_bytes),
@@ -241,7 +241,7 @@ impl KeepTable {
     pub(crate) fn insert(&mut self, entry: &Arc<KeepEntry>, limits: &KeepLimits) {
         let KeepEntry { slot, until_ms, .. } = **entry;
         for &(hash, bytes) in &entry.stems {
-            let others = self.declared(hash);
+            let others = self.declared_size(hash);
             self.replace_claim(others, others.max(Some(bytes)), limits);
             self.stem_bytes.insert(StemValue { hash, value: bytes, slot });
             self.stem_ends.insert(StemValue { hash, value: until_ms, slot });
@@ -279,7 +279,7 @@ impl KeepTable {
         for &(hash, bytes) in &entry.stems {
             self.stem_bytes.remove(&StemValue { hash, value: bytes, slot });
             self.stem_ends.remove(&StemValue { hash, value: until_ms, slot });
-            let others = self.declared(hash);
+            let others = self.declared_size(hash);
             self.replace_claim(others.max(Some(bytes)), others, limits);
         }
         self.replace_claim(Some(large_extent_len(entry.record_bytes)), None, limits);
@@ -335,15 +335,16 @@ impl KeepTable {
 
     /// Finds the stem (key prefix) whose protection of `key` expires last, preferring the longest stem on a tie. `None` if no keep covers
     /// `key`.
-    pub(crate) fn cover(&self, secret: &[u8; 16], key: &str) -> Option<CoveringStem> {
+    pub(crate) fn covering_stem(&self, secret: &[u8; 16], key: &str) -> Option<CoveringStem> {
         let stems = Keep::stems_of(key).map(|stem| hash_key(secret, stem));
-        let cover = |stem| Some(CoveringStem { stem, until_ms: greatest(&self.stem_ends, stem)? });
+        let cover =
+            |stem| Some(CoveringStem { stem, until_ms: max_value_for(&self.stem_ends, stem)? });
         stems.filter_map(cover).max_by_key(|cover| cover.until_ms)
     }
 
     /// Returns the largest size that any keep declares for the key prefix with hash `stem`, or `None` if no keep lists that prefix.
-    pub(crate) fn declared(&self, stem: u64) -> Option<u64> {
-        greatest(&self.stem_bytes, stem)
+    pub(crate) fn declared_size(&self, stem: u64) -> Option<u64> {
+        max_value_for(&self.stem_bytes, stem)
     }
 
     /// Returns the hashes of the stems (key prefixes) whose declared size may differ in `other`. The cost is proportional to the difference
@@ -373,7 +374,7 @@ fn sorted_values(
     values
 }
 
-fn greatest(values: &SharedSet<StemValue>, stem: u64) -> Option<u64> {
+fn max_value_for(values: &SharedSet<StemValue>, stem: u64) -> Option<u64> {
     values
         .last_where(|entry| entry.hash <= stem)
         .filter(|entry| entry.hash == stem)

@@ -48,7 +48,7 @@ struct State {
 }
 
 /// The cleanup queue length above which bulk removals pause, so that the cleanup can catch up.
-const CROWDED: usize = 10_000;
+const MAX_BACKLOG: usize = 10_000;
 
 impl OrphanQueue {
     pub(crate) fn push(&self, orphan: Orphan) {
@@ -57,7 +57,7 @@ impl OrphanQueue {
     }
 
     /// Starts the post-crash search for orphaned body parts.
-    pub(crate) fn search(&self, mut search: OrphanSearch) {
+    pub(crate) fn start_search(&self, mut search: OrphanSearch) {
         // Sorted backwards, because the last ones are taken first. They are then read in the order of the file, so that
         // the disk reads ahead.
         search.records.sort_unstable_by_key(|(_, location)| Reverse(location.unit()));
@@ -67,7 +67,7 @@ impl OrphanQueue {
 
     /// Updates the count of uncommitted uploads that may have parts in the index. Pass `true` to add an upload, and `false` when it is
     /// committed or aborted.
-    pub(crate) fn claimed(&self, begins: bool) {
+    pub(crate) fn count_claim(&self, begins: bool) {
         if begins {
             self.claims.fetch_add(1, Ordering::AcqRel);
         } else {
@@ -76,7 +76,7 @@ impl OrphanQueue {
     }
 
     /// Whether orphaned body parts may remain, so that the next startup must search for them even after a clean shutdown.
-    pub(crate) fn may_be_left(&self) -> bool {
+    pub(crate) fn may_have_orphans(&self) -> bool {
         // The order matters: a claim that is given up adds an orphan before it is subtracted.
         self.claims.load(Ordering::Acquire) > 0
             || self.searching.load(Ordering::Acquire)
@@ -103,9 +103,9 @@ impl OrphanQueue {
     }
 
     /// Waits while the queue is too long.
-    pub(crate) fn wait_while_crowded(&self) {
+    pub(crate) fn wait_while_backlogged(&self) {
         let mut state = self.state.lock();
-        while state.waiting.len() > CROWDED && !state.stop {
+        while state.waiting.len() > MAX_BACKLOG && !state.stop {
             self.changed.wait(&mut state);
         }
     }
@@ -118,7 +118,7 @@ impl OrphanQueue {
                 return None;
             }
             if let Some(orphan) = state.waiting.pop_front() {
-                if state.waiting.len() == CROWDED {
+                if state.waiting.len() == MAX_BACKLOG {
                     self.changed.notify_all();
                 }
                 return Some(orphan);

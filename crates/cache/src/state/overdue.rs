@@ -69,7 +69,7 @@ impl OverduePurges {
             PurgeTarget::Key { hash, only_at } => {
                 let is_covered = |known: &Option<Location>| match (known, only_at) {
                     (_, None) => true,
-                    (known, Some(done)) => known.is_some_and(|known| known.same_place(*done)),
+                    (known, Some(done)) => known.is_some_and(|known| known.is_same_extent(*done)),
                 };
                 if self.keys.get(hash).is_some_and(is_covered) {
                     self.keys.remove(hash);
@@ -82,7 +82,7 @@ impl OverduePurges {
     /// Whether a pending removal applies to the object with key hash `hash` at location `at`. If `at` is `None`, any location matches.
     pub(super) fn covers_key(&self, hash: u64, at: Option<Location>) -> bool {
         let is_there = |only_at: &Option<Location>| {
-            only_at.zip(at).is_none_or(|(only_at, at)| only_at.same_place(at))
+            only_at.zip(at).is_none_or(|(only_at, at)| only_at.is_same_extent(at))
         };
         self.keys.get(&hash).is_some_and(is_there)
     }
@@ -93,7 +93,7 @@ impl OverduePurges {
     }
 
     /// Whether a pending prefix or tag purge matches `key` or `tags`.
-    pub(super) fn covers_name(&self, key: &str, tags: &[String]) -> bool {
+    pub(super) fn covers_by_prefix_or_tag(&self, key: &str, tags: &[String]) -> bool {
         self.scopes.iter().any(|scope| scope.covers(key, tags.iter()))
     }
 

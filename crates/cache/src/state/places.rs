@@ -21,4 +21,5 @@ pub(crate) struct PartLocations {
 }
 
 /// Bytes of memory that [`PartLocations`] take for a part.
-pub(crate) const PLACE_BYTES: usize = size_of::<(Location, u64)>() + size_of::<AtomicBool>();
+pub(crate) const PART_LOCATION_BYTES: usize =
+    size_of::<(Location, u64)>() + size_of::<AtomicBool>();

@@ -50,7 +50,7 @@ enum Step {
 }
 
 impl State {
-    fn at(&self, at: u64) -> Step {
+    fn step_at(&self, at: u64) -> Step {
         let next = self.parts.partition_point(|(_, end)| *end <= at);
         let start = next.checked_sub(1).map_or(0, |before| self.parts[before].1);
         match (self.parts.get(next), self.outcome) {
@@ -82,7 +82,7 @@ impl WriteProgress {
     ) -> Result<Option<(WrittenPart, u64, u64)>, CacheError> {
         loop {
             let changed = self.changed.notified();
-            let step = self.state.lock().at(at);
+            let step = self.state.lock().step_at(at);
             match step {
                 Step::Part(part) => return Ok(Some(part)),
                 Step::End(Outcome::Whole) => return Ok(None),

@@ -17,7 +17,7 @@ use crate::state::overdue::{OverduePurges, PurgeTarget};
 pub(crate) const MAX_RULES: usize = 1024;
 
 /// How often the purge sweep checks whether the uploads that predate a purge have finished.
-const RECHECK: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The active prefix and tag purges (rules). Each rule increments a counter, the generation. Objects record the generation at which their
 /// upload began, so a rule applies only to older objects.
@@ -65,7 +65,7 @@ struct Wake {
 pub(crate) struct LiveRule {
     pub(crate) rule: PurgeRule,
     pub(crate) tally: Arc<PurgeTally>,
-    /// Whether all objects that match the rule are removed, and no running upload can add another. Set only by [`PurgeRules::proved`].
+    /// Whether all objects that match the rule are removed, and no running upload can add another. Set only by [`PurgeRules::mark_swept`].
     swept: AtomicBool,
 }
 
@@ -102,7 +102,7 @@ pub(crate) struct UploadTicket {
 
 impl UploadTicket {
     /// Whether any prefix or tag purge was applied since the upload began, or a failed purge is waiting to be retried.
-    pub(crate) fn has_met_a_rule(&self) -> bool {
+    pub(crate) fn overlaps_purge_rule(&self) -> bool {
         self.rules.generation() != self.generation || self.rules.has_overdue()
     }
 
@@ -162,7 +162,7 @@ impl PurgeRules {
     }
 
     /// Registers an upload that begins now.
-    pub(crate) fn begin(self: &Arc<Self>, hash: u64) -> UploadTicket {
+    pub(crate) fn begin_upload(self: &Arc<Self>, hash: u64) -> UploadTicket {
         let mut uploads = self.uploads.lock();
         let generation = self.generation();
         *uploads.by_generation.entry(generation).or_default() += 1;
@@ -194,23 +194,24 @@ impl PurgeRules {
     /// complete between the two steps, and neither step would see it.
     #[inline]
     pub(crate) fn is_purged(&self, description: &Description) -> bool {
-        description.judged() < self.to_judge.load(Ordering::Acquire) && self.judge(description)
+        description.checked_generation() < self.to_judge.load(Ordering::Acquire)
+            && self.matches_any_purge(description)
     }
 
-    fn judge(&self, description: &Description) -> bool {
+    fn matches_any_purge(&self, description: &Description) -> bool {
         if self.has_overdue() {
             let overdue = self.overdue.read();
             let meta = &description.meta;
             if overdue.covers_key(description.hash, Some(description.location()))
-                || overdue.covers_name(&meta.key, &meta.tags)
+                || overdue.covers_by_prefix_or_tag(&meta.key, &meta.tags)
             {
                 return true;
             }
         }
         let now = self.generation();
-        let purged = self.covering(description).is_some();
+        let purged = self.covering_rule(description).is_some();
         if !purged {
-            description.set_judged(now);
+            description.set_checked_generation(now);
         }
         purged
     }
@@ -234,7 +235,7 @@ impl PurgeRules {
     pub(crate) fn is_overdue_for(&self, hash: u64, key: &str, tags: &[String]) -> bool {
         self.has_overdue() && {
             let overdue = self.overdue.read();
-            overdue.covers_key(hash, None) || overdue.covers_name(key, tags)
+            overdue.covers_key(hash, None) || overdue.covers_by_prefix_or_tag(key, tags)
         }
     }
 
@@ -268,7 +269,7 @@ impl PurgeRules {
         self.changes.fetch_add(1, Ordering::Release);
     }
 
-    pub(crate) fn covering(&self, description: &Description) -> Option<Arc<LiveRule>> {
+    pub(crate) fn covering_rule(&self, description: &Description) -> Option<Arc<LiveRule>> {
         let covers = |live: &&Arc<LiveRule>| {
             live.rule.covers(
                 description.generation,
@@ -278,7 +279,8 @@ impl PurgeRules {
         };
         let live = self.live.read();
         // The rules are in the order of their generations.
-        let judged = live.partition_point(|live| live.rule.generation <= description.judged());
+        let judged =
+            live.partition_point(|live| live.rule.generation <= description.checked_generation());
         live[judged..].iter().find(covers).cloned()
     }
 
@@ -309,7 +311,7 @@ impl PurgeRules {
 
     /// Returns the generations (IDs) of the rules whose objects are all removed. These rules can be dropped once a checkpoint started after
     /// this call is durable.
-    pub(crate) fn swept(&self) -> Vec<u64> {
+    pub(crate) fn swept_generations(&self) -> Vec<u64> {
         let live = self.live.read();
         live.iter()
             .filter(|live| live.swept.load(Ordering::Acquire))
@@ -318,11 +320,11 @@ impl PurgeRules {
     }
 
     /// Returns a future that completes when finished purge rules are removed, which may make room for a new rule.
-    pub(crate) fn room(&self) -> Notified<'_> {
+    pub(crate) fn slot_freed(&self) -> Notified<'_> {
         self.room.notified()
     }
 
-    pub(crate) fn forget(&self, generations: &[u64]) {
+    pub(crate) fn remove_rules(&self, generations: &[u64]) {
         if !generations.is_empty() {
             self.live
                 .write()
@@ -332,7 +334,7 @@ impl PurgeRules {
     }
 
     /// Whether the rule table is more than a quarter full, so that a full scan and a checkpoint should retire rules now.
-    pub(crate) fn is_crowded(&self) -> bool {
+    pub(crate) fn is_filling_up(&self) -> bool {
         let live = self.live.read();
         let bytes: usize = live.iter().map(|live| live.rule.encoded_len()).sum();
         live.len() > MAX_RULES / 4 || bytes > self.max_bytes / 4
@@ -340,23 +342,23 @@ impl PurgeRules {
 
     /// Returns the unfinished purge rules that are older than all running uploads. No upload can add an object that these rules apply to,
     /// so one full scan can finish them.
-    pub(crate) fn provable(&self) -> Vec<Arc<LiveRule>> {
+    pub(crate) fn sweepable_rules(&self) -> Vec<Arc<LiveRule>> {
         // Rules first. An upload that begins after a rule was read is not older than that rule.
-        let mut rules = self.unswept();
+        let mut rules = self.unswept_rules();
         let oldest = self.oldest_upload();
         rules.retain(|live| live.rule.generation <= oldest);
         rules
     }
 
-    /// Marks the purge rules as finished. The caller must have obtained them from [`Self::provable`], and then removed all matching objects
-    /// in a full scan.
-    pub(crate) fn proved(rules: &[Arc<LiveRule>]) {
+    /// Marks the purge rules as finished. The caller must have obtained them from [`Self::sweepable_rules`], and then removed all matching
+    /// objects in a full scan.
+    pub(crate) fn mark_swept(rules: &[Arc<LiveRule>]) {
         for live in rules {
             live.swept.store(true, Ordering::Release);
         }
     }
 
-    pub(crate) fn unswept(&self) -> Vec<Arc<LiveRule>> {
+    pub(crate) fn unswept_rules(&self) -> Vec<Arc<LiveRule>> {
         let live = self.live.read();
         live.iter().filter(|live| !live.swept.load(Ordering::Acquire)).cloned().collect()
     }
@@ -370,13 +372,13 @@ impl PurgeRules {
         self.wake.lock().stop
     }
 
-    /// Waits for a new purge rule, or for at most [`RECHECK`] while older rules are unfinished. Returns `false` on shutdown.
+    /// Waits for a new purge rule, or for at most [`RECHECK_INTERVAL`] while older rules are unfinished. Returns `false` on shutdown.
     pub(crate) fn wait(&self) -> bool {
         let mut wake = self.wake.lock();
         while !wake.pending && !wake.stop {
-            if self.unswept().is_empty() {
+            if self.unswept_rules().is_empty() {
                 self.changed.wait(&mut wake);
-            } else if self.changed.wait_for(&mut wake, RECHECK).timed_out() {
+            } else if self.changed.wait_for(&mut wake, RECHECK_INTERVAL).timed_out() {
                 break;
             }
         }

@@ -17,13 +17,13 @@ impl TickCount {
         self.add_at(tick_ms())
     }
 
-    fn at(&self, tick_ms: u64) -> u64 {
+    fn count_at(&self, tick_ms: u64) -> u64 {
         let both = self.0.load(Ordering::Relaxed);
         if tick_ms != 0 && both >> 8 == tick_ms { both & MAX_COUNT } else { 0 }
     }
 
     fn add_at(&self, tick_ms: u64) -> u64 {
-        let count = (self.at(tick_ms) + 1).min(MAX_COUNT);
+        let count = (self.count_at(tick_ms) + 1).min(MAX_COUNT);
         self.0.store(tick_ms << 8 | count, Ordering::Relaxed);
         count
     }
@@ -37,8 +37,8 @@ mod tests {
     fn the_count_saturates_and_ends_with_its_tick() {
         let count = TickCount::default();
         assert!((1..1000).all(|events| count.add_at(8) == events.min(MAX_COUNT)));
-        assert_eq!((count.at(8), count.at(9), count.add_at(12)), (MAX_COUNT, 0, 1));
+        assert_eq!((count.count_at(8), count.count_at(9), count.add_at(12)), (MAX_COUNT, 0, 1));
         count.add_at(0);
-        assert_eq!(count.at(0), 0, "a system without ticks");
+        assert_eq!(count.count_at(0), 0, "a system without ticks");
     }
 }

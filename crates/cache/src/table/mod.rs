@@ -38,9 +38,10 @@ use crate::sync::{AtomicU64, Mutex, Ordering};
 use crate::sys::zeroed::ZeroedWords;
 
 /// Entries in a bucket.
-const SLOTS: usize = 4;
-/// Number of 64-bit words in a bucket, which holds `SLOTS` hashes followed by `SLOTS` locations. A zero location marks a free slot.
-const BUCKET_WORDS: usize = 2 * SLOTS;
+const SLOTS_PER_BUCKET: usize = 4;
+/// Number of 64-bit words in a bucket, which holds `SLOTS_PER_BUCKET` hashes followed by `SLOTS_PER_BUCKET` locations. A zero location
+/// marks a free slot.
+const BUCKET_WORDS: usize = 2 * SLOTS_PER_BUCKET;
 const BUCKET_BYTES: u64 = 64;
 /// Memory that an entry takes when the table is nearly full.
 const ENTRY_BYTES: u64 = 18;
@@ -98,7 +99,7 @@ impl IndexTable {
         Self {
             words,
             max_buckets,
-            shape: AtomicU64::new(shape.word()),
+            shape: AtomicU64::new(shape.to_word()),
             vacated: AtomicU64::new(0),
             writing: Mutex::new(SlotSearch::default()),
             len: AtomicU64::new(0),
@@ -135,12 +136,12 @@ impl IndexTable {
             // There is no moment at which the key is missing.
             let was = self.location(slot).swap(location.get(), Ordering::AcqRel);
             let was = Location::from_raw(was);
-            self.count(was, Some(location));
+            self.update_counters(was, Some(location));
             return Ok(was);
         }
-        let slot = self.room_for(hash, &mut search).ok_or(IndexFull)?;
+        let slot = self.make_slot_for(hash, &mut search).ok_or(IndexFull)?;
         self.fill(slot, hash, location);
-        self.count(None, Some(location));
+        self.update_counters(None, Some(location));
         Ok(None)
     }
 
@@ -151,34 +152,34 @@ impl IndexTable {
 
     /// Removes the entry for `hash` if it still points to `location`. Returns whether the entry was removed.
     pub(crate) fn remove_if(&self, hash: u64, location: Location) -> bool {
-        self.remove_where(hash, |now| now.same_place(location)).is_some()
+        self.remove_where(hash, |now| now.is_same_extent(location)).is_some()
     }
 
     fn remove_where(&self, hash: u64, wanted: impl Fn(Location) -> bool) -> Option<Location> {
         let _writing = self.writing.lock();
         let (slot, _) = self.locate(hash).filter(|(_, location)| wanted(*location))?;
         let removed = self.vacate(slot);
-        self.count(removed, None);
+        self.update_counters(removed, None);
         removed
     }
 
     /// Increments an entry's use counter, saturating at 3.
     pub(crate) fn touch(&self, hash: u64, location: Location) {
-        self.change_freq(hash, location, |freq| (freq < 3).then_some(freq + 1));
+        self.update_use_count(hash, location, |freq| (freq < 3).then_some(freq + 1));
     }
 
     /// Decrements an entry's use counter, saturating at 0.
-    pub(crate) fn cool(&self, hash: u64, location: Location) {
-        self.change_freq(hash, location, |freq| freq.checked_sub(1));
+    pub(crate) fn decrement_use_count(&self, hash: u64, location: Location) {
+        self.update_use_count(hash, location, |freq| freq.checked_sub(1));
     }
 
     /// Sets an entry's use counter to `marks`.
-    pub(crate) fn set_marks(&self, hash: u64, location: Location, marks: u64) {
-        self.change_freq(hash, location, |freq| (freq != marks).then_some(marks));
+    pub(crate) fn set_use_count(&self, hash: u64, location: Location, marks: u64) {
+        self.update_use_count(hash, location, |freq| (freq != marks).then_some(marks));
     }
 
     /// Returns whether any entry's use counter has changed since the last call.
-    pub(crate) fn take_marks_changed(&self) -> bool {
+    pub(crate) fn take_use_counts_changed(&self) -> bool {
         self.marks_changed.swap(false, Ordering::Relaxed)
     }
 
@@ -228,9 +229,9 @@ impl IndexTable {
         }
     }
 
-    fn change_freq(&self, hash: u64, location: Location, change: impl Fn(u64) -> Option<u64>) {
+    fn update_use_count(&self, hash: u64, location: Location, change: impl Fn(u64) -> Option<u64>) {
         let Some((slot, now)) = self.locate(hash) else { return };
-        if let Some(freq) = change(now.freq()).filter(|_| now.same_place(location)) {
+        if let Some(freq) = change(now.freq()).filter(|_| now.is_same_extent(location)) {
             // If another change or a move came first, the mark is not worth another attempt.
             let marked = now.with_freq(freq).get();
             let _lost = self.location(slot).compare_exchange(
@@ -246,7 +247,7 @@ impl IndexTable {
         }
     }
 
-    fn count(&self, was: Option<Location>, now: Option<Location>) {
+    fn update_counters(&self, was: Option<Location>, now: Option<Location>) {
         // Under the lock: nothing else changes the counters.
         let change = |counter: &AtomicU64, was: bool, now: bool| {
             let count = counter.load(Ordering::Relaxed);
@@ -270,7 +271,7 @@ impl IndexTable {
         // Both cache lines are loaded at the same time, not the second one after a look at the first.
         let _early = self.bucket(buckets[1])[0].load(Ordering::Relaxed);
         buckets.into_iter().find_map(|bucket| {
-            let (hashes, locations) = self.bucket(bucket).split_at(SLOTS);
+            let (hashes, locations) = self.bucket(bucket).split_at(SLOTS_PER_BUCKET);
             hashes.iter().zip(locations).zip(0..).find_map(|((found, location), slot)| {
                 if found.load(Ordering::Acquire) != hash {
                     return None;
@@ -301,12 +302,12 @@ impl IndexTable {
         Location::from_raw(self.location(slot).swap(0, Ordering::AcqRel))
     }
 
-    /// Makes readers wait until [`Self::release_readers`].
-    fn hold_readers(&self) {
+    /// Makes readers wait until [`Self::unblock_readers`].
+    fn block_readers(&self) {
         self.count_vacated(1);
     }
 
-    fn release_readers(&self) {
+    fn unblock_readers(&self) {
         self.count_vacated(1);
     }
 
@@ -321,7 +322,7 @@ impl IndexTable {
     }
 
     fn location(&self, at: Slot) -> &AtomicU64 {
-        &self.bucket(at.bucket)[SLOTS + at.slot]
+        &self.bucket(at.bucket)[SLOTS_PER_BUCKET + at.slot]
     }
 
     fn bucket(&self, bucket: u64) -> &[AtomicU64; BUCKET_WORDS] {
@@ -331,5 +332,5 @@ impl IndexTable {
 }
 
 fn slots_of(bucket: u64) -> impl Iterator<Item = Slot> {
-    (0..SLOTS).map(move |slot| Slot { bucket, slot })
+    (0..SLOTS_PER_BUCKET).map(move |slot| Slot { bucket, slot })
 }

@@ -4,7 +4,7 @@ use loom::thread;
 
 use super::*;
 
-fn place(unit: u64) -> Location {
+fn location_at(unit: u64) -> Location {
     Location::new(unit, 9, 100)
 }
 
@@ -23,7 +23,7 @@ fn table(hashes: impl IntoIterator<Item = u64>) -> Arc<IndexTable> {
 }
 
 /// Runs `read` concurrently with `write`, and returns the result of `read`.
-fn beside<T: 'static>(
+fn run_concurrently<T: 'static>(
     table: &Arc<IndexTable>,
     read: impl FnOnce(&IndexTable) -> T + 'static,
     write: impl FnOnce(&IndexTable),

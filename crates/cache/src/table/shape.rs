@@ -12,15 +12,15 @@ use std::ops::RangeInclusive;
 
 /// Number of bits in a hash position. Each hash yields two positions in `0..2^32`, which are scaled to the table size to select its two
 /// candidate buckets.
-const LINE_BITS: u32 = 32;
+const POSITION_BITS: u32 = 32;
 /// The number of shards, which divide all hashes into equal ranges.
 pub(super) const SHARDS: u32 = if cfg!(loom) { 4 } else { 256 };
 const SHARD_BITS: u32 = SHARDS.ilog2();
 /// Number of low bits in a 32-bit hash position that give the offset within a shard. The remaining high bits select the shard.
-const PART_BITS: u32 = LINE_BITS - SHARD_BITS;
+const SHARD_OFFSET_BITS: u32 = POSITION_BITS - SHARD_BITS;
 /// The possible distances, in shards, between the two candidate buckets of a hash. All exceed 1, so that the two buckets differ. They grow
 /// fourfold, so that a few displacements can reach any shard. (Under loom the buckets may coincide, which only wastes space.)
-const AHEAD: [u64; 4] = if cfg!(loom) { [1, 2, 3, 1] } else { [3, 12, 48, 192] };
+const ALT_BUCKET_DISTANCES: [u64; 4] = if cfg!(loom) { [1, 2, 3, 1] } else { [3, 12, 48, 192] };
 /// Minimum number of buckets. One per shard would be enough to keep a hash's two buckets distinct, but shards would then fill up easily.
 const MIN_BUCKETS: u64 = SHARDS as u64 * if cfg!(loom) { 1 } else { 4 };
 
@@ -50,10 +50,10 @@ impl TableShape {
     /// repeated growth by an eighth ends as close to `limit` as possible.
     pub(super) fn growing_to(limit: u64) -> (Self, u64) {
         let last = |first: u64| {
-            let sizes = std::iter::successors(Some(first), |size| Some(larger(*size)));
+            let sizes = std::iter::successors(Some(first), |size| Some(next_bucket_count(*size)));
             sizes.take_while(|size| *size <= limit).last().unwrap_or(first)
         };
-        let firsts = MIN_BUCKETS..=larger(MIN_BUCKETS);
+        let firsts = MIN_BUCKETS..=next_bucket_count(MIN_BUCKETS);
         let first = firsts.rev().max_by_key(|first| last(*first)).unwrap_or(MIN_BUCKETS);
         (Self::new(first), last(first))
     }
@@ -63,7 +63,7 @@ impl TableShape {
         Self { buckets: word >> 32, emptied_from: word & 0xffff_ffff }
     }
 
-    pub(super) fn word(self) -> u64 {
+    pub(super) fn to_word(self) -> u64 {
         self.buckets << 32 | self.emptied_from
     }
 
@@ -73,12 +73,12 @@ impl TableShape {
 
     /// The number of buckets. During a resize, this is the new, larger number.
     pub(super) fn buckets(self) -> u64 {
-        if self.is_growing() { larger(self.buckets) } else { self.buckets }
+        if self.is_growing() { next_bucket_count(self.buckets) } else { self.buckets }
     }
 
     /// The shape after the current resize, or after the next resize if none is running.
     pub(super) fn larger(self) -> Self {
-        Self::new(larger(self.buckets))
+        Self::new(next_bucket_count(self.buckets))
     }
 
     /// Returns the next step of the current resize, or the first step of a new resize.
@@ -104,20 +104,20 @@ impl TableShape {
     }
 
     /// Returns the five sections of the table that can hold entries of `shard`: one for their first candidate buckets, and four for their
-    /// second (see [`AHEAD`]).
+    /// second (see [`ALT_BUCKET_DISTANCES`]).
     pub(super) fn parts_of(self, shard: u32) -> impl Iterator<Item = LinePart> {
-        std::iter::once(0).chain(AHEAD).map(move |ahead| {
+        std::iter::once(0).chain(ALT_BUCKET_DISTANCES).map(move |ahead| {
             let number = (u64::from(shard) + ahead) % u64::from(SHARDS);
             LinePart { shape: self, shard, number }
         })
     }
 
     fn bucket_at(self, position: u64) -> u64 {
-        let bucket = (position * self.buckets) >> LINE_BITS;
+        let bucket = (position * self.buckets) >> POSITION_BITS;
         if bucket < self.emptied_from {
             bucket
         } else {
-            (position * larger(self.buckets)) >> LINE_BITS
+            (position * next_bucket_count(self.buckets)) >> POSITION_BITS
         }
     }
 }
@@ -132,7 +132,7 @@ pub(super) struct LinePart {
 
 impl LinePart {
     pub(super) fn buckets(self) -> RangeInclusive<u64> {
-        let [start, next] = [self.number, self.number + 1].map(|part| part << PART_BITS);
+        let [start, next] = [self.number, self.number + 1].map(|part| part << SHARD_OFFSET_BITS);
         self.shape.bucket_at(start)..=self.shape.bucket_at(next - 1)
     }
 
@@ -141,7 +141,8 @@ impl LinePart {
     pub(super) fn holds(self, hash: u64, bucket: u64) -> bool {
         shard_of(hash) == self.shard
             && positions(hash).into_iter().any(|position| {
-                position >> PART_BITS == self.number && self.shape.bucket_at(position) == bucket
+                position >> SHARD_OFFSET_BITS == self.number
+                    && self.shape.bucket_at(position) == bucket
             })
     }
 }
@@ -154,14 +155,14 @@ pub(super) fn shard_of(hash: u64) -> u32 {
 /// Derives the two 32-bit positions that select a hash's candidate buckets. The first is the hash's upper half. The lower half selects the
 /// second, in another shard's range.
 fn positions(hash: u64) -> [u64; 2] {
-    let first = hash >> LINE_BITS;
-    let rest = hash & ((1 << LINE_BITS) - 1);
-    let ahead = AHEAD[usize::try_from(rest >> (LINE_BITS - 2)).unwrap_or(0)];
-    let part = ((first >> PART_BITS) + ahead) % u64::from(SHARDS);
-    [first, part << PART_BITS | rest & ((1 << PART_BITS) - 1)]
+    let first = hash >> POSITION_BITS;
+    let rest = hash & ((1 << POSITION_BITS) - 1);
+    let ahead = ALT_BUCKET_DISTANCES[usize::try_from(rest >> (POSITION_BITS - 2)).unwrap_or(0)];
+    let part = ((first >> SHARD_OFFSET_BITS) + ahead) % u64::from(SHARDS);
+    [first, part << SHARD_OFFSET_BITS | rest & ((1 << SHARD_OFFSET_BITS) - 1)]
 }
 
 /// Returns the bucket count after one resize, which grows the table by an eighth.
-fn larger(buckets: u64) -> u64 {
+fn next_bucket_count(buckets: u64) -> u64 {
     buckets + (buckets / 8).max(1)
 }

@@ -82,13 +82,15 @@ fn keep_of(image: &CrashImage, recovered: &mut RecoveredState, hash: u64) -> Opt
     image.read_at(&mut body, offset + u64::from(header.body_offset())).ok()?;
     let (record, trailer) = body.split_at(len);
     let stamp = ChecksumStamp { hash, stored_ms: header.stored_ms() };
-    Keep::decode(record).ok().filter(|_| trailer == extent::trailer(&[crc32c(record)], stamp))
+    Keep::decode(record)
+        .ok()
+        .filter(|_| trailer == extent::encode_trailer(&[crc32c(record)], stamp))
 }
 
 fn header_at(image: &CrashImage, offset: u64) -> Option<Vec<u8>> {
     let mut start = [0; 8];
     image.read_at(&mut start, offset).ok()?;
-    let mut header = vec![0; ExtentHeader::len_of(&start)?];
+    let mut header = vec![0; ExtentHeader::peek_len(&start)?];
     image.read_at(&mut header, offset).ok()?;
     Some(header)
 }

@@ -29,7 +29,7 @@ fn store_and_reclaim(world: &World, key: &str, bytes: Bytes) {
     world.drive(world.cache().store(key, bytes)).expect("stored");
     drop(no_eviction);
     let deadline = Instant::now() + PATIENCE;
-    while catalog.segments.is_low() {
+    while catalog.segments.is_low_on_space() {
         assert!(Instant::now() < deadline, "no space was freed after {key}");
         // The reclaimer stops after a few turns, even if its copies have taken the freed space.
         catalog.free_ahead_if_low();

@@ -193,7 +193,7 @@ async fn the_search_after_a_crash_spares_the_parts_of_a_record_that_it_cannot_re
     (0..catalog.index.shards()).for_each(|shard| catalog.index.copy_shard(shard, &mut entries));
     let with_role = |role| entries.iter().filter(|(_, at)| at.role() == role).copied().collect();
     fixture.fail(WHOLE_DISK, ALWAYS);
-    catalog.orphans.search(OrphanSearch {
+    catalog.orphans.start_search(OrphanSearch {
         records: with_role(ExtentRole::Divided),
         parts: with_role(ExtentRole::Part),
         ..OrphanSearch::default()
@@ -202,7 +202,7 @@ async fn the_search_after_a_crash_spares_the_parts_of_a_record_that_it_cannot_re
     catalog.orphans.push(Orphan::Body { body: 0, parts: 0 });
     wait_until("the end of the search", || !catalog.orphans.has_waiting());
     fixture.assert_served_after_recovery().await;
-    assert!(catalog.orphans.may_be_left(), "the next start has to search again");
+    assert!(catalog.orphans.may_have_orphans(), "the next start has to search again");
 }
 
 #[tokio::test]

@@ -38,7 +38,7 @@ impl World {
             });
         }
         self.note("checkpoint".to_owned());
-        self.cache().engine().committer.journal.want_checkpoint();
+        self.cache().engine().committer.journal.request_checkpoint();
     }
 
     /// Flips a bit of a key's extent, or of any extent. The page cache mostly notices.

@@ -16,7 +16,7 @@ use super::model::{CacheModel, ModelVersion};
 use crate::format::layout::FileLayout;
 use crate::format::superblock::{Superblock, VERSION};
 use crate::format::units::BLOCK_BYTES;
-use crate::open::{open_on, plan};
+use crate::open::{open_on, plan_layout};
 use crate::{CacheBuilder, Clock, Following, ManualClock, Object, ObjectWriter, RawDiskCache};
 
 /// An upload that goes on over several steps.
@@ -62,7 +62,7 @@ impl World {
         let clock = Arc::new(ManualClock::new(1_000_000));
         let builder = RawDiskCache::builder("simulated").size(size).clock(clock.clone());
         let builder = builder.pin_wait(Duration::from_millis(100));
-        let (_, layout) = plan(&builder).expect("a layout");
+        let (_, layout) = plan_layout(&builder).expect("a layout");
         let secret = u128::from(seed).to_le_bytes();
         let superblock = Superblock {
             epoch: 1,

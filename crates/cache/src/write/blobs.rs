@@ -18,13 +18,13 @@ use crate::write::side::WriteSide;
 
 /// Builds the key for the internal blob `number`. The key cannot collide with others, because client keys never start with NUL, and body
 /// part keys are longer.
-fn key(number: u64) -> String {
+fn blob_key(number: u64) -> String {
     format!("\0{number:016x}")
 }
 
 /// Computes the index hash of the blob `number`.
 pub(crate) fn blob_hash(secret: &[u8; 16], number: u64) -> u64 {
-    hash_key(secret, &key(number))
+    hash_key(secret, &blob_key(number))
 }
 
 impl WriteSide {
@@ -40,7 +40,7 @@ impl WriteSide {
         self.write_blob_in(number, bytes, |len| {
             self.reserve_for_blob(len).or_else(|error| {
                 segments
-                    .try_reserve_but(1, SegmentClass::LargeMain, len, self.disk.align)
+                    .try_reserve_leaving(1, SegmentClass::LargeMain, len, self.disk.align)
                     .ok_or(error)
             })
         })
@@ -58,7 +58,7 @@ impl WriteSide {
     ) -> io::Result<()> {
         let now_ms = self.catalog.clock.now_ms();
         let meta = ObjectMeta {
-            key: key(number),
+            key: blob_key(number),
             len: bytes.len() as u64,
             content_type: None,
             tags: Vec::new(),
@@ -73,12 +73,12 @@ impl WriteSide {
         let shape = header.large_shape();
         let held = reserve(shape.extent_len).map_err(io::Error::other)?;
         let len = usize::try_from(shape.extent_len).map_err(io::Error::other)?;
-        let mut buffer = self.disk.aligned(len)?;
+        let mut buffer = self.disk.aligned_buffer(len)?;
         buffer.set_len(len).map_err(io::Error::other)?;
         buffer.fill(0);
         header.encode_into(&mut buffer, held.reservation.seq, &shape).map_err(io::Error::other)?;
         let sums: Vec<u32> = bytes.chunks(CHUNK_BYTES).map(crc32c).collect();
-        let trailer = extent::trailer(&sums, header.stamp());
+        let trailer = extent::encode_trailer(&sums, header.stamp());
         buffer[BLOCK..BLOCK + bytes.len()].copy_from_slice(bytes);
         buffer[BLOCK + bytes.len()..][..trailer.len()].copy_from_slice(&trailer);
         self.disk.device.write_at(&buffer, held.reservation.offset)?;
@@ -98,7 +98,7 @@ impl WriteSide {
         offset: usize,
         buffer: &mut [u8],
     ) -> io::Result<()> {
-        let hash = self.catalog.hash(&key(number));
+        let hash = self.catalog.hash(&blob_key(number));
         let location = self.catalog.index.find(hash).ok_or(io::ErrorKind::NotFound)?;
         let blob =
             Object::pin_latest(&self.reads, hash, location).ok_or(io::ErrorKind::NotFound)?;
@@ -111,7 +111,7 @@ impl WriteSide {
 
     /// Removes the internal blob `number`, and returns whether it existed. The blob may reappear after a crash. Blocks.
     pub(crate) fn remove_blob(&self, number: u64) -> io::Result<bool> {
-        let hash = self.catalog.hash(&key(number));
+        let hash = self.catalog.hash(&blob_key(number));
         let exists = self.catalog.index.find(hash).is_some();
         let change = IndexChange::DropParts(vec![hash]);
         self.committer.commit_blocking(change, None).map_err(io::Error::other)?;
@@ -197,7 +197,7 @@ mod tests {
         tokio::task::block_in_place(|| {
             engine.writes.write_blob(ONE, &vec![1; 4 * CHUNK_BYTES]).expect("written");
             let location =
-                engine.catalog.index.find(engine.catalog.hash(&key(ONE))).expect("written");
+                engine.catalog.index.find(engine.catalog.hash(&blob_key(ONE))).expect("written");
             let in_last_chunk = location.unit() * UNIT_BYTES + (BLOCK + 4 * CHUNK_BYTES - 1) as u64;
             let mut file = std::fs::File::options().write(true).open(&path).expect("a file");
             file.seek(io::SeekFrom::Start(in_last_chunk)).expect("a place");
@@ -216,7 +216,7 @@ mod tests {
         let cache = cache.expect("opens");
         let engine = cache.engine();
         tokio::task::block_in_place(|| engine.writes.write_blob(ONE, &[1; 10]).expect("written"));
-        let hash = engine.catalog.hash(&key(ONE));
+        let hash = engine.catalog.hash(&blob_key(ONE));
         let now = engine.catalog.index.find(hash).expect("written");
         let gone = Location::new(now.unit(), now.seq_bits() + 1, now.size_units());
         assert!(engine.catalog.index.insert(hash, gone.with_role(ExtentRole::Internal)).is_ok());

@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 
 use crate::format::layout::FileLayout;
 use crate::format::part;
-use crate::segment::reserve::low_water;
+use crate::segment::reserve::low_watermark;
 
 /// A body counts as stalled after this time without a new chunk.
-const STALLED_MS: u64 = 2000;
+const STALL_TIMEOUT_MS: u64 = 2000;
 
 /// Limits the total space used by large uploads in progress, whose parts cannot be evicted.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ struct Body {
 
 impl UploadBudget {
     pub(crate) fn new(layout: &FileLayout) -> Arc<Self> {
-        let regions = layout.regions - low_water(layout.regions);
+        let regions = layout.regions - low_watermark(layout.regions);
         Self::with_capacity(u64::from(regions) * part::bytes_in_region(layout.region_size))
     }
 
@@ -62,11 +62,11 @@ impl UploadBudget {
     /// objects.
     pub(crate) fn has_room(&self, len: u64, now_ms: u64, kept: u64) -> bool {
         let bodies = self.bodies.lock();
-        self.fits(len, bodies.values().map(|body| body.expected(len, now_ms)), false, kept)
+        self.fits(len, bodies.values().map(|body| body.projected_len(len, now_ms)), false, kept)
     }
 
     /// Adds a body that is about to write its first part.
-    pub(crate) fn enter(
+    pub(crate) fn register(
         self: &Arc<Self>,
         announced: Option<u64>,
         now_ms: u64,
@@ -114,7 +114,7 @@ impl BudgetShare {
         let written = self.body.written() + bytes;
         let len = self.body.announced.max(written);
         let earlier = bodies.range(..self.number);
-        let earlier = earlier.map(|(_, body)| body.expected(len - written + bytes, now_ms));
+        let earlier = earlier.map(|(_, body)| body.projected_len(len - written + bytes, now_ms));
         let others = bodies.iter().filter(|(number, _)| **number != self.number);
         // With slack, so that a later body gives up first, unless it has stalled.
         let fits = budget.fits(len, earlier, false, self.kept)
@@ -142,9 +142,9 @@ impl Body {
 
     /// Predicts this upload's size once another upload has written `more` further bytes, assuming equal speeds. A stalled upload is assumed
     /// not to grow.
-    fn expected(&self, more: u64, now_ms: u64) -> u64 {
+    fn projected_len(&self, more: u64, now_ms: u64) -> u64 {
         let written = self.written();
-        if now_ms.abs_diff(self.active_ms.load(Ordering::Relaxed)) >= STALLED_MS {
+        if now_ms.abs_diff(self.active_ms.load(Ordering::Relaxed)) >= STALL_TIMEOUT_MS {
             return written;
         }
         written + self.announced.saturating_sub(written).min(more)
@@ -159,7 +159,7 @@ mod tests {
     fn race(bodies: usize, len: u64, announced: Option<u64>) -> (usize, u64) {
         let budget = UploadBudget::with_capacity(1000);
         let mut shares: Vec<BudgetShare> =
-            (0..bodies).map(|_| budget.enter(announced, 0, 0)).collect();
+            (0..bodies).map(|_| budget.register(announced, 0, 0)).collect();
         let mut wasted = 0;
         for written in 0..len {
             let before = shares.len();
@@ -180,25 +180,25 @@ mod tests {
     #[test]
     fn long_bodies_leave_room_for_short_ones_and_stalled_ones_for_all() {
         let budget = UploadBudget::with_capacity(1000);
-        let long = [(); 3].map(|()| budget.enter(Some(250), 0, 0));
+        let long = [(); 3].map(|()| budget.register(Some(250), 0, 0));
         assert!(long.iter().all(|share| share.grow(2, 0)));
         assert!(budget.has_room(180, 0, 0) && !budget.has_room(250, 0, 0));
-        assert!(budget.has_room(700, STALLED_MS, 0));
-        let late = budget.enter(Some(250), STALLED_MS, 0);
-        assert!(late.grow(1, STALLED_MS));
+        assert!(budget.has_room(700, STALL_TIMEOUT_MS, 0));
+        let late = budget.register(Some(250), STALL_TIMEOUT_MS, 0);
+        assert!(late.grow(1, STALL_TIMEOUT_MS));
         for share in &long {
-            share.note_active(STALLED_MS);
+            share.note_active(STALL_TIMEOUT_MS);
         }
-        assert!(!late.grow(1, STALLED_MS), "the earlier ones go on");
-        assert!(long.iter().all(|share| share.grow(248, STALLED_MS)));
+        assert!(!late.grow(1, STALL_TIMEOUT_MS), "the earlier ones go on");
+        assert!(long.iter().all(|share| share.grow(248, STALL_TIMEOUT_MS)));
     }
 
     #[test]
     fn the_bytes_of_later_bodies_count_too() {
         let budget = UploadBudget::with_capacity(1000);
-        let early = budget.enter(Some(250), 0, 0);
-        let late = [(); 3].map(|()| budget.enter(Some(250), STALLED_MS, 0));
-        assert!(late.iter().all(|share| share.grow(240, STALLED_MS)));
-        assert!(early.grow(90, STALLED_MS) && !early.grow(10, STALLED_MS));
+        let early = budget.register(Some(250), 0, 0);
+        let late = [(); 3].map(|()| budget.register(Some(250), STALL_TIMEOUT_MS, 0));
+        assert!(late.iter().all(|share| share.grow(240, STALL_TIMEOUT_MS)));
+        assert!(early.grow(90, STALL_TIMEOUT_MS) && !early.grow(10, STALL_TIMEOUT_MS));
     }
 }

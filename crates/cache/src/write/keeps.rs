@@ -22,7 +22,7 @@ const MAX_READERS: usize = 16;
 /// Minimum number of keep records that justifies another reader thread at startup.
 const RECORDS_PER_READER: usize = 256;
 /// The expiry time assigned to a replaced, released or damaged keep record, so that it sorts before all active keeps.
-const ENDED: u64 = 0;
+const ENDED_EXPIRY_MS: u64 = 0;
 
 /// The on-disk storage for keeps (eviction exemptions), with one record per numbered slot. All methods block.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ pub(crate) struct KeepRecords {
 /// Returns the numbers of the storage slots that hold a keep (eviction exemption) record, in ascending order.
 pub(crate) fn used_slots(index: &IndexTable, layout: &FileLayout, secret: &[u8; 16]) -> Vec<u32> {
     let is_used = |slot: &u32| index.find(blob_hash(secret, keep::blob_number(*slot, 0))).is_some();
-    let slots = if index.len() == 0 { 0 } else { keep::slots(layout) };
+    let slots = if index.len() == 0 { 0 } else { keep::slot_count(layout) };
     (0..slots).filter(is_used).collect()
 }
 
@@ -58,7 +58,7 @@ impl KeepRecords {
         entries.sort_unstable_by_key(|entry| (entry.sequence, entry.slot));
         let below_last = 0..slots.last().copied().unwrap_or(0);
         let mut records = Self {
-            used: slots.iter().map(|slot| (ENDED, *slot)).collect(),
+            used: slots.iter().map(|slot| (ENDED_EXPIRY_MS, *slot)).collect(),
             gaps: below_last.filter(|slot| slots.binary_search(slot).is_err()).collect(),
             next_sequence: entries.last().map_or(0, |entry| entry.sequence.saturating_add(1)),
         };
@@ -67,7 +67,7 @@ impl KeepRecords {
             records.note_written(entry, newest.insert(&entry.name, entry).map(Arc::as_ref));
         }
         let in_force: Vec<_> = newest.into_values().collect();
-        catalog.keeps.publish(KeepTable::of(&in_force, &catalog.keeps.limits));
+        catalog.keeps.publish(KeepTable::from_entries(&in_force, &catalog.keeps.limits));
         if let Some(table) = catalog.keep_table() {
             let needed = table.claimed().entries;
             let allowed = catalog.keeps.limits.entries;
@@ -105,7 +105,7 @@ impl KeepRecords {
         // In force at once, because the space for the record must not come from the objects that it covers.
         catalog.keeps.publish(both);
         self.gaps.remove(&slot);
-        self.used.insert((ENDED, slot));
+        self.used.insert((ENDED_EXPIRY_MS, slot));
         self.next_sequence += 1;
         let written = write_slot(writes, slot, &keep.encode(entry.sequence));
         if written.is_ok() {
@@ -146,7 +146,7 @@ impl KeepRecords {
     }
 
     fn note_written(&mut self, entry: &KeepEntry, replaced: Option<&KeepEntry>) {
-        self.used.remove(&(ENDED, entry.slot));
+        self.used.remove(&(ENDED_EXPIRY_MS, entry.slot));
         self.used.insert((entry.until_ms, entry.slot));
         if let Some(replaced) = replaced {
             self.note_ended(replaced);
@@ -155,7 +155,7 @@ impl KeepRecords {
 
     fn note_ended(&mut self, entry: &KeepEntry) {
         self.used.remove(&(entry.until_ms, entry.slot));
-        self.used.insert((ENDED, entry.slot));
+        self.used.insert((ENDED_EXPIRY_MS, entry.slot));
     }
 
     /// Durably erases the records of expired, replaced and released keeps (eviction exemptions). Returns the table of active keeps.
@@ -178,7 +178,7 @@ impl KeepRecords {
 /// Returns the size of the pieces in which a keep (eviction exemption) record is stored. It equals the size of a body part, so that a piece
 /// fits wherever a body part does.
 fn piece_bytes(writes: &WriteSide) -> usize {
-    part::bytes(writes.disk.layout.region_size) as usize
+    part::choose_size(writes.disk.layout.region_size) as usize
 }
 
 fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), CacheError> {
@@ -195,7 +195,7 @@ fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), C
         writes.write_keep_blob(number, bytes).map_err(failed)?;
         if catalog.index.find(blob_hash(&catalog.secret, number)).is_none() {
             // The index was full.
-            return Err(writes.no_space(record.len() as u64));
+            return Err(writes.no_space_error(record.len() as u64));
         }
     }
     writes.committer.commit_blocking(IndexChange::flush(catalog), None)?;

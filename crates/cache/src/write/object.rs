@@ -119,7 +119,7 @@ impl ObjectWriter {
             writes.check_budget(len, writes.catalog.kept_until(key).is_some())?;
         }
         let hash = writes.catalog.hash(key);
-        let upload = writes.catalog.rules.begin(hash);
+        let upload = writes.catalog.rules.begin_upload(hash);
         Ok(Self {
             upload,
             writes,
@@ -183,10 +183,10 @@ impl ObjectWriter {
     /// # Cancel safety
     /// Not cancel safe: after a dropped call, drop the writer.
     pub async fn write(&mut self, chunk: &[u8]) -> Result<(), CacheError> {
-        self.admit(chunk.len())?;
+        self.check_growth(chunk.len())?;
         let mut rest = chunk;
         while !rest.is_empty() {
-            if let Some(long) = self.take_long()? {
+            if let Some(long) = self.take_long_buffer()? {
                 let taken = self.append(long, rest)?;
                 rest = &rest[taken..];
                 if self.tail.len() == CHUNK_BYTES {
@@ -232,7 +232,7 @@ impl ObjectWriter {
         if !self.tail.is_empty() || !chunk.as_ptr().addr().is_multiple_of(BLOCK) {
             return self.write(&chunk).await;
         }
-        self.admit(chunk.len())?;
+        self.check_growth(chunk.len())?;
         self.written += chunk.len() as u64;
         while chunk.len() >= CHUNK_BYTES {
             self.put_chunk(chunk.split_to(CHUNK_BYTES)).await?;
@@ -262,10 +262,10 @@ impl ObjectWriter {
         if let Some(expected) = self.announced
             && expected != self.written
         {
-            return Err(self.mismatch(expected, self.written));
+            return Err(self.length_mismatch_error(expected, self.written));
         }
         let meta = self.take_meta(digest);
-        let (current, replaces) = self.judge().await?;
+        let (current, replaces) = self.check_precondition().await?;
         // Boxed, because a short body would otherwise carry the state of a long one while it waits.
         let (body, claim, part) = match self.large.take() {
             None => (self.tail.into_bytes(), None, None),
@@ -313,10 +313,10 @@ impl ObjectWriter {
     }
 
     /// Checks that the body may grow by `len` bytes.
-    fn admit(&self, len: usize) -> Result<(), CacheError> {
+    fn check_growth(&self, len: usize) -> Result<(), CacheError> {
         let total = self.written + len as u64;
         match self.announced {
-            Some(expected) if total > expected => Err(self.mismatch(expected, total)),
+            Some(expected) if total > expected => Err(self.length_mismatch_error(expected, total)),
             Some(_) => Ok(()),
             None => check_len(total, self.limit),
         }
@@ -324,7 +324,7 @@ impl ObjectWriter {
 
     /// Takes the current large buffer, or allocates one, for the next bytes of the body. `None` means that the caller must use a small
     /// buffer.
-    fn take_long(&mut self) -> Result<Option<BodyBuffer>, CacheError> {
+    fn take_long_buffer(&mut self) -> Result<Option<BodyBuffer>, CacheError> {
         let long = self.long.take().filter(|long| long.len() % CHUNK_BYTES == self.tail.len());
         if long.is_some() || !self.tail.is_empty() {
             return Ok(long);
@@ -366,13 +366,13 @@ impl ObjectWriter {
                 let generation = self.upload.generation;
                 let large = PartWriter::new(&self.writes, self.hash, generation, progress)?;
                 let is_kept = self.writes.catalog.kept_until(&self.key).is_some();
-                none.insert(Box::new(large.with_len(self.announced).kept_if(is_kept)))
+                none.insert(Box::new(large.with_len(self.announced).with_kept(is_kept)))
             }
         };
         large.put(chunk).await
     }
 
-    fn mismatch(&self, expected: u64, actual: u64) -> CacheError {
+    fn length_mismatch_error(&self, expected: u64, actual: u64) -> CacheError {
         CacheError::LengthMismatch { key: self.key.clone(), expected, actual }
     }
 
@@ -393,7 +393,7 @@ impl ObjectWriter {
 
     /// Checks the store's precondition ([`StoreOptions::expect`]). Returns the index state that must still hold at commit time, and whether
     /// an unexpired object will be replaced.
-    async fn judge(&self) -> Result<(ExpectedExtent, bool), CacheError> {
+    async fn check_precondition(&self) -> Result<(ExpectedExtent, bool), CacheError> {
         let seen = self.writes.catalog.index.find(self.hash);
         // Boxed, because most keys are new.
         let found = if seen.is_some() {

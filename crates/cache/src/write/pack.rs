@@ -27,7 +27,7 @@ use crate::write::queue::{ExtentContent, QueuedObject};
 use crate::write::side::WriteSide;
 
 /// Maximum time that a small object waits to be batched with others into one disk write (see [`crate::ObjectWriter::share_writes`]).
-const GATHER: Duration = Duration::from_millis(8);
+const MAX_BATCH_DELAY: Duration = Duration::from_millis(8);
 
 /// A write batch accepts no more objects once it has this many bytes, so that one batch cannot delay the next for long.
 const BATCH_BYTES: usize = 4 << 20;
@@ -44,7 +44,7 @@ pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<QueuedObject>) {
         }
     };
     while let Some(first) = queue.recv() {
-        queue.gather(first.since + GATHER);
+        queue.wait_for_batch(first.since + MAX_BATCH_DELAY);
         let mut bytes = first.content.unwritten_bytes();
         let mut batch = vec![first];
         while bytes < BATCH_BYTES
@@ -70,10 +70,14 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut PackBuffer, batch: Vec<Queued
     let written = pending::write_all(&*writes.disk.device, parts.collect());
     for needle in batch {
         if let (Err(error), Some(_)) = (&written, &needle.content.part) {
-            drop(needle.reply.send(Err(writes.disk.io_error("writing an object", copy_of(error)))));
+            drop(
+                needle
+                    .reply
+                    .send(Err(writes.disk.io_error("writing an object", clone_io_error(error)))),
+            );
             continue;
         }
-        let len = header(&needle.content).needle_shape().extent_len;
+        let len = header(&needle.content).small_shape().extent_len;
         let reserved =
             writes.catalog.segments.try_reserve(SegmentClass::SmallProbation, len, UNIT_BYTES);
         let held = if let Some(held) = reserved {
@@ -81,7 +85,7 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut PackBuffer, batch: Vec<Queued
         } else {
             // Commit the packed objects before waiting for space, because the reclaimer may need the segments that they
             // pin.
-            settle(writes, pack, std::mem::take(&mut packed));
+            flush_and_submit(writes, pack, std::mem::take(&mut packed));
             wait_for_commits(writes);
             let at_most = writes.pin_wait.saturating_sub(needle.since.elapsed());
             writes.reserve_blocking(at_most, SegmentClass::SmallProbation, len, UNIT_BYTES)
@@ -91,7 +95,7 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut PackBuffer, batch: Vec<Queued
         let renews = content.renews;
         pack.replaces_kept |= catalog.kept_until(&content.meta.key).is_some()
             && catalog.index.find(content.hash).is_some();
-        match held.and_then(|held| Ok((place(writes, pack, *content, &held)?, held))) {
+        match held.and_then(|held| Ok((encode_into_pack(writes, pack, *content, &held)?, held))) {
             Ok((description, held)) => {
                 let change = IndexChange::Insert { description, current, upload, claim, renews };
                 packed.push(QueuedChange::new(change, held, reply, permit));
@@ -99,39 +103,39 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut PackBuffer, batch: Vec<Queued
             Err(error) => drop(reply.send(Err(error))),
         }
     }
-    settle(writes, pack, packed);
+    flush_and_submit(writes, pack, packed);
 }
 
 /// Writes the buffered objects to disk, and hands them to the commit thread. That thread replies to the callers while the next batch is
 /// written.
-fn settle(writes: &WriteSide, pack: &mut PackBuffer, packed: Vec<QueuedChange>) {
+fn flush_and_submit(writes: &WriteSide, pack: &mut PackBuffer, packed: Vec<QueuedChange>) {
     // A power failure could otherwise keep the record in the journal and lose the new extent, so that neither version is left.
     let replaces_kept = std::mem::take(&mut pack.replaces_kept);
     let flush = |()| if replaces_kept { writes.disk.flush().map(drop) } else { Ok(()) };
     match pack.flush(&*writes.disk.device).and_then(flush) {
-        Ok(()) => writes.committer.hand_in_all(packed),
+        Ok(()) => writes.committer.submit_all(packed),
         Err(error) => {
             for op in packed {
-                op.refuse(writes.disk.io_error("writing small objects", copy_of(&error)));
+                op.fail(writes.disk.io_error("writing small objects", clone_io_error(&error)));
             }
         }
     }
 }
 
 /// Copies an error, so that one failed write can be reported to the callers of all its objects.
-fn copy_of(error: &io::Error) -> io::Error {
+fn clone_io_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }
 
 /// Serialises a small object into the write buffer `pack`, at the offset reserved by `held`.
-fn place(
+fn encode_into_pack(
     writes: &WriteSide,
     pack: &mut PackBuffer,
     content: ExtentContent,
     held: &HeldSpace,
 ) -> Result<Arc<Description>, CacheError> {
     let header = header(&content);
-    let shape = header.needle_shape();
+    let shape = header.small_shape();
     let reservation = held.reservation;
     let parts = ExtentOffsets {
         body: reservation.offset + u64::from(shape.body_offset),
@@ -139,7 +143,7 @@ fn place(
         extent_len: shape.extent_len,
         is_stamped: true,
     };
-    let room = pack.room(&*writes.disk.device, reservation.offset, shape.extent_len);
+    let room = pack.reserve(&*writes.disk.device, reservation.offset, shape.extent_len);
     room.and_then(|room| {
         header.encode_into(room, reservation.seq, &shape).map_err(io::Error::other)?;
         extent::put_body(room, &shape, &content.body, header.stamp());
@@ -176,7 +180,7 @@ pub(crate) struct PackBuffer {
 impl PackBuffer {
     pub(crate) fn new(disk: &Disk, tail: Arc<PackTail>) -> io::Result<Self> {
         Ok(Self {
-            buffer: disk.aligned(PACK_BYTES + 2 * (64 * 1024 + MAX_HEADER_BYTES))?,
+            buffer: disk.aligned_buffer(PACK_BYTES + 2 * (64 * 1024 + MAX_HEADER_BYTES))?,
             base: 0,
             len: 0,
             written: 0,
@@ -188,7 +192,7 @@ impl PackBuffer {
 
     /// Returns `len` zeroed bytes of the buffer for an extent at file offset `offset`. Flushes first if the buffer is full or the extent is
     /// not adjacent to the buffered ones.
-    pub(crate) fn room(
+    pub(crate) fn reserve(
         &mut self,
         device: &dyn Device,
         offset: u64,
@@ -289,7 +293,8 @@ mod tests {
         std::thread::spawn(move || {
             // Each caller gives up at once, and its object stays in the queue.
             for _ in 0..1000 {
-                let store = queue.store(content(), ExpectedExtent::Any, rules.begin(7), None, true);
+                let store =
+                    queue.store(content(), ExpectedExtent::Any, rules.begin_upload(7), None, true);
                 assert!(store.now_or_never().is_none());
             }
             report.send(()).expect("the test waits");
@@ -304,7 +309,7 @@ mod tests {
         let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
         let (cache, device) = RawDiskCache::on_faulty_device(builder).expect("opens");
         let layout = &cache.engine().disk.layout;
-        device.hold(layout.journal[0]..layout.checkpoint[0]);
+        device.block_writes(layout.journal[0]..layout.checkpoint[0]);
         let body = "the body of the first object";
         let mut first = std::pin::pin!(cache.store("first", body.into()));
         assert!(first.as_mut().now_or_never().is_none());
@@ -313,13 +318,13 @@ mod tests {
             let file = std::fs::read(dir.path().join("cache")).expect("read");
             file.windows(body.len()).any(|bytes| bytes == body.as_bytes())
         });
-        wait_until("the committer writes", || device.is_holding());
+        wait_until("the committer writes", || device.has_blocked_write());
 
         // Only the packer's write can bring this error.
-        device.refuse(layout.data_offset..u64::MAX);
+        device.fail_writes(layout.data_offset..u64::MAX);
         let second = tokio::time::timeout(PATIENCE, cache.store("second", "2".into())).await;
-        device.refuse(0..0);
-        device.hold(0..0);
+        device.fail_writes(0..0);
+        device.block_writes(0..0);
         assert!(matches!(second, Ok(Err(CacheError::Io { .. }))), "{second:?}");
         first.await.expect("stored");
     }
@@ -331,17 +336,22 @@ mod tests {
         let (cache, device) = RawDiskCache::on_faulty_device(builder).expect("opens");
         let writes = cache.engine().writes.clone();
         let (queue, receiver) = PackQueue::new();
-        device.hold(writes.disk.layout.journal[0]..writes.disk.layout.checkpoint[0]);
-        let store =
-            queue.store(content(), ExpectedExtent::Any, writes.catalog.rules.begin(7), None, true);
+        device.block_writes(writes.disk.layout.journal[0]..writes.disk.layout.checkpoint[0]);
+        let store = queue.store(
+            content(),
+            ExpectedExtent::Any,
+            writes.catalog.rules.begin_upload(7),
+            None,
+            true,
+        );
         assert!(store.now_or_never().is_none());
         queue.stop();
         let packer = std::thread::spawn(move || {
             run(&writes, &receiver);
             writes.catalog.index.find(7)
         });
-        wait_until("the committer writes", || device.is_holding());
-        device.hold(0..0);
+        wait_until("the committer writes", || device.has_blocked_write());
+        device.block_writes(0..0);
         assert!(packer.join().expect("no panic").is_some());
     }
 
@@ -363,7 +373,7 @@ mod tests {
         let late = QueuedObject {
             content: content(),
             current: ExpectedExtent::Any,
-            upload: writes.catalog.rules.begin(7),
+            upload: writes.catalog.rules.begin_upload(7),
             claim: None,
             since: Instant::now().checked_sub(hour).expect("the clock goes back so far"),
             reply,

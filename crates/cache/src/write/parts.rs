@@ -24,7 +24,7 @@ use crate::io::{Completion, IoGuard};
 use crate::meta::ObjectMeta;
 use crate::segment::reserve::{Lane, SpaceNeed};
 use crate::segment::space::SegmentClass;
-use crate::state::claim::{BodyClaim, NewPart, SharedClaim, TOGETHER};
+use crate::state::claim::{BodyClaim, NewPart, PARTS_PER_BATCH, SharedClaim};
 use crate::state::progress::{WriteProgress, WrittenPart};
 use crate::write::budget::BudgetShare;
 use crate::write::pending::PendingPart;
@@ -68,7 +68,7 @@ pub(crate) struct PartWriter {
 }
 
 /// Minimum length, in parts, at which a body gets dedicated segments instead of being interleaved with concurrent uploads.
-const LANE_PARTS: u64 = 8;
+const MIN_LANE_PARTS: u64 = 8;
 /// Maximum length of a body whose disk write may be batched with others. For longer bodies, the cost of a separate system call is
 /// negligible.
 const MAX_SHARED_BYTES: u64 = 256 * 1024;
@@ -85,7 +85,7 @@ impl PartWriter {
             .map_err(|error| writes.disk.io_error("naming a body", std::io::Error::other(error)))?;
         let divided = DividedBody {
             body: u64::from_le_bytes(body),
-            part_bytes: part::bytes(writes.disk.region_size()),
+            part_bytes: part::choose_size(writes.disk.region_size()),
         };
         let returns = writes.catalog.ghosts.take(owner);
         let kind = if returns { SegmentClass::LargeMain } else { SegmentClass::LargeProbation };
@@ -118,7 +118,7 @@ impl PartWriter {
 
     /// If `is_kept` (the object is exempt from eviction), writes the body directly to the segments for kept objects, which saves moving it
     /// later.
-    pub(crate) fn kept_if(mut self, is_kept: bool) -> Self {
+    pub(crate) fn with_kept(mut self, is_kept: bool) -> Self {
         if is_kept {
             self.common.kind = SegmentClass::LargeKept;
         }
@@ -134,21 +134,21 @@ impl PartWriter {
         self.sums.push(crc32c(&chunk));
         self.windows.add(self.writes.disk.frames(), &chunk, false);
         self.chunks.push(chunk);
-        self.send_full(0).await
+        self.write_part_if_full(0).await
     }
 
     /// Starts writing the next part once enough data is buffered, meaning more than the body's final part could hold. `more` is the number
     /// of further bytes that the caller is about to add.
-    async fn send_full(&mut self, more: usize) -> Result<(), CacheError> {
-        if self.gathered(more) <= self.common.divided.last_bytes() {
+    async fn write_part_if_full(&mut self, more: usize) -> Result<(), CacheError> {
+        if self.buffered_bytes_plus(more) <= self.common.divided.max_last_part_bytes() {
             return Ok(());
         }
         self.admit_part()?;
         let whole = self.common.divided.part_bytes as usize / CHUNK_BYTES;
         let chunks = self.chunks.drain(..whole).collect();
         let sums: Vec<u32> = self.sums.drain(..whole).collect();
-        let (part, keep) = self.place(chunks, BodyTail::default(), &sums).await?;
-        self.send(part, keep).await
+        let (part, keep) = self.prepare_part(chunks, BodyTail::default(), &sums).await?;
+        self.start_write(part, keep).await
     }
 
     /// Charges a non-final part to the upload budget, and requests dedicated segments if the body is long.
@@ -159,29 +159,29 @@ impl PartWriter {
         let now_ms = writes.catalog.clock.now_ms();
         let share = self.share.get_or_insert_with(|| {
             let (budget, kept) = writes.budget_for(self.common.kind.is_kept());
-            budget.enter(self.announced, now_ms, kept)
+            budget.register(self.announced, now_ms, kept)
         });
         let len = self.announced.unwrap_or((self.parts + 1) * bytes);
         if !share.grow(bytes, now_ms) {
-            return Err(writes.no_space(len));
+            return Err(writes.no_space_error(len));
         }
         // A body that has the shared segment to itself needs no second one.
         let is_mixed = self.parts > 0 && writes.parts_placed.load(Ordering::Relaxed) != self.placed;
-        if self.lane.is_none() && is_mixed && divided.parts(len) >= LANE_PARTS {
-            self.lane = Some(writes.catalog.segments.lane(divided.body));
+        if self.lane.is_none() && is_mixed && divided.part_count(len) >= MIN_LANE_PARTS {
+            self.lane = Some(writes.catalog.segments.open_lane(divided.body));
         }
         Ok(())
     }
 
     /// Writes the remaining bytes, and commits all parts except the final batch, which is committed with the object. Returns a guard that
-    /// removes all parts unless [`BodyClaim::keep`] is called.
+    /// removes all parts unless [`BodyClaim::disarm`] is called.
     pub(crate) async fn finish(mut self, last: BodyTail) -> Result<BodyClaim, CacheError> {
-        self.send_full(last.len()).await?;
-        let (part, keep) = self.place_last(last).await?;
-        self.send(part, keep).await?;
-        self.settle().await?;
+        self.write_part_if_full(last.len()).await?;
+        let (part, keep) = self.prepare_last_part(last).await?;
+        self.start_write(part, keep).await?;
+        self.wait_for_write().await?;
         self.progress.finish();
-        self.claim().await
+        self.finish_claim().await
     }
 
     /// Completes the body, and returns the guard that protects its parts until the commit. If the body is a single short part, also returns
@@ -190,22 +190,25 @@ impl PartWriter {
         mut self,
         last: BodyTail,
     ) -> Result<(BodyClaim, Option<PendingPart>), CacheError> {
-        let gathered = self.gathered(last.len());
-        let max_len = MAX_SHARED_BYTES.min(self.common.divided.last_bytes());
+        let gathered = self.buffered_bytes_plus(last.len());
+        let max_len = MAX_SHARED_BYTES.min(self.common.divided.max_last_part_bytes());
         if self.parts > 0 || gathered > max_len {
             return Ok((self.finish(last).await?, None));
         }
         // The pin keeps the reclaimer from taking the part for a written one.
-        let (part, _keep) = self.place_last(last).await?;
-        Ok((self.claim().await?, Some(part)))
+        let (part, _keep) = self.prepare_last_part(last).await?;
+        Ok((self.finish_claim().await?, Some(part)))
     }
 
     /// The bytes of the collected chunks, plus `more`.
-    fn gathered(&self, more: usize) -> u64 {
+    fn buffered_bytes_plus(&self, more: usize) -> u64 {
         (self.chunks.len() * CHUNK_BYTES + more) as u64
     }
 
-    async fn place_last(&mut self, last: BodyTail) -> Result<(PendingPart, IoGuard), CacheError> {
+    async fn prepare_last_part(
+        &mut self,
+        last: BodyTail,
+    ) -> Result<(PendingPart, IoGuard), CacheError> {
         let chunks = std::mem::take(&mut self.chunks);
         let mut sums = std::mem::take(&mut self.sums);
         if !last.is_empty() {
@@ -214,19 +217,19 @@ impl PartWriter {
         if let BodyTail::Shared(last) = &last {
             self.windows.add(self.writes.disk.frames(), last, true);
         }
-        self.place(chunks, last, &sums).await
+        self.prepare_part(chunks, last, &sums).await
     }
 
-    async fn claim(self) -> Result<BodyClaim, CacheError> {
+    async fn finish_claim(self) -> Result<BodyClaim, CacheError> {
         let mut claim = self.claim.lock().await.take().ok_or(CacheError::Closed)?;
         let writes = &self.writes;
         // A full index or a damaged header may have dropped a part since the reclaimer entered it.
         if claim.unpinned().iter().any(|hash| writes.catalog.index.find(*hash).is_none()) {
-            return Err(writes.no_space(u64::from(claim.divided.part_bytes)));
+            return Err(writes.no_space_error(u64::from(claim.divided.part_bytes)));
         }
-        self.renew_own_segments(&claim);
+        self.mark_lane_newest(&claim);
         let early = claim.close();
-        for some in early.chunks(TOGETHER) {
+        for some in early.chunks(PARTS_PER_BATCH) {
             writes.committer.commit(IndexChange::Parts(some.to_vec()), None).await?;
         }
         Ok(claim)
@@ -234,16 +237,16 @@ impl PartWriter {
 
     /// Moves this body's dedicated segments to the back of the eviction order. Otherwise the first segments of a slow upload would already
     /// be due for eviction when the upload completes.
-    fn renew_own_segments(&self, claim: &BodyClaim) {
+    fn mark_lane_newest(&self, claim: &BodyClaim) {
         for run in claim.pinned().iter().filter(|_| self.lane.is_some()) {
             let bytes: u64 = run.parts.iter().map(|part| part.units * UNIT_BYTES).sum();
             if bytes > self.writes.disk.region_size() / 2 {
-                self.writes.catalog.segments.renew(run.leader());
+                self.writes.catalog.segments.mark_newest(run.leader());
             }
         }
     }
 
-    async fn settle(&mut self) -> Result<(), CacheError> {
+    async fn wait_for_write(&mut self) -> Result<(), CacheError> {
         if let Some((under_way, part, body_bytes)) = self.under_way.take() {
             under_way
                 .await
@@ -254,16 +257,16 @@ impl PartWriter {
     }
 
     /// Starts writing a part, and then waits for the previous part's write. This order keeps the device busy.
-    async fn send(&mut self, pending: PendingPart, keep: IoGuard) -> Result<(), CacheError> {
+    async fn start_write(&mut self, pending: PendingPart, keep: IoGuard) -> Result<(), CacheError> {
         let PendingPart { buffers, offset, part, body_bytes, .. } = pending;
         let write = self.writes.disk.io.write(buffers, offset, keep);
-        self.settle().await?;
+        self.wait_for_write().await?;
         self.under_way = Some((write, part, body_bytes));
         Ok(())
     }
 
     /// Reserves space for the next part, and surrounds its chunks with header and checksums. Also returns a pin on that space.
-    async fn place(
+    async fn prepare_part(
         &mut self,
         chunks: Vec<Bytes>,
         tail: BodyTail,
@@ -299,7 +302,7 @@ impl PartWriter {
         buffers.push(block.freeze());
         buffers.extend(chunks);
         tail.append_padded(
-            &extent::trailer(sums, header.stamp()),
+            &extent::encode_trailer(sums, header.stamp()),
             &writes.disk.memory.short,
             &mut buffers,
         )?;

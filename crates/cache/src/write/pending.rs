@@ -107,9 +107,9 @@ mod tests {
         let following = writer.follow();
         writer.write(&vec![7; 256 * 1024]).await.expect("gathered");
         // The I/O backend bypasses this device, so the error also shows that the packer writes the part.
-        device.refuse(0..u64::MAX);
+        device.fail_writes(0..u64::MAX);
         let stored = writer.finish(None).await;
-        device.refuse(0..0);
+        device.fail_writes(0..0);
         let is_refused = matches!(stored, Err(CacheError::Io { what: "writing an object", .. }));
         assert!(is_refused, "{stored:?}");
         assert!(matches!(following.read(0).await, Err(CacheError::Closed)));

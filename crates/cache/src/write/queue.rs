@@ -61,13 +61,13 @@ pub(crate) struct PackQueue {
 
 /// Maximum number of small objects waiting to be written or committed. The queue has the same capacity, so sending never blocks. At 64 KiB
 /// each, the objects take at most 16 MiB, or 64 MiB if all carry an unwritten body part.
-const MAX_NEEDLES: usize = 256;
+const MAX_QUEUED_OBJECTS: usize = 256;
 
 impl PackQueue {
     /// Creates the queue. Returns the handle, and the receiving end that [`super::pack::run`] drains.
     pub(crate) fn new() -> (Self, Receiver<QueuedObject>) {
-        let (sender, receiver) = queue::bounded(MAX_NEEDLES);
-        (Self { sender, permits: Arc::new(Semaphore::new(MAX_NEEDLES)) }, receiver)
+        let (sender, receiver) = queue::bounded(MAX_QUEUED_OBJECTS);
+        (Self { sender, permits: Arc::new(Semaphore::new(MAX_QUEUED_OBJECTS)) }, receiver)
     }
 
     /// Stores a small object; waits until it is committed.
@@ -84,13 +84,13 @@ impl PackQueue {
         let permit = permits.acquire_owned().await.map_err(|_| CacheError::Closed)?;
         let (reply, answer) = oneshot::channel();
         let needle = QueuedObject { content, current, upload, claim, since, reply, permit };
-        self.sender.send_as(needle, is_urgent).map_err(|_| CacheError::Closed)?;
+        self.sender.send_with_urgency(needle, is_urgent).map_err(|_| CacheError::Closed)?;
         answer.await.map_err(|_| CacheError::Closed)?
     }
 
     /// Makes the writer thread write the queued objects now, instead of waiting for a larger batch.
-    pub(crate) fn hurry(&self) {
-        self.sender.hurry();
+    pub(crate) fn end_batch_wait(&self) {
+        self.sender.end_batch_wait();
     }
 
     /// Closes the queue. The writer thread exits once it has stored all queued objects.

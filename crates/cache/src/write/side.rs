@@ -42,11 +42,11 @@ impl WriteSide {
     /// Reserves disk space. If none is free, waits up to `pin_wait` for eviction to free some.
     pub(crate) async fn reserve(&self, need: SpaceNeed) -> Result<HeldSpace, CacheError> {
         let len = need.len;
-        match self.reserve_now_or_ask(self.pin_wait, need)? {
+        match self.reserve_or_enqueue(self.pin_wait, need)? {
             Ok(held) => Ok(held),
             Err(asked) => match tokio::time::timeout(self.pin_wait, asked).await {
                 Ok(Ok(held)) => Ok(held),
-                _ => Err(self.no_space(len)),
+                _ => Err(self.no_space_error(len)),
             },
         }
     }
@@ -59,39 +59,39 @@ impl WriteSide {
         len: u64,
         align: u64,
     ) -> Result<HeldSpace, CacheError> {
-        match self.reserve_now_or_ask(at_most, SpaceNeed::shared(kind, len, align))? {
+        match self.reserve_or_enqueue(at_most, SpaceNeed::shared(kind, len, align))? {
             Ok(held) => Ok(held),
-            Err(asked) => asked.blocking_recv().map_err(|_| self.no_space(len)),
+            Err(asked) => asked.blocking_recv().map_err(|_| self.no_space_error(len)),
         }
     }
 
     /// Reserves space immediately if some is free and no other writer is waiting. Otherwise queues a request, and returns its receiver as
     /// the inner `Err`.
-    fn reserve_now_or_ask(
+    fn reserve_or_enqueue(
         &self,
         at_most: Duration,
         need: SpaceNeed,
     ) -> Result<Result<HeldSpace, oneshot::Receiver<HeldSpace>>, CacheError> {
         let segments = &self.catalog.segments;
-        let now = segments.demand.is_empty().then(|| segments.try_meet(&need)).flatten();
+        let now = segments.demand.is_empty().then(|| segments.try_allocate(&need)).flatten();
         if let Some(held) = now {
             self.catalog.free_ahead_if_low();
             return Ok(Ok(held));
         }
         let len = need.len;
-        let asked = segments.demand.ask(at_most, need);
-        asked.map(Err).ok_or_else(|| self.no_space(len))
+        let asked = segments.demand.enqueue(at_most, need);
+        asked.map(Err).ok_or_else(|| self.no_space_error(len))
     }
 
     /// Rejects a multi-part body of `len` bytes up front if the uploads in progress leave no room for it.
     pub(super) fn check_budget(&self, len: u64, is_kept: bool) -> Result<(), CacheError> {
         let divided =
-            DividedBody { body: 0, part_bytes: part::bytes(self.disk.layout.region_size) };
+            DividedBody { body: 0, part_bytes: part::choose_size(self.disk.layout.region_size) };
         let (budget, kept) = self.budget_for(is_kept);
-        if divided.parts(len) == 1 || budget.has_room(len, self.catalog.clock.now_ms(), kept) {
+        if divided.part_count(len) == 1 || budget.has_room(len, self.catalog.clock.now_ms(), kept) {
             return Ok(());
         }
-        Err(self.no_space(len))
+        Err(self.no_space_error(len))
     }
 
     /// Selects the upload budget for a body. Also returns how many bytes of that budget are reserved by keeps (eviction exemptions).
@@ -99,7 +99,7 @@ impl WriteSide {
         if is_kept { (&self.kept_budget, 0) } else { (&self.budget, self.catalog.kept_bytes()) }
     }
 
-    pub(super) fn no_space(&self, len: u64) -> CacheError {
+    pub(super) fn no_space_error(&self, len: u64) -> CacheError {
         self.catalog.counters.no_space.add(1);
         CacheError::NoSpace { len }
     }

@@ -152,7 +152,7 @@ async fn with_faulty_disk() -> (TempDir, Disks, Arc<FaultyDevice>) {
 #[tokio::test]
 async fn a_disk_that_flushes_but_does_not_read_is_given_up() {
     let (_dir, disks, device) = with_faulty_disk().await;
-    device.refuse_reads(0..u64::MAX);
+    device.fail_reads(0..u64::MAX);
     for slot in disks.active() {
         slot.catalog().counters.io_errors.add(1);
     }
@@ -168,7 +168,7 @@ async fn a_disk_that_flushes_but_does_not_read_is_given_up() {
 async fn a_disk_that_keeps_failing_is_given_up_and_emptied_when_it_returns() {
     let (dir, disks, device) = with_faulty_disk().await;
     let share = objects(&disks)[0];
-    device.refuse(0..u64::MAX);
+    device.fail_writes(0..u64::MAX);
     assert!(disks.purge(Purge::Prefix("other/".into())).await.is_err());
     for _ in 0..MAX_FAILED_CHECKS {
         assert_eq!(disks.each().count(), 2);
@@ -180,7 +180,7 @@ async fn a_disk_that_keeps_failing_is_given_up_and_emptied_when_it_returns() {
     for key in &keys()[..30] {
         put(&disks, key, 2).await;
     }
-    device.refuse(0..0);
+    device.fail_writes(0..0);
     drop(device);
     let disks = reopen(disks, dir.path(), "ba").await;
     assert_eq!((count(&disks, 1).await, count(&disks, 2).await), (0, 30));
@@ -215,7 +215,7 @@ async fn a_spare_is_not_listed_and_never_outlasts_its_version() {
         // The spare is gone before the first byte of a new version, and none is made meanwhile.
         let writer = disks.writer_up_to(9, key, None, StoreOptions::default()).await;
         disks.add_spare(key).await.expect("refused quietly");
-        assert_eq!((disks.holders(key).count_ones(), version(&disks, key).await), (1, Some(1)));
+        assert_eq!((disks.holder_mask(key).count_ones(), version(&disks, key).await), (1, Some(1)));
         drop(writer);
     }
 }
@@ -275,8 +275,8 @@ async fn a_change_that_fails_releases_no_keep_that_could_not_be_read() {
     let disks = Disks::new(DiskSlot::new(first, 0), roster, Arc::default(), None, rank, policy);
     disks.join(DiskSlot::new(second, 1));
     disks.keep(keep_of("kept", 0)).await.expect("kept");
-    unreadable.refuse_reads(0..u64::MAX);
-    unwritable.refuse(0..u64::MAX);
+    unreadable.fail_reads(0..u64::MAX);
+    unwritable.fail_writes(0..u64::MAX);
     assert!(disks.amend(Keep { note: "changed".into(), ..keep_of("kept", 0) }).await.is_err());
     assert!(disks.each().all(|disk| disk.kept_until("kept").is_some()));
 }

@@ -90,6 +90,6 @@ async fn run(seed: u64) {
 fn lose(disks: &Disks, next: &[char], latest: &mut Latest) {
     let stays = |path: &Path| next.iter().any(|name| path.ends_with(name.to_string()));
     for (key, (_, may_be_lost)) in latest {
-        *may_be_lost |= !disks.among(disks.holders(key)).any(|slot| stays(slot.path()));
+        *may_be_lost |= !disks.slots_in(disks.holder_mask(key)).any(|slot| stays(slot.path()));
     }
 }

@@ -17,7 +17,7 @@ impl DurableState {
         match change {
             IndexChange::Insert { description, upload, claim, renews, .. } => {
                 // Parts first, so that a reader that finds the record also finds them.
-                let mut displaced = self.place_parts(claim.iter().flat_map(BodyClaim::last));
+                let mut displaced = self.insert_parts(claim.iter().flat_map(BodyClaim::last));
                 let mut is_displaced = false;
                 let location = description.location();
                 // A key keeps its marks of use, and a ghost counts as one. A body in parts has taken its ghost already.
@@ -25,18 +25,19 @@ impl DurableState {
                     || u64::from(self.catalog.ghosts.take(description.hash)),
                     Location::freq,
                 );
-                match self.place(description.hash, location.with_freq(marks)) {
+                match self.insert_entry(description.hash, location.with_freq(marks)) {
                     // The object was evicted since the change was accepted, and its body is being removed.
                     Ok(None) if renews => {
-                        self.catalog.gone(self.catalog.index.remove(description.hash));
+                        self.catalog
+                            .subtract_live_bytes(self.catalog.index.remove(description.hash));
                         is_displaced = true;
                     }
                     Ok(was) => {
-                        claim.into_iter().for_each(BodyClaim::keep);
+                        claim.into_iter().for_each(BodyClaim::disarm);
                         // A renewed object keeps its body.
                         was.filter(|_| !renews)
                             .into_iter()
-                            .for_each(|was| self.catalog.orphan(was));
+                            .for_each(|was| self.catalog.queue_orphaned_parts(was));
                     }
                     Err(IndexFull) => is_displaced = true,
                 }
@@ -62,30 +63,30 @@ impl DurableState {
                 drop(upload);
                 displaced
             }
-            IndexChange::Parts(parts) => self.place_parts(&parts),
-            IndexChange::Move { hash, to, .. } => match self.place(hash, to) {
+            IndexChange::Parts(parts) => self.insert_parts(&parts),
+            IndexChange::Move { hash, to, .. } => match self.insert_entry(hash, to) {
                 Ok(Some(_)) => Vec::new(),
                 // It was dropped since the change was accepted, and a sweep may count on that.
                 Ok(None) => {
-                    self.catalog.gone(self.catalog.index.remove(hash));
+                    self.catalog.subtract_live_bytes(self.catalog.index.remove(hash));
                     vec![hash]
                 }
                 Err(IndexFull) => vec![hash],
             },
             IndexChange::Remove { hash, why, .. } => {
-                self.catalog.replaced(self.catalog.index.remove(hash));
-                self.tell(why, previous.is_some());
+                self.catalog.release_replaced(self.catalog.index.remove(hash));
+                self.report_removal(why, previous.is_some());
                 Vec::new()
             }
             IndexChange::DropParts(hashes) => {
                 for hash in hashes {
-                    self.catalog.gone(self.catalog.index.remove(hash));
+                    self.catalog.subtract_live_bytes(self.catalog.index.remove(hash));
                 }
                 Vec::new()
             }
             IndexChange::Free { .. } => Vec::new(),
             IndexChange::Purge { rule, tally } => {
-                let what = (!tally.is_repeat).then(|| Purge::of(&rule.scope));
+                let what = (!tally.is_repeat).then(|| Purge::from_scope(&rule.scope));
                 self.catalog.rules.apply(rule, tally);
                 if let Some(what) = what {
                     self.catalog.observer.purged(&what);
@@ -96,14 +97,15 @@ impl DurableState {
     }
 
     /// Inserts parts of a large body into the index. Returns the key hashes of the parts that did not fit.
-    fn place_parts<'a>(&self, parts: impl IntoIterator<Item = &'a NewPart>) -> Vec<u64> {
-        let place =
-            |part: &NewPart| self.place(part.hash, part.location).err().map(|IndexFull| part.hash);
+    fn insert_parts<'a>(&self, parts: impl IntoIterator<Item = &'a NewPart>) -> Vec<u64> {
+        let place = |part: &NewPart| {
+            self.insert_entry(part.hash, part.location).err().map(|IndexFull| part.hash)
+        };
         parts.into_iter().filter_map(place).collect()
     }
 
     /// Updates the removal counters and notifies the observer, depending on `why`. `found` is true if the key was in the index.
-    fn tell(&self, why: RemovalCause, found: bool) {
+    fn report_removal(&self, why: RemovalCause, found: bool) {
         match why {
             RemovalCause::Swept => {}
             RemovalCause::Discarded | RemovalCause::Overdue => {
@@ -128,18 +130,18 @@ impl DurableState {
 
     /// Inserts or replaces an index entry, updates the segments' live byte counts, and returns the previous location. If the index is full,
     /// which eviction normally prevents, removes any old entry for `hash` and fails.
-    fn place(&self, hash: u64, location: Location) -> Result<Option<Location>, IndexFull> {
+    fn insert_entry(&self, hash: u64, location: Location) -> Result<Option<Location>, IndexFull> {
         let has_room = self.catalog.index.len() < self.catalog.max_entries
             || self.catalog.index.find(hash).is_some();
         let entered =
             if has_room { self.catalog.index.insert(hash, location) } else { Err(IndexFull) };
         let previous = entered.inspect_err(|IndexFull| {
-            self.catalog.gone(self.catalog.index.remove(hash));
+            self.catalog.subtract_live_bytes(self.catalog.index.remove(hash));
             self.catalog.counters.evictions.add(1);
             self.catalog.counters.index_evictions.add(1);
         })?;
         self.catalog.segments.space.lock().map.add_live(hash, location);
-        self.catalog.gone(previous);
+        self.catalog.subtract_live_bytes(previous);
         Ok(previous)
     }
 }

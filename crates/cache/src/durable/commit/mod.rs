@@ -73,7 +73,7 @@ fn commit_batch(
     // Taken after the batch was received, so that it includes the opening of every segment that the batch refers to.
     let opens = std::mem::take(&mut durable.catalog.segments.space.lock().opens);
     let mut decided =
-        Decided { records: opens.iter().map(open_record).collect(), ..Decided::default() };
+        Decided { records: opens.iter().map(segment_open_record).collect(), ..Decided::default() };
     // While batches fail, these add up. They must not outgrow the journal.
     if writer.displaced.len() < MAX_UNFLUSHED {
         writer.displaced.extend(durable.catalog.dropped.take());
@@ -89,12 +89,12 @@ fn commit_batch(
         decided.add(durable, op, &mut writer.unflushed);
     }
     // Last, because a removal is reported only if it finds its object, and a repeated one never is.
-    overdue.retain(|target| decided.add_overdue(durable, target, &mut writer.unflushed));
+    overdue.retain(|target| decided.add_purge_retry(durable, target, &mut writer.unflushed));
     let head = match writer.write(durable, &decided) {
         Ok(head) => head,
         Err(error) => {
             durable.catalog.segments.space.lock().opens.splice(0..0, opens);
-            return refuse(durable, decided, &error);
+            return fail_batch(durable, decided, &error);
         }
     };
     writer.displaced.clear();
@@ -106,25 +106,25 @@ fn commit_batch(
     }
     durable.catalog.rules.remove_overdue(&overdue);
     // Published once all changes before it are applied, because the replay of a checkpoint starts here.
-    durable.committer.journal.applied_below(head);
+    durable.committer.journal.mark_applied_below(head);
     if answers.iter().any(|(_, committed)| committed.version.is_some()) {
         durable.catalog.free_ahead_if_low();
     }
     for (reply, committed) in answers {
-        answer(reply, Ok(committed));
+        send_reply(reply, Ok(committed));
     }
 }
 
-fn refuse(durable: &DurableState, decided: Decided, error: &io::Error) {
+fn fail_batch(durable: &DurableState, decided: Decided, error: &io::Error) {
     tracing::error!(%error, "the journal could not be written; the changes are refused");
     let accepted = decided.accepted.into_iter().map(|(op, _)| op.reply);
     for reply in accepted.chain(decided.rejected.into_iter().map(|(reply, _)| reply)) {
         let source = io::Error::new(error.kind(), error.to_string());
-        answer(reply, Err(durable.disk.io_error("writing the journal", source)));
+        send_reply(reply, Err(durable.disk.io_error("writing the journal", source)));
     }
 }
 
-fn answer(reply: CommitReply, result: Result<CommitOutcome, CacheError>) {
+fn send_reply(reply: CommitReply, result: Result<CommitOutcome, CacheError>) {
     // If the caller no longer waits, the change still stands.
     drop(reply.send(result));
 }
@@ -151,7 +151,7 @@ impl Decided {
         };
         let (record, previous, applied) = match &mut op.change {
             IndexChange::Parts(parts) => {
-                self.enter_parts(parts);
+                self.add_parts(parts);
                 return self.accepted.push((op, None));
             }
             IndexChange::DropParts(hashes) => {
@@ -167,8 +167,8 @@ impl Decided {
                 let location = description.location();
                 let previous = now(&self.overlay, hash);
                 let may_escape =
-                    upload.retags && (upload.has_met_a_rule() || !self.purges.is_empty());
-                let applied = matches(*current, previous) && !may_escape;
+                    upload.retags && (upload.overlaps_purge_rule() || !self.purges.is_empty());
+                let applied = matches_expected(*current, previous) && !may_escape;
                 if applied && upload.is_purged() {
                     // The upload began before the purge, so it counts as stored before it. It is not inserted, and
                     // nothing can come back.
@@ -176,7 +176,7 @@ impl Decided {
                 }
                 if applied {
                     // Journaled before the record, so that no crash can leave a record without its parts.
-                    self.enter_parts(claim.as_ref().map_or(&[][..], BodyClaim::last));
+                    self.add_parts(claim.as_ref().map_or(&[][..], BodyClaim::last));
                     self.overlay.insert(hash, Some(location));
                     // A renewed object needs no flush: its body stays, and a crash may bring back only its former
                     // description.
@@ -197,7 +197,7 @@ impl Decided {
             IndexChange::Move { hash, from, to, units } => {
                 let previous = now(&self.overlay, *hash);
                 // An overdue removal that names the old place would miss the new one.
-                let applied = previous.is_some_and(|p| p.same_place(*from))
+                let applied = previous.is_some_and(|p| p.is_same_extent(*from))
                     && !durable.catalog.rules.is_removal_overdue_at(*hash, *from);
                 if applied {
                     self.overlay.insert(*hash, Some(*to));
@@ -210,7 +210,7 @@ impl Decided {
             }
             IndexChange::Remove { hash, current, why } => {
                 let previous = now(&self.overlay, *hash);
-                let applied = matches(*current, previous);
+                let applied = matches_expected(*current, previous);
                 if applied {
                     self.overlay.insert(*hash, None);
                     self.sync |= !matches!(
@@ -253,7 +253,7 @@ impl Decided {
 
     /// Adds the retry of a failed purge to the batch. Returns `false` if too many purge rules are active, so that the purge must be retried
     /// later.
-    fn add_overdue(
+    fn add_purge_retry(
         &mut self,
         durable: &DurableState,
         target: &PurgeTarget,
@@ -271,15 +271,15 @@ impl Decided {
             }
         };
         let purges = self.purges.len();
-        self.add(durable, QueuedChange::unanswered(change), unflushed);
+        self.add(durable, QueuedChange::without_reply(change), unflushed);
         let is_added = matches!(target, PurgeTarget::Key { .. }) || self.purges.len() > purges;
-        if !is_added && !durable.catalog.rules.swept().is_empty() {
-            durable.committer.journal.want_checkpoint();
+        if !is_added && !durable.catalog.rules.swept_generations().is_empty() {
+            durable.committer.journal.request_checkpoint();
         }
         is_added
     }
 
-    fn enter_parts(&mut self, parts: &[NewPart]) {
+    fn add_parts(&mut self, parts: &[NewPart]) {
         for NewPart { hash, location, units } in parts.iter().copied() {
             self.overlay.insert(hash, Some(location));
             self.records.push(JournalRecord::Insert { hash, location, extent_units: units });
@@ -287,15 +287,15 @@ impl Decided {
     }
 }
 
-fn matches(current: ExpectedExtent, previous: Option<Location>) -> bool {
+fn matches_expected(current: ExpectedExtent, previous: Option<Location>) -> bool {
     match (current, previous) {
         (ExpectedExtent::Any, _) | (ExpectedExtent::Is(None), None) => true,
-        (ExpectedExtent::Is(Some(expected)), Some(actual)) => expected.same_place(actual),
+        (ExpectedExtent::Is(Some(expected)), Some(actual)) => expected.is_same_extent(actual),
         (ExpectedExtent::Is(_), _) => false,
     }
 }
 
-fn open_record(opened: &SegmentOpening) -> JournalRecord {
+fn segment_open_record(opened: &SegmentOpening) -> JournalRecord {
     JournalRecord::SegmentOpen {
         seq: opened.seq,
         first_region: opened.first,
@@ -359,7 +359,7 @@ impl JournalWriter {
             failed_flushes
         };
         while records.peek().is_some() || head < self.written_below {
-            journal.make_room(written + 1, ring)?;
+            journal.wait_for_space(written + 1, ring)?;
             let mut builder = BlockBuilder::new(journal.epoch, head, self.synced);
             while let Some(record) = records.peek() {
                 if !builder.push(record) {
@@ -420,10 +420,10 @@ mod tests {
         let entries = vec![entry; 2000];
         let tenth = engine.committer.journal.head() + 9;
         let refused = engine.disk.layout.journal[1] + tenth * BLOCK_BYTES as u64;
-        device.refuse(refused..engine.disk.layout.checkpoint[0]);
+        device.fail_writes(refused..engine.disk.layout.checkpoint[0]);
         let refused = engine.committer.commit(IndexChange::Parts(entries), None).await;
         assert!(matches!(refused, Err(CacheError::Io { .. })), "{refused:?}");
-        device.refuse(0..0);
+        device.fail_writes(0..0);
         assert!(cache.remove("key").await.expect("removed"));
         std::fs::copy(dir.path().join("cache"), dir.path().join("killed")).expect("copied");
         cache.close().await.expect("closed");

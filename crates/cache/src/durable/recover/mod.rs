@@ -4,7 +4,7 @@ mod shrink;
 
 use std::io::{self, IoSliceMut};
 
-use crate::config::{LEAST_INDEX_MEMORY, default_index_memory};
+use crate::config::{MIN_DEFAULT_INDEX_MEMORY, default_index_memory};
 use crate::device::Device;
 use crate::durable::journal::ResumePoint;
 use crate::format::checkpoint::{
@@ -46,17 +46,17 @@ pub(crate) struct RecoveredPurges {
 
 type Block = [u8; crate::format::BLOCK_BYTES];
 
-const BLANK: Block = [0; crate::format::BLOCK_BYTES];
+const ZERO_BLOCK: Block = [0; crate::format::BLOCK_BYTES];
 
 /// How many segment sequence numbers are skipped at startup, so that a number assigned just before a crash is not reused.
 const SEQ_SKIP: u64 = 1024;
 
 /// The upper bound on plausible counters in stored metadata. A higher value is treated as corrupt even if its checksum matches, because it
 /// could cause an overflow.
-const MAX_NUMBER: u64 = 1 << 62;
+const MAX_PLAUSIBLE_COUNTER: u64 = 1 << 62;
 
 /// The estimated memory per index entry in bytes, including room for growth.
-const ROOMY_ENTRY_BYTES: u64 = 30;
+const MEMORY_PER_ENTRY: u64 = 30;
 
 /// Rebuilds the index from the checkpoint and the journal. `index_memory` limits the index size in bytes; `None` allows as much as needed.
 ///
@@ -72,7 +72,7 @@ pub(crate) fn recover(
     let mut damage = Vec::new();
     let mut heads = Vec::new();
     for (slot, base) in layout.checkpoint.into_iter().enumerate() {
-        match CheckpointHeader::decode(&read_block(device, base)?.unwrap_or(BLANK)) {
+        match CheckpointHeader::decode(&read_block(device, base)?.unwrap_or(ZERO_BLOCK)) {
             Ok(head) if head.epoch == epoch && is_plausible(&head, layout) => {
                 heads.push((head, base));
             }
@@ -84,10 +84,16 @@ pub(crate) fn recover(
     // Not simply that of the older checkpoint: damage that has passed its checksum may put it behind the journal's end.
     let oldest = heads.iter().map(|(head, _)| head.journal_start).min();
     for (head, base) in &heads {
-        let enough = enough_for(head.entries);
+        let enough = estimate_index_memory(head.entries);
         let index_memory =
             index_memory.unwrap_or_else(|| default_index_memory(layout.size).max(enough));
-        match load(device, layout, head, *base, IndexTable::new(index_memory.max(enough)))? {
+        match load_checkpoint(
+            device,
+            layout,
+            head,
+            *base,
+            IndexTable::new(index_memory.max(enough)),
+        )? {
             Ok((index, map, purges)) => {
                 let mut state = State { index, map, purges, layout };
                 let mut journal = replay(device, layout, epoch, head, &mut state, &mut damage)?;
@@ -98,7 +104,13 @@ pub(crate) fn recover(
                 if !journal.lost {
                     let fits = state.index.len() <= table::entries_in(index_memory) / 16 * 15;
                     let shrinks = index_memory < enough && (fits || !has_keeps(&state.index));
-                    return Ok(settle(state, (index_memory, shrinks), journal, head, damage));
+                    return Ok(finish_recovery(
+                        state,
+                        (index_memory, shrinks),
+                        journal,
+                        head,
+                        damage,
+                    ));
                 }
             }
             Err(what) => damage.push(format!("checkpoint {}: {what}", head.number)),
@@ -125,13 +137,13 @@ pub(crate) fn recover(
 fn is_plausible(head: &CheckpointHeader, layout: &FileLayout) -> bool {
     let numbers = [head.number, head.journal_start, head.next_seq, head.generation];
     head.entry_pages() < u64::from(layout.checkpoint_blocks)
-        && head.stored < 3 * MAX_NUMBER
-        && numbers.iter().all(|number| *number < MAX_NUMBER)
+        && head.stored < 3 * MAX_PLAUSIBLE_COUNTER
+        && numbers.iter().all(|number| *number < MAX_PLAUSIBLE_COUNTER)
 }
 
 /// Estimates the bytes of memory needed for an index of `entries` entries, with room to grow.
-fn enough_for(entries: u64) -> u64 {
-    LEAST_INDEX_MEMORY.max(entries.saturating_mul(ROOMY_ENTRY_BYTES))
+fn estimate_index_memory(entries: u64) -> u64 {
+    MIN_DEFAULT_INDEX_MEMORY.max(entries.saturating_mul(MEMORY_PER_ENTRY))
 }
 
 struct State<'a> {
@@ -148,13 +160,13 @@ struct State<'a> {
 /// Fails if the file is truncated or the whole disk is unreadable. A disk failure may be temporary, whereas treating the metadata as lost
 /// would empty the cache permanently.
 fn read_block(device: &dyn Device, offset: u64) -> io::Result<Option<Block>> {
-    let mut block = BLANK;
+    let mut block = ZERO_BLOCK;
     for _ in 0..2 {
         match device.read_at(&mut block, offset) {
             Ok(()) => return Ok(Some(block)),
             // The file is shorter than when it was formatted.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(error),
-            Err(error) if !reads_a_superblock(device) => return Err(error),
+            Err(error) if !can_read_superblock(device) => return Err(error),
             Err(error) => tracing::warn!(offset, %error, "metadata cannot be read"),
         }
     }
@@ -162,18 +174,18 @@ fn read_block(device: &dyn Device, offset: u64) -> io::Result<Option<Block>> {
 }
 
 /// Whether either copy of the superblock can be read from the device. Uses direct I/O, because cached pages would hide a failed disk.
-fn reads_a_superblock(device: &dyn Device) -> bool {
+fn can_read_superblock(device: &dyn Device) -> bool {
     #[repr(align(4096))]
     struct AlignedBlock(Block);
 
-    let mut block = AlignedBlock(BLANK);
+    let mut block = AlignedBlock(ZERO_BLOCK);
     [0, BLOCK_BYTES]
         .into_iter()
         .any(|offset| device.read_direct(&mut [IoSliceMut::new(&mut block.0)], offset).is_ok())
 }
 
 /// Loads a whole checkpoint, or returns a description of its damage.
-fn load(
+fn load_checkpoint(
     device: &dyn Device,
     layout: &FileLayout,
     head: &CheckpointHeader,
@@ -190,12 +202,12 @@ fn load(
     let mut map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
     let mut purges = RecoveredPurges { generation: head.generation, rules: Vec::new() };
     for page in 0..pages {
-        let block = read_block(device, base + (page + 1) * BLOCK_BYTES)?.unwrap_or(BLANK);
+        let block = read_block(device, base + (page + 1) * BLOCK_BYTES)?.unwrap_or(ZERO_BLOCK);
         if page < head.segment_pages() {
             match decode_segments(&block, head.number, page) {
                 Ok(segments) => {
                     for segment in &segments {
-                        install(&mut map, layout, segment);
+                        install_segment(&mut map, layout, segment);
                     }
                 }
                 Err(error) => return Ok(Err(error.to_string())),
@@ -226,10 +238,10 @@ fn load(
     Ok(Ok((index, map, purges)))
 }
 
-fn install(map: &mut SpaceMap, layout: &FileLayout, entry: &SegmentEntry) {
+fn install_segment(map: &mut SpaceMap, layout: &FileLayout, entry: &SegmentEntry) {
     let fits = entry.regions > 0
         && entry.first.checked_add(entry.regions).is_some_and(|end| end <= layout.regions)
-        && entry.seq.max(entry.age) < MAX_NUMBER;
+        && entry.seq.max(entry.age) < MAX_PLAUSIBLE_COUNTER;
     if let Some(kind) = SegmentClass::from_code(entry.kind).filter(|_| fits) {
         let [start, end] =
             [entry.first, entry.first + entry.regions].map(|at| map.region_offset(at));
@@ -262,7 +274,7 @@ fn replay(
     let mut seq = head.journal_start;
     let mut is_unreadable = false;
     while seq < head.journal_start + ring {
-        let block = match sound_block(device, layout, epoch, seq, damage)? {
+        let block = match read_intact_block(device, layout, epoch, seq, damage)? {
             JournalSlot::Sound(block) => block,
             JournalSlot::Unwritten => break,
             JournalSlot::Unreadable => {
@@ -302,7 +314,7 @@ enum JournalSlot {
 }
 
 /// Reads journal block `seq` from the first of the two journal copies in which it is intact.
-fn sound_block(
+fn read_intact_block(
     device: &dyn Device,
     layout: &FileLayout,
     epoch: u64,
@@ -333,7 +345,7 @@ fn sound_block(
             other => {
                 bad += 1;
                 // A flushed block is in both copies.
-                is_unwritten |= other.is_ok() || block == BLANK;
+                is_unwritten |= other.is_ok() || block == ZERO_BLOCK;
             }
         }
     }
@@ -364,7 +376,7 @@ fn scan_ahead(
                 // Some sectors cannot be read, so the blocks are read one by one.
                 for (n, block) in chunk[..len].chunks_mut(crate::format::BLOCK_BYTES).enumerate() {
                     let found = read_block(device, at + n as u64 * BLOCK_BYTES)?;
-                    block.copy_from_slice(&found.unwrap_or(BLANK));
+                    block.copy_from_slice(&found.unwrap_or(ZERO_BLOCK));
                     if found.is_none() {
                         // It may be left over from an interrupted write, and readable at the next start.
                         max_seen = max_seen.max(seq + u64::from(layout.journal_blocks));
@@ -373,7 +385,7 @@ fn scan_ahead(
             }
             for block in chunk[..len].as_chunks::<{ crate::format::BLOCK_BYTES }>().0 {
                 let Ok(view) = BlockView::parse(block) else { continue };
-                if view.epoch == epoch && (seq..MAX_NUMBER).contains(&view.seq) {
+                if view.epoch == epoch && (seq..MAX_PLAUSIBLE_COUNTER).contains(&view.seq) {
                     max_seen = max_seen.max(view.seq);
                     max_synced = max_synced.max(view.synced);
                 }
@@ -389,20 +401,20 @@ impl State<'_> {
         match record {
             JournalRecord::Insert { hash, location, extent_units } => {
                 self.insert(hash, location);
-                self.reach(location, extent_units);
+                self.advance_cursor(location, extent_units);
             }
             JournalRecord::Move { hash, from, to, extent_units } => {
-                if self.index.find(hash).is_some_and(|now| now.same_place(from)) {
+                if self.index.find(hash).is_some_and(|now| now.is_same_extent(from)) {
                     self.insert(hash, to);
                 }
-                self.reach(to, extent_units);
+                self.advance_cursor(to, extent_units);
             }
             JournalRecord::Remove { hash } => drop(self.index.remove(hash)),
             JournalRecord::SegmentOpen { seq, first_region, regions, class } => {
-                self.open(seq, first_region, regions, class);
+                self.open_segment(seq, first_region, regions, class);
             }
-            JournalRecord::SegmentFree { seq: MAX_NUMBER.., .. }
-            | JournalRecord::Purge(PurgeRule { generation: MAX_NUMBER.., .. }) => {}
+            JournalRecord::SegmentFree { seq: MAX_PLAUSIBLE_COUNTER.., .. }
+            | JournalRecord::Purge(PurgeRule { generation: MAX_PLAUSIBLE_COUNTER.., .. }) => {}
             JournalRecord::SegmentFree { seq, first_region } => {
                 if self.map.segment(first_region).is_some_and(|segment| segment.seq == seq) {
                     self.map.free(first_region);
@@ -427,7 +439,7 @@ impl State<'_> {
         }
     }
 
-    fn open(&mut self, seq: u64, first: u32, regions: u32, class: u8) {
+    fn open_segment(&mut self, seq: u64, first: u32, regions: u32, class: u8) {
         if first >= self.layout.regions || regions > self.layout.regions - first {
             return;
         }
@@ -445,7 +457,7 @@ impl State<'_> {
         {
             return;
         }
-        install(
+        install_segment(
             &mut self.map,
             self.layout,
             &SegmentEntry { first, regions, seq, age, cursor, kind: class, open: true },
@@ -453,7 +465,7 @@ impl State<'_> {
     }
 
     /// Advances a segment's write cursor past the object at `location`, because space after the cursor counts as free.
-    fn reach(&mut self, location: Location, units: u64) {
+    fn advance_cursor(&mut self, location: Location, units: u64) {
         let offset = location.unit() * UNIT_BYTES;
         let end = offset.saturating_add(units.saturating_mul(UNIT_BYTES));
         if let Some(segment) = self.map.segment_of_mut(location) {
@@ -466,7 +478,7 @@ impl State<'_> {
 
 /// Finishes recovery after the journal replay. Shrinks the index if requested, drops entries that point into freed space, and recounts each
 /// segment's live bytes.
-fn settle(
+fn finish_recovery(
     state: State<'_>,
     (index_memory, shrinks): (u64, bool),
     mut journal: ResumePoint,

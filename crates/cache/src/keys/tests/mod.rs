@@ -64,11 +64,11 @@ impl<'a> Model<'a> {
 
     /// Compares with scans that have to succeed.
     fn check(&self, keys: &KeyIndex, prefix: &str, after: Option<&str>) {
-        let found = keys.with_prefix(&self.disk.blobs, prefix, after).expect("complete");
+        let found = keys.scan_prefix(&self.disk.blobs, prefix, after).expect("complete");
         let found: Vec<String> = found.map(|key| key.expect("sound")).collect();
         self.compare(found, prefix, after);
         for tag in ["red", "blue"] {
-            let found = keys.with_tag(&self.disk.blobs, tag).expect("complete");
+            let found = keys.scan_tag(&self.disk.blobs, tag).expect("complete");
             let found: BTreeSet<u64> = found.map(|hash| hash.expect("sound")).collect();
             for (key, (_, with)) in &self.objects {
                 assert!(*with != tag || found.contains(&self.disk.objects.hash(key)), "{key}");
@@ -129,7 +129,7 @@ proptest! {
         let mut stored = 0;
         let mut ops = ops.into_iter().peekable();
         while ops.peek().is_some() {
-            let keys = KeyIndex::with_full_sets_of(FULL_SET, stored);
+            let keys = KeyIndex::with_max_fresh_names(FULL_SET, stored);
             let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
             model.collect(&keys, &mut worker);
             model.check(&keys, "", None);
@@ -141,7 +141,7 @@ proptest! {
                     Op::Step => {
                         worker.step().expect("no error");
                     }
-                    Op::WriteSoon => keys.write_soon(),
+                    Op::WriteSoon => keys.request_flush(),
                     Op::Scan(prefix, after) => {
                         model.collect(&keys, &mut worker);
                         model.check(&keys, &prefix, after.as_deref());
@@ -181,14 +181,14 @@ fn a_crash_at_any_moment_is_harmless() {
     for changes in 0.. {
         let disk = Disk::default();
         let mut model = Model::new(&disk);
-        let keys = KeyIndex::with_full_sets_of(FULL_SET, 0);
+        let keys = KeyIndex::with_max_fresh_names(FULL_SET, 0);
         let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
         model.collect(&keys, &mut worker);
         *disk.blobs.changes_left.lock() = changes;
         let survived = fill(&mut model, &keys, &mut worker).is_ok();
         *disk.blobs.changes_left.lock() = usize::MAX;
         let stored = keys.stored() + CRASH;
-        let keys = KeyIndex::with_full_sets_of(FULL_SET, stored);
+        let keys = KeyIndex::with_max_fresh_names(FULL_SET, stored);
         let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
         model.collect(&keys, &mut worker);
         work(&mut worker);
@@ -207,7 +207,7 @@ fn a_crash_at_any_moment_is_harmless() {
 fn failing_writes_never_hide_a_name() {
     let disk = Disk::default();
     let mut model = Model::new(&disk);
-    let keys = KeyIndex::with_full_sets_of(FULL_SET, 0);
+    let keys = KeyIndex::with_max_fresh_names(FULL_SET, 0);
     let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     model.collect(&keys, &mut worker);
     work(&mut worker);
@@ -221,7 +221,7 @@ fn failing_writes_never_hide_a_name() {
         model.store(&keys, &format!("{n}"), "");
         drop(worker.step());
     }
-    assert!(keys.with_prefix(&disk.blobs, "", None).is_none());
+    assert!(keys.scan_prefix(&disk.blobs, "", None).is_none());
     *disk.blobs.changes_left.lock() = usize::MAX;
     model.collect(&keys, &mut worker);
     model.check(&keys, "", None);
@@ -253,7 +253,7 @@ fn failed_attempts_take_no_room() {
     let before = disk.blobs.blobs.lock().len();
     *disk.blobs.room.lock() = before + 1;
     long_keys(1000).for_each(|key| model.store(&keys, &key, ""));
-    keys.write_soon();
+    keys.request_flush();
     for _ in 0..20 {
         while worker.step().is_ok() {}
         assert_eq!(disk.blobs.blobs.lock().len(), before);
@@ -271,7 +271,7 @@ fn failed_attempts_take_no_room() {
 fn a_crash_during_a_merge_leaves_no_blob_behind() {
     let disk = Disk::default();
     let mut model = Model::new(&disk);
-    let keys = KeyIndex::with_full_sets_of(3000, 0);
+    let keys = KeyIndex::with_max_fresh_names(3000, 0);
     let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     model.collect(&keys, &mut worker);
     let mut names =
@@ -302,7 +302,7 @@ fn damage_never_hides_a_name() {
     let mut model = Model::new(&disk);
     let mut stored = 0;
     for at in (0..4096).step_by(97) {
-        let keys = KeyIndex::with_full_sets_of(FULL_SET, stored);
+        let keys = KeyIndex::with_max_fresh_names(FULL_SET, stored);
         let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
         model.collect(&keys, &mut worker);
         fill(&mut model, &keys, &mut worker).expect("no error");
@@ -313,10 +313,10 @@ fn damage_never_hides_a_name() {
         let damage = |blob: &mut Vec<u8>| blob[at] ^= 1;
         disk.blobs.blobs.lock().get_mut(&run::blob_of(run, 0)).map(damage).expect("written");
         if at % 2 == 0 {
-            let found = keys.with_prefix(&disk.blobs, "", None);
+            let found = keys.scan_prefix(&disk.blobs, "", None);
             let found: Option<io::Result<Vec<_>>> = found.map(Iterator::collect);
             assert!(!matches!(found, Some(Ok(_))), "byte {at} of run {run}");
-            assert!(keys.with_prefix(&disk.blobs, "", None).is_none(), "refused from here on");
+            assert!(keys.scan_prefix(&disk.blobs, "", None).is_none(), "refused from here on");
             model.collect(&keys, &mut worker);
             model.check(&keys, "", None);
         }
@@ -329,7 +329,7 @@ fn damage_never_hides_a_name() {
 #[test]
 fn threads_lose_nothing() {
     let disk = Disk::default();
-    let keys = KeyIndex::with_full_sets_of(100, 0);
+    let keys = KeyIndex::with_max_fresh_names(100, 0);
     let hash = |key: &str| {
         let hash = disk.objects.hash(key);
         disk.objects.hashes.lock().insert(hash);
@@ -355,7 +355,7 @@ fn threads_lose_nothing() {
             let complete = collection.finish();
             // The check below counts only once the committer adds no more names that could be dropped.
             let _joined = committed.take().map(std::thread::ScopedJoinHandle::join);
-            if complete && keys.with_prefix(&disk.blobs, "", None).is_some() {
+            if complete && keys.scan_prefix(&disk.blobs, "", None).is_some() {
                 break;
             }
         }
@@ -363,10 +363,10 @@ fn threads_lose_nothing() {
         drop(thread.join());
     });
     assert_eq!(added, old.len() + new.len());
-    let again = KeyIndex::with_full_sets_of(100, keys.stored());
+    let again = KeyIndex::with_max_fresh_names(100, keys.stored());
     let _worker = KeyIndexWorker::start(&again, &disk.blobs, &disk.objects);
     for (prefix, wanted) in [("new", &new), ("old", &old)] {
-        let found = again.with_prefix(&disk.blobs, prefix, None).expect("complete");
+        let found = again.scan_prefix(&disk.blobs, prefix, None).expect("complete");
         assert_eq!(&found.collect::<io::Result<Vec<_>>>().expect("sound"), wanted);
     }
 }
@@ -385,13 +385,13 @@ fn a_scan_can_begin_anywhere_in_a_long_run() {
         model.store(&keys, &format!("{digits}{}", digits.repeat(190)), "red");
         model.store(&keys, &format!("{}{n}", "z".repeat(2000)), "blue");
     }
-    keys.write_soon();
+    keys.request_flush();
     work(&mut worker);
     assert!(keys.state.lock().runs[0].parts.len() > 2);
     let all: Vec<String> = model.objects.keys().cloned().collect();
     for at in (0..all.len()).step_by(37) {
         *disk.blobs.read_bytes.lock() = 0;
-        let mut found = keys.with_prefix(&disk.blobs, "", Some(&all[at])).expect("complete");
+        let mut found = keys.scan_prefix(&disk.blobs, "", Some(&all[at])).expect("complete");
         let next = found.next().transpose().expect("sound");
         assert_eq!(next.as_ref(), all.get(at + 1));
         let few = 64 * 1024;
@@ -419,13 +419,13 @@ fn names_are_missing_after_each_of_several_crashes() {
 fn runs_of_a_version_that_could_lose_names_are_not_trusted() {
     let disk = Disk::default();
     let model = Model::new(&disk);
-    let earlier = KeyIndex::with_full_sets_of(FULL_SET, 1 << 32);
+    let earlier = KeyIndex::with_max_fresh_names(FULL_SET, 1 << 32);
     let mut worker = KeyIndexWorker::start(&earlier, &disk.blobs, &disk.objects);
     model.collect(&earlier, &mut worker);
     worker.finish().expect("written");
     let keys = KeyIndex::new(Some(earlier.stored()));
     let _worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
-    assert!(keys.with_prefix(&disk.blobs, "", None).is_none());
+    assert!(keys.scan_prefix(&disk.blobs, "", None).is_none());
 }
 
 #[test]
@@ -438,7 +438,7 @@ fn searches_for_neighbouring_keys_read_each_run_about_once() {
     for number in 0..6000 {
         model.store(&keys, &format!("{}/{number}/file", number % 2), "red");
         if number % 2000 == 1999 {
-            keys.write_soon();
+            keys.request_flush();
             work(&mut worker);
         }
     }
@@ -448,7 +448,7 @@ fn searches_for_neighbouring_keys_read_each_run_about_once() {
     let (even, odd) = all.split_at(all.len() / 2);
     // A command goes through the lists and the files of its models together.
     for key in even.iter().zip(odd).flat_map(<[_; 2]>::from) {
-        let found = keys.with_prefix(&disk.blobs, key, None).expect("complete");
+        let found = keys.scan_prefix(&disk.blobs, key, None).expect("complete");
         assert_eq!(found.collect::<io::Result<Vec<_>>>().expect("sound"), [key.as_str()]);
     }
     let read_bytes = *disk.blobs.read_bytes.lock();

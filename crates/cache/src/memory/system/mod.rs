@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// A cgroup counts as full when its memory usage is within this many bytes of its limit.
-const NEAR_BYTES: u64 = 32 << 20;
+const FULL_MARGIN_BYTES: u64 = 32 << 20;
 /// How long the cgroup limits are cached. They can change, but looking them up costs more than the rest of a memory measurement.
-const LIMITS_LAST: Duration = Duration::from_millis(250);
+const LIMITS_TTL: Duration = Duration::from_millis(250);
 
 /// The total and the available memory of the machine or of one cgroup, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,28 +71,28 @@ pub(crate) fn usable_memory() -> Option<u64> {
 }
 
 /// The lowest limit of this process's cgroups, in bytes, if one can be read.
-pub(crate) fn group_limit() -> Option<u64> {
+pub(crate) fn cgroup_limit() -> Option<u64> {
     SystemMemory::new().read().ok()?.rooms.iter().skip(1).map(|room| room.limit).min()
 }
 
 impl SystemMemory {
     pub(super) fn new() -> Self {
-        Self::below(Path::new("/"))
+        Self::with_root(Path::new("/"))
     }
 
     /// Creates a reader that looks for `/proc` and the cgroup mounts under `root`.
-    pub(super) fn below(root: &Path) -> Self {
+    pub(super) fn with_root(root: &Path) -> Self {
         let proc = root.join("proc");
-        let mounts = text(&proc, "self/mountinfo").unwrap_or_default();
+        let mounts = read_text(&proc, "self/mountinfo").unwrap_or_default();
         let mounts = mounts.lines().filter_map(|line| Mount::parse(root, line)).collect();
         Self { proc, mounts, limits: Mutex::default() }
     }
 
     /// Measures the total and available memory of the machine and the cgroups. Fails if the process is out of file descriptors or memory.
     pub(super) fn read(&self) -> io::Result<MemoryReading> {
-        let machine = machine(&text(&self.proc, "meminfo")?);
+        let machine = parse_meminfo(&read_text(&self.proc, "meminfo")?);
         let mut known = self.limits.lock();
-        known.take_if(|(since, _)| since.elapsed() >= LIMITS_LAST);
+        known.take_if(|(since, _)| since.elapsed() >= LIMITS_TTL);
         let (_, limits) = match &mut *known {
             Some(known) => known,
             none => none.insert((Instant::now(), self.find_limits(machine)?)),
@@ -103,14 +103,16 @@ impl SystemMemory {
             let (usage, of_files) = version.usage(folder)?;
             let available = limit.saturating_sub(usage.saturating_sub(of_files));
             rooms.push(MemoryRoom { limit, available });
-            is_at_limit |= limit.saturating_sub(usage) <= NEAR_BYTES;
+            is_at_limit |= limit.saturating_sub(usage) <= FULL_MARGIN_BYTES;
         }
         Ok(MemoryReading { rooms, is_hidden: limits.is_hidden, is_at_limit })
     }
 
     fn find_limits(&self, machine: Option<MemoryRoom>) -> io::Result<Limits> {
-        let groups = text(&self.proc, "self/cgroup")?;
-        let Some((version, group)) = own_group(&groups) else { return Ok(Limits::default()) };
+        let groups = read_text(&self.proc, "self/cgroup")?;
+        let Some((version, group)) = find_memory_cgroup(&groups) else {
+            return Ok(Limits::default());
+        };
         let mut mounts = self.mounts.iter().filter(|mount| mount.version == version);
         let Some((group_folder, mount)) =
             mounts.find_map(|mount| Some((mount.folder_of(group)?, mount)))
@@ -139,10 +141,10 @@ impl Mount {
         let mut kind = kind.split(' ');
         let version = match (kind.next()?, kind.nth(1)?) {
             ("cgroup2", _) => CgroupVersion::Two,
-            ("cgroup", options) if names_memory(options) => CgroupVersion::One,
+            ("cgroup", options) if has_memory_controller(options) => CgroupVersion::One,
             _ => return None,
         };
-        let mut paths = place.split(' ').skip(3).map(unescaped);
+        let mut paths = place.split(' ').skip(3).map(unescape);
         let group = paths.next()?.into();
         let folder = paths.next()?;
         Some(Self { version, group, folder: root.join(folder.trim_start_matches('/')) })
@@ -160,11 +162,11 @@ impl CgroupVersion {
         let limits = match self {
             // The second one includes the ancestors that a container does not show.
             Self::One if is_own => [
-                number(folder, "memory.limit_in_bytes")?,
-                field(&text(folder, "memory.stat")?, "hierarchical_memory_limit"),
+                read_number(folder, "memory.limit_in_bytes")?,
+                parse_field(&read_text(folder, "memory.stat")?, "hierarchical_memory_limit"),
             ],
-            Self::One => [number(folder, "memory.limit_in_bytes")?, None],
-            Self::Two => [number(folder, "memory.max")?, number(folder, "memory.high")?],
+            Self::One => [read_number(folder, "memory.limit_in_bytes")?, None],
+            Self::Two => [read_number(folder, "memory.max")?, read_number(folder, "memory.high")?],
         };
         Ok(limits.into_iter().flatten().min())
     }
@@ -176,40 +178,40 @@ impl CgroupVersion {
             Self::One => ("memory.usage_in_bytes", ["total_inactive_file", "total_active_file"]),
             Self::Two => ("memory.current", ["inactive_file", "active_file"]),
         };
-        let stat = text(folder, "memory.stat")?;
-        let of_files = of_files.into_iter().filter_map(|name| field(&stat, name));
-        Ok((number(folder, usage)?.unwrap_or(0), of_files.fold(0, u64::saturating_add)))
+        let stat = read_text(folder, "memory.stat")?;
+        let of_files = of_files.into_iter().filter_map(|name| parse_field(&stat, name));
+        Ok((read_number(folder, usage)?.unwrap_or(0), of_files.fold(0, u64::saturating_add)))
     }
 }
 
-fn machine(meminfo: &str) -> Option<MemoryRoom> {
-    let bytes = |name| field(meminfo, name)?.checked_mul(1024);
+fn parse_meminfo(meminfo: &str) -> Option<MemoryRoom> {
+    let bytes = |name| parse_field(meminfo, name)?.checked_mul(1024);
     let limit = bytes("MemTotal:")?;
     Some(MemoryRoom { limit, available: bytes("MemAvailable:").unwrap_or(limit) })
 }
 
 /// Finds the process's memory cgroup in the text of `/proc/self/cgroup`. Prefers v1, because a controller attached to v1 is unavailable in
 /// v2.
-fn own_group(groups: &str) -> Option<(CgroupVersion, &Path)> {
+fn find_memory_cgroup(groups: &str) -> Option<(CgroupVersion, &Path)> {
     let lines = || groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-    let version_1 = lines().find(|(controllers, _)| names_memory(controllers));
+    let version_1 = lines().find(|(controllers, _)| has_memory_controller(controllers));
     let version_2 = || lines().find(|(controllers, _)| controllers.is_empty());
     version_1
         .map(|(_, group)| (CgroupVersion::One, Path::new(group)))
         .or_else(|| version_2().map(|(_, group)| (CgroupVersion::Two, Path::new(group))))
 }
 
-fn names_memory(list: &str) -> bool {
+fn has_memory_controller(list: &str) -> bool {
     list.split(',').any(|name| name == "memory")
 }
 
-fn unescaped(path: &str) -> String {
+fn unescape(path: &str) -> String {
     path.replace("\\040", " ").replace("\\134", "\\")
 }
 
 /// Reads a file, and returns an empty string if the file is missing or unreadable. Fails only if the process is out of descriptors or
 /// memory.
-fn text(folder: &Path, name: &str) -> io::Result<String> {
+fn read_text(folder: &Path, name: &str) -> io::Result<String> {
     // These files state no length, so an empty buffer would grow in many short reads.
     let mut text = String::with_capacity(4096);
     let read = File::open(folder.join(name))
@@ -220,12 +222,12 @@ fn text(folder: &Path, name: &str) -> io::Result<String> {
     })
 }
 
-fn number(folder: &Path, name: &str) -> io::Result<Option<u64>> {
-    Ok(text(folder, name)?.trim().parse().ok())
+fn read_number(folder: &Path, name: &str) -> io::Result<Option<u64>> {
+    Ok(read_text(folder, name)?.trim().parse().ok())
 }
 
 /// Parses the number from the line `<name> <number>` in `text`.
-fn field(text: &str, name: &str) -> Option<u64> {
+fn parse_field(text: &str, name: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
     rest.split_whitespace().next()?.parse().ok()
 }

@@ -127,8 +127,8 @@ fn marks_of_use_are_counted_up_to_three() {
     assert_eq!(table.insert(1, place(1)), Ok(None));
     (0..5).for_each(|_| table.touch(1, place(1)));
     assert_eq!(freq(), Some(3));
-    table.cool(1, place(1));
-    table.cool(1, place(2));
+    table.decrement_use_count(1, place(1));
+    table.decrement_use_count(1, place(2));
     assert_eq!(freq(), Some(2), "another place is another object");
     assert!(table.remove_if(1, place(1)), "whatever its use");
 }

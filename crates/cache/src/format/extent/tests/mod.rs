@@ -51,7 +51,7 @@ proptest! {
     fn a_header_comes_back(meta in meta(), annex in annex(), hash in any::<u64>(), seq in any::<u64>()) {
         let header = ExtentHeader::new(&meta, hash, seq ^ 7, &annex);
         let large = annex.divided.is_none().then(|| header.large_shape());
-        for shape in std::iter::once(header.needle_shape()).chain(large) {
+        for shape in std::iter::once(header.small_shape()).chain(large) {
             let mut bytes = vec![0; 4096];
             header.encode_into(&mut bytes, seq, &shape).expect("fits");
             rewrite_seq(&mut bytes, seq ^ 1).expect("sound");
@@ -59,7 +59,7 @@ proptest! {
             prop_assert_eq!((view.seq(), view.key_hash(), view.key()), (seq ^ 1, hash, meta.key.as_str()));
             prop_assert_eq!(view.generation(), seq ^ 7);
             prop_assert_eq!(view.annex(), annex.clone());
-            prop_assert_eq!(ExtentHeader::len_of(&bytes), Some(shape.header_len));
+            prop_assert_eq!(ExtentHeader::peek_len(&bytes), Some(shape.header_len));
             prop_assert_eq!(view.content_type(), meta.content_type.as_deref());
             prop_assert_eq!(view.tags().collect::<Vec<_>>(), meta.tags.iter().map(String::as_str).collect::<Vec<_>>());
             prop_assert_eq!((view.expires_ms(), view.digest(), view.body_len()), (meta.expires_ms, meta.digest, meta.len));
@@ -70,7 +70,7 @@ proptest! {
     #[test]
     fn any_flipped_bit_is_noticed(meta in meta(), annex in annex(), bit in any::<prop::sample::Index>()) {
         let header = ExtentHeader::new(&meta, 7, 0, &annex);
-        let shape = header.needle_shape();
+        let shape = header.small_shape();
         let mut bytes = vec![0; shape.header_len];
         header.encode_into(&mut bytes, 3, &shape).expect("fits");
         let bit = bit.index(bytes.len() * 8);
@@ -82,7 +82,7 @@ proptest! {
     fn a_view_never_points_outside_itself(meta in meta(), at in 56..84usize, value: u8) {
         // Any byte of the lengths and offsets changed, under a right checksum.
         let header = ExtentHeader::new(&meta, 7, 0, &NO_ANNEX);
-        let shape = header.needle_shape();
+        let shape = header.small_shape();
         let mut bytes = vec![0; shape.header_len];
         header.encode_into(&mut bytes, 3, &shape).expect("fits");
         bytes[at] = value;

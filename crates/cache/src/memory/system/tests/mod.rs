@@ -22,7 +22,7 @@ fn read(mounts: &str, groups: &str, files: &[(&str, &str)]) -> (Vec<(u64, u64)>,
         std::fs::write(path.with_file_name("cgroup.procs"), "").expect("written");
         std::fs::write(path, text).expect("written");
     }
-    let reading = SystemMemory::below(root.path()).read().expect("read");
+    let reading = SystemMemory::with_root(root.path()).read().expect("read");
     (reading.rooms.iter().map(|room| (room.limit, room.available)).collect(), reading.is_hidden)
 }
 
@@ -105,5 +105,8 @@ fn a_group_without_files_is_hidden() {
 fn only_linux_says_how_much_memory_there_is() {
     assert_eq!(usable_memory().is_some(), cfg!(target_os = "linux"));
     let empty = tempfile::tempdir().expect("a folder");
-    assert_eq!(SystemMemory::below(empty.path()).read().expect("read"), MemoryReading::default());
+    assert_eq!(
+        SystemMemory::with_root(empty.path()).read().expect("read"),
+        MemoryReading::default()
+    );
 }

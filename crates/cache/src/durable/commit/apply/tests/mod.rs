@@ -25,13 +25,13 @@ async fn an_extent_that_a_reader_dropped_first_is_subtracted_from_its_segment_on
     let extent_bytes = location.size_units() * UNIT_BYTES;
     for stored_again in [true, false] {
         // The committer has decided on the change by now, and writes its record.
-        engine.catalog.drop_found(&description, location, Removal::Expired);
+        engine.catalog.drop_unusable(&description, location, Removal::Expired);
         assert_eq!(living(), both - extent_bytes);
         let hash = description.hash;
         let current = ExpectedExtent::Any;
         engine.durable.apply(
             if stored_again {
-                let upload = engine.catalog.rules.begin(hash);
+                let upload = engine.catalog.rules.begin_upload(hash);
                 IndexChange::Insert {
                     description: description.clone(),
                     current,
