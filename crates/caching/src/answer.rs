@@ -56,12 +56,12 @@ impl Stored {
         let etag = self.etag().map(HeaderValue::as_bytes);
         let validators = Validators { etag, modified: self.modified, now };
         // A cache may ignore these, but must not refuse a request by them. Clients send `If-Match` with each range of a parallel download.
-        if request.has.condition_of_origin && !validators.are_expected(headers) {
+        if request.has.condition_of_origin && !validators.pass_preconditions(headers) {
             return Answer::Forward;
         }
         // Without `Last-Modified`, the date of the response stands for it (RFC 9111 §4.3.2).
         let dated = Validators { modified: self.modified.or(Some(self.date)), ..validators };
-        if request.has.condition && dated.are_known(headers) {
+        if request.has.condition && dated.match_client_copy(headers) {
             return Answer::NotModified;
         }
         // Only GET defines ranges (RFC 9110 §14.2).
@@ -71,9 +71,7 @@ impl Stored {
         }
         let mut ranges = headers.get_all(RANGE).iter();
         match (ranges.next(), ranges.next()) {
-            (Some(range), None)
-                if !request.has.if_range || self.is_meant_by_if_range(headers, now) =>
-            {
+            (Some(range), None) if !request.has.if_range || self.matches_if_range(headers, now) => {
                 match range::decide(range.as_bytes(), complete_len) {
                     Decision::Whole => Answer::Whole,
                     Decision::Single(range) => Answer::Part(range),
@@ -86,7 +84,7 @@ impl Stored {
     }
 
     /// Whether `If-Range` names exactly this response by a strong validator (RFC 9110 §13.1.5).
-    fn is_meant_by_if_range(&self, request: &HeaderMap, now: Timestamp) -> bool {
+    fn matches_if_range(&self, request: &HeaderMap, now: Timestamp) -> bool {
         let mut lines = request.get_all(IF_RANGE).iter().map(HeaderValue::as_bytes);
         let (Some(line), None) = (lines.next(), lines.next()) else { return false };
         if let Some(tag) = EntityTag::parse(line) {

@@ -121,7 +121,7 @@ impl CacheStatus {
     /// The value of a hit changes once a second, so it can be used for all hits of an object until then.
     pub fn to_value(&self, cache: &str) -> HeaderValue {
         let mut text = Vec::with_capacity(96);
-        push_word(&mut text, cache);
+        push_token_or_string(&mut text, cache);
         match self.kind {
             Kind::Hit { ttl } => {
                 text.extend_from_slice(b"; hit; ttl=");
@@ -144,7 +144,7 @@ impl CacheStatus {
         }
         if let Some(detail) = self.detail {
             text.extend_from_slice(b"; detail=");
-            push_word(&mut text, detail);
+            push_token_or_string(&mut text, detail);
         }
         HeaderValue::from_maybe_shared(Bytes::from(text))
             .unwrap_or(HeaderValue::from_static("cache"))
@@ -173,7 +173,7 @@ fn push_number(to: &mut Vec<u8>, number: i64) {
 }
 
 /// Appends `text` as a structured field token if it is a valid token, and otherwise as a quoted string (RFC 9651 §3.3).
-fn push_word(to: &mut Vec<u8>, text: &str) {
+fn push_token_or_string(to: &mut Vec<u8>, text: &str) {
     let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~:/".contains(&byte);
     let begins = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '*');
     if begins && text.bytes().all(is_token) {

@@ -16,10 +16,12 @@ const IDENTITY: &[u8] = b"identity";
 /// To share variants, store each response under the [`variant_key`](crate::variant_key) for its [`shared_coding`](Stored::shared_coding),
 /// and look up the key for each coding returned here.
 pub fn accepted_codings(request: &HeaderMap) -> Option<Vec<&[u8]>> {
-    accepted(request.get_all(ACCEPT_ENCODING).iter())
+    parse_accepted_codings(request.get_all(ACCEPT_ENCODING).iter())
 }
 
-fn accepted<'a>(lines: impl Iterator<Item = &'a HeaderValue>) -> Option<Vec<&'a [u8]>> {
+fn parse_accepted_codings<'a>(
+    lines: impl Iterator<Item = &'a HeaderValue>,
+) -> Option<Vec<&'a [u8]>> {
     let named = lines.flat_map(|line| members(line.as_bytes()));
     let named = named.filter(|name| !name.is_empty() && *name != IDENTITY);
     let codings: Vec<_> = named.take(MAX_CODINGS + 1).chain([IDENTITY]).collect();
@@ -76,7 +78,7 @@ impl Stored {
     fn offered_codings(&self) -> Option<Vec<&[u8]>> {
         let (_, value) =
             self.selecting.iter().flatten().find(|(name, _)| name == ACCEPT_ENCODING)?;
-        accepted(value.iter())
+        parse_accepted_codings(value.iter())
     }
 }
 
@@ -112,12 +114,15 @@ mod tests {
                 times,
             );
             let request = accepting(wanted);
-            assert_eq!(policy.fits(&stored, &request), fits, "{offered}, {coding}, {wanted}");
+            assert_eq!(
+                policy.matches_variant(&stored, &request),
+                fits,
+                "{offered}, {coding}, {wanted}"
+            );
             let wider = stored.for_more_codings(&request);
             assert_eq!(wider.is_some(), may_be_confirmed, "{offered}, {coding}, {wanted}");
-            assert!(wider.is_none_or(
-                |wider| policy.fits(&wider, &request) && wider.freshness().must_validate()
-            ));
+            assert!(wider.is_none_or(|wider| policy.matches_variant(&wider, &request)
+                && wider.freshness().must_validate()));
         }
     }
 }

@@ -51,9 +51,9 @@ pub(crate) struct Validators<'a> {
 
 impl Validators<'_> {
     /// Whether the `If-Match` precondition passes or, if that header is absent, `If-Unmodified-Since`.
-    pub(crate) fn are_expected(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn pass_preconditions(&self, headers: &HeaderMap) -> bool {
         if headers.contains_key(IF_MATCH) {
-            return self.are_listed(headers, &IF_MATCH, Comparison::Strong);
+            return self.match_etag_list(headers, &IF_MATCH, Comparison::Strong);
         }
         let limit = date_of(headers, &IF_UNMODIFIED_SINCE, self.now);
         self.modified.zip(limit).is_none_or(|(modified, limit)| modified <= limit)
@@ -61,15 +61,15 @@ impl Validators<'_> {
 
     /// Whether the client has this version, by `If-None-Match` or else `If-Modified-Since`. A date that is malformed or repeated does not
     /// count (§13.1.3).
-    pub(crate) fn are_known(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn match_client_copy(&self, headers: &HeaderMap) -> bool {
         if headers.contains_key(IF_NONE_MATCH) {
-            return self.are_listed(headers, &IF_NONE_MATCH, Comparison::Weak);
+            return self.match_etag_list(headers, &IF_NONE_MATCH, Comparison::Weak);
         }
         let since = date_of(headers, &IF_MODIFIED_SINCE, self.now);
         self.modified.zip(since).is_some_and(|(modified, since)| modified <= since)
     }
 
-    fn are_listed(&self, headers: &HeaderMap, name: &HeaderName, how: Comparison) -> bool {
+    fn match_etag_list(&self, headers: &HeaderMap, name: &HeaderName, how: Comparison) -> bool {
         headers.get_all(name).iter().any(|line| {
             let text = line.as_bytes().trim_ascii();
             // Equal texts match weakly even if they are not valid entity tags.
@@ -87,13 +87,13 @@ pub fn evaluate(action: Action, headers: &HeaderMap, current: Option<Current<'_>
     let Some(current) = current else {
         return if headers.contains_key(IF_MATCH) { Outcome::Failed } else { Outcome::Proceed };
     };
-    let modified = changed(current);
+    let modified = last_modified_of(current);
     let validators =
         Validators { etag: Some(current.etag), modified: Some(modified), now: modified };
     match action {
-        _ if !validators.are_expected(headers) => Outcome::Failed,
-        Action::Read if validators.are_known(headers) => Outcome::NotModified,
-        Action::Change if validators.are_listed(headers, &IF_NONE_MATCH, Comparison::Weak) => {
+        _ if !validators.pass_preconditions(headers) => Outcome::Failed,
+        Action::Read if validators.match_client_copy(headers) => Outcome::NotModified,
+        Action::Change if validators.match_etag_list(headers, &IF_NONE_MATCH, Comparison::Weak) => {
             Outcome::Failed
         }
         _ => Outcome::Proceed,
@@ -114,12 +114,12 @@ pub fn range_applies(if_range: &[u8], current: Current<'_>) -> bool {
 /// Within the same second, a newer version could get the same date. The caller must check that no earlier version had that date (RFC 9110
 /// §8.8.2.2).
 pub fn is_date_of(if_range: &[u8], current: Current<'_>, now_ms: u64) -> bool {
-    let changed = changed(current);
+    let changed = last_modified_of(current);
     date::parse(if_range, changed) == Some(changed) && changed.unix_ms() / 1000 < now_ms / 1000
 }
 
 /// The time of the object's last change, in whole seconds like an HTTP date.
-fn changed(current: Current<'_>) -> Timestamp {
+fn last_modified_of(current: Current<'_>) -> Timestamp {
     Timestamp::from_unix_ms(current.last_modified_ms / 1000 * 1000)
 }
 

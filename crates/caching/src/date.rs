@@ -6,13 +6,13 @@ const FIXDATE_BYTES: usize = 29;
 /// Days from 0000-03-01, the start of a 400-year calendar cycle, to the Unix epoch.
 const DAYS_TO_EPOCH: u64 = 719_468;
 const DAYS_IN_400_YEARS: u64 = 146_097;
-const SECONDS_A_DAY: u64 = 86_400;
+const SECONDS_PER_DAY: u64 = 86_400;
 const LAST_SECOND_OF_9999: u64 = 253_402_300_799;
 
 const WEEKDAYS: [&str; 7] =
     ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 /// Length of `Wednesday`.
-const LONGEST_WEEKDAY: usize = 9;
+const MAX_WEEKDAY_LEN: usize = 9;
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
@@ -37,9 +37,9 @@ const MONTHS: [&str; 12] =
 pub fn parse(text: &[u8], now: Timestamp) -> Option<Timestamp> {
     let text = text.trim_ascii();
     let seconds = if text.len() == FIXDATE_BYTES && text.get(3) == Some(&b',') {
-        fixdate(text)
+        parse_fixdate(text)
     } else {
-        asctime(text).or_else(|| rfc850(text, now))
+        parse_asctime(text).or_else(|| parse_rfc850(text, now))
     };
     Some(Timestamp::from_unix_ms(seconds?.saturating_mul(1000)))
 }
@@ -54,12 +54,12 @@ pub fn parse(text: &[u8], now: Timestamp) -> Option<Timestamp> {
 /// ```
 pub fn format(time: Timestamp) -> String {
     let seconds = (time.unix_ms() / 1000).min(LAST_SECOND_OF_9999);
-    let days = seconds / SECONDS_A_DAY;
-    let second = seconds % SECONDS_A_DAY;
+    let days = seconds / SECONDS_PER_DAY;
+    let second = seconds % SECONDS_PER_DAY;
     let (year, month, day) = date_of(days);
     // The epoch was a Thursday.
-    let weekday = &name(&WEEKDAYS, (days + 4) % 7)[..3];
-    let month = name(&MONTHS, month - 1);
+    let weekday = &name_at(&WEEKDAYS, (days + 4) % 7)[..3];
+    let month = name_at(&MONTHS, month - 1);
     let hour = second / 3600;
     let minute = second / 60 % 60;
     let second = second % 60;
@@ -80,12 +80,12 @@ pub fn format(time: Timestamp) -> String {
     text
 }
 
-fn name(names: &[&'static str], index: u64) -> &'static str {
+fn name_at(names: &[&'static str], index: u64) -> &'static str {
     usize::try_from(index).ok().and_then(|index| names.get(index)).copied().unwrap_or("???")
 }
 
 /// Parses `Sun, 06 Nov 1994 08:49:37 GMT` into seconds since the Unix epoch.
-fn fixdate(text: &[u8]) -> Option<u64> {
+fn parse_fixdate(text: &[u8]) -> Option<u64> {
     let mut input = Input(text);
     input.weekday(3)?;
     input.literal(b", ")?;
@@ -101,9 +101,9 @@ fn fixdate(text: &[u8]) -> Option<u64> {
 }
 
 /// Parses `Sunday, 06-Nov-94 08:49:37 GMT` into seconds since the Unix epoch.
-fn rfc850(text: &[u8], now: Timestamp) -> Option<u64> {
+fn parse_rfc850(text: &[u8], now: Timestamp) -> Option<u64> {
     let mut input = Input(text);
-    input.weekday(LONGEST_WEEKDAY)?;
+    input.weekday(MAX_WEEKDAY_LEN)?;
     input.literal(b", ")?;
     let day = input.number(2)?;
     input.literal(b"-")?;
@@ -115,8 +115,8 @@ fn rfc850(text: &[u8], now: Timestamp) -> Option<u64> {
     input.end(b" GMT")?;
     // A date more than 50 years ahead is in the past century (RFC 9110 §5.6.7).
     let now = now.unix_ms() / 1000;
-    let (this_year, ..) = date_of(now / SECONDS_A_DAY);
-    let latest = now + 50 * DAYS_IN_400_YEARS * SECONDS_A_DAY / 400;
+    let (this_year, ..) = date_of(now / SECONDS_PER_DAY);
+    let latest = now + 50 * DAYS_IN_400_YEARS * SECONDS_PER_DAY / 400;
     let century = this_year / 100;
     let mut candidates = [century + 1, century, century.saturating_sub(1)]
         .into_iter()
@@ -125,7 +125,7 @@ fn rfc850(text: &[u8], now: Timestamp) -> Option<u64> {
 }
 
 /// Parses a date in the format of C's `asctime` into seconds since the Unix epoch.
-fn asctime(text: &[u8]) -> Option<u64> {
+fn parse_asctime(text: &[u8]) -> Option<u64> {
     let mut input = Input(text);
     input.weekday(3)?;
     input.literal(b" ")?;
@@ -201,7 +201,7 @@ fn seconds_since_epoch(year: u64, month: u64, day: u64, second: u64) -> Option<u
         if month > 2 { (year, month - 3) } else { (year.checked_sub(1)?, month + 9) };
     let leap_days = year / 4 - year / 100 + year / 400;
     let days = year * 365 + leap_days + (153 * month + 2) / 5 + day - 1;
-    Some(days.checked_sub(DAYS_TO_EPOCH).map_or(0, |days| days * SECONDS_A_DAY + second))
+    Some(days.checked_sub(DAYS_TO_EPOCH).map_or(0, |days| days * SECONDS_PER_DAY + second))
 }
 
 /// Converts days since the Unix epoch to year, month and day. Month and day count from 1.

@@ -6,7 +6,7 @@ use http::header::{
     TRANSFER_ENCODING, UPGRADE, VARY,
 };
 
-use crate::directives::{LONGEST, ResponseDirectives};
+use crate::directives::{MAX_DELTA_SECONDS, ResponseDirectives};
 use crate::structured::members;
 use crate::{Policy, Stored, Timestamp, date};
 
@@ -24,11 +24,11 @@ static HOP_BY_HOP: [HeaderName; 6] = [
 static END_TO_END: [HeaderName; 5] = [HOST, CONTENT_LENGTH, CACHE_CONTROL, AUTHORIZATION, VARY];
 
 /// The proxy authentication headers, which are never stored (RFC 9111 §3.1).
-static OF_PROXY: [HeaderName; 3] =
+static PROXY_AUTH_HEADERS: [HeaderName; 3] =
     [PROXY_AUTHENTICATE, HeaderName::from_static("proxy-authentication-info"), PROXY_AUTHORIZATION];
 
 /// The fields that describe a body, which a 304 does not have (RFC 9110 §15.4.5).
-static OF_BODY: [HeaderName; 5] =
+static BODY_HEADERS: [HeaderName; 5] =
     [CONTENT_LENGTH, CONTENT_TYPE, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE];
 
 /// Removes the hop-by-hop headers: `Connection`, the headers that it lists, `Transfer-Encoding` and others.
@@ -69,7 +69,7 @@ pub(crate) fn remove_unstorable(
     // Fields that `no-cache` names could be stored, but not used without validation (RFC 9111 §5.2.2.4).
     let named = directives.no_cache.fields().iter().chain(directives.private.fields());
     // Without its `Vary`, the response would fit every request.
-    for name in OF_PROXY.iter().chain(named.filter(|name| **name != VARY)) {
+    for name in PROXY_AUTH_HEADERS.iter().chain(named.filter(|name| **name != VARY)) {
         headers.remove(name);
     }
     if !policy.keep_set_cookie {
@@ -90,14 +90,14 @@ impl Stored {
     /// Returns the headers to send with this response: the stored headers, with `Age` computed for `now` (RFC 9111 §4).
     pub fn headers_at(&self, now: Timestamp) -> HeaderMap {
         let mut headers = self.headers().clone();
-        headers.insert(AGE, self.freshness().age(now).min(LONGEST).as_secs().into());
+        headers.insert(AGE, self.freshness().age(now).min(MAX_DELTA_SECONDS).as_secs().into());
         headers
     }
 
     /// Returns the headers for a 304 based on this response, omitting those that describe the body (RFC 9110 §15.4.5).
     pub fn not_modified_headers_at(&self, now: Timestamp) -> HeaderMap {
         let mut headers = self.headers_at(now);
-        for name in &OF_BODY {
+        for name in &BODY_HEADERS {
             headers.remove(name);
         }
         if headers.contains_key(ETAG) {

@@ -4,13 +4,13 @@ use std::time::Duration;
 use http::header::{AGE, EXPIRES, HeaderMap, LAST_MODIFIED};
 use http::{HeaderName, HeaderValue, StatusCode};
 
-use crate::directives::{DirectiveScope, LONGEST, ResponseDirectives};
-use crate::refusal::forbidden;
+use crate::directives::{DirectiveScope, MAX_DELTA_SECONDS, ResponseDirectives};
+use crate::refusal::refusal_by_directives;
 use crate::structured::members;
 use crate::{Policy, Times, Timestamp, date};
 
 /// Maximum heuristic freshness lifetime of an error response, such as a 404.
-const MAX_GUESS_FOR_ERRORS: Duration = Duration::from_mins(1);
+const MAX_HEURISTIC_ERROR_TTL: Duration = Duration::from_mins(1);
 
 /// The age and lifetime of a stored response. Derived once, so that a hit parses no field of the response.
 ///
@@ -57,7 +57,7 @@ impl Freshness {
     pub fn age(&self, now: Timestamp) -> Duration {
         // Counted from the request, so that the age includes the response delay. An age of zero after the clock went back would
         // keep the response fresh until the clock has caught up.
-        Duration::from_secs(self.initial_age.into()) + now.distance(self.requested)
+        Duration::from_secs(self.initial_age.into()) + now.abs_diff(self.requested)
     }
 
     /// The freshness lifetime: the age at which the response becomes stale (RFC 9111 §4.2.1).
@@ -119,20 +119,20 @@ impl Freshness {
         let lifetime = explicit_lifetime(headers, directives, date)
             .unwrap_or_else(|| implicit_lifetime(policy, status, headers, directives, date));
         let max_lifetime =
-            if status.is_server_error() { policy.error_lifetime_max } else { LONGEST };
+            if status.is_server_error() { policy.error_lifetime_max } else { MAX_DELTA_SECONDS };
         let no_cache = directives.no_cache == DirectiveScope::Everything;
         Self {
             requested: times.requested,
-            initial_age: seconds(age_value(headers)),
-            lifetime: seconds(lifetime.min(max_lifetime)),
-            stale_while_revalidate: seconds(
+            initial_age: saturating_secs(age_value(headers)),
+            lifetime: saturating_secs(lifetime.min(max_lifetime)),
+            stale_while_revalidate: saturating_secs(
                 directives.stale_while_revalidate.unwrap_or(policy.stale_while_revalidate),
             ),
-            stale_if_error: directives.stale_if_error.map(seconds),
+            stale_if_error: directives.stale_if_error.map(saturating_secs),
             // An update can forbid storing a response that is stored already. Each use then needs a validation.
             must_validate: no_cache
                 || times.validated.is_none()
-                || forbidden(status, directives).is_some(),
+                || refusal_by_directives(status, directives).is_some(),
             never_stale: directives.must_revalidate
                 || directives.proxy_revalidate
                 || directives.s_maxage.is_some(),
@@ -169,13 +169,13 @@ impl Policy {
             Some(_) if directives.s_maxage.is_some() => LifetimeSource::SMaxAge,
             Some(_) if directives.max_age.is_some() => LifetimeSource::MaxAge,
             Some(_) => LifetimeSource::Expires,
-            None if chosen_lifetime(self, status).is_some() => LifetimeSource::Policy,
+            None if configured_lifetime(self, status).is_some() => LifetimeSource::Policy,
             None => LifetimeSource::Heuristic,
         }
     }
 }
 
-fn seconds(time: Duration) -> u32 {
+fn saturating_secs(time: Duration) -> u32 {
     u32::try_from(time.as_secs()).unwrap_or(u32::MAX)
 }
 
@@ -192,7 +192,7 @@ fn age_value(headers: &HeaderMap) -> Duration {
         let digit = digit.is_ascii_digit().then(|| u64::from(digit - b'0'))?;
         Some(sum.saturating_mul(10).saturating_add(digit))
     });
-    Duration::from_secs(seconds.unwrap_or_default()).min(LONGEST)
+    Duration::from_secs(seconds.unwrap_or_default()).min(MAX_DELTA_SECONDS)
 }
 
 /// Returns the freshness lifetime given by `s-maxage`, `max-age` or `Expires`, if any (RFC 9111 §4.2.1).
@@ -222,18 +222,19 @@ fn implicit_lifetime(
     if !is_heuristically_cacheable(status) && !directives.public {
         return Duration::ZERO;
     }
-    chosen_lifetime(policy, status).unwrap_or_else(|| {
+    configured_lifetime(policy, status).unwrap_or_else(|| {
         let modified = date_of(headers, &LAST_MODIFIED, date).unwrap_or(date);
         let unchanged = date.since(modified).as_secs();
         let share = unchanged.saturating_mul(policy.heuristic_percent.into()) / 100;
         // The date of an error is that of the error page, and says nothing about when the resource will appear.
-        let max_lifetime = if status.as_u16() < 400 { LONGEST } else { MAX_GUESS_FOR_ERRORS };
+        let max_lifetime =
+            if status.as_u16() < 400 { MAX_DELTA_SECONDS } else { MAX_HEURISTIC_ERROR_TTL };
         Duration::from_secs(share).min(policy.heuristic_max).min(max_lifetime)
     })
 }
 
 /// Returns the configured default lifetime for `status`, if any. It applies to responses without an explicit lifetime.
-pub(crate) fn chosen_lifetime(policy: &Policy, status: StatusCode) -> Option<Duration> {
+pub(crate) fn configured_lifetime(policy: &Policy, status: StatusCode) -> Option<Duration> {
     match status {
         StatusCode::NOT_FOUND | StatusCode::GONE => policy.not_found_lifetime,
         _ if status.as_u16() < 400 => policy.default_lifetime,

@@ -7,7 +7,7 @@ use crate::{RequestHead, ResponseHead};
 
 /// The methods that are registered as safe, because they change nothing at the origin. Unknown
 /// methods count as unsafe.
-const SAFE: [&str; 8] =
+const SAFE_METHODS: [&str; 8] =
     ["GET", "HEAD", "OPTIONS", "TRACE", "QUERY", "PROPFIND", "REPORT", "SEARCH"];
 
 /// Maximum number of `Location` values, and of `Content-Location` values, whose URIs are invalidated. A valid response has at most one of
@@ -33,7 +33,7 @@ const MAX_LOCATIONS: usize = 8;
 /// ```
 pub fn invalidated_uris(request: &RequestHead<'_>, response: &ResponseHead<'_>) -> Vec<Uri> {
     let succeeded = response.status.is_success() || response.status.is_redirection();
-    if SAFE.contains(&request.method().as_str()) || !succeeded {
+    if SAFE_METHODS.contains(&request.method().as_str()) || !succeeded {
         return Vec::new();
     }
     let mut uris = vec![request.target().clone()];

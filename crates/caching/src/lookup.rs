@@ -59,7 +59,7 @@ impl Policy {
         }
         let directives = request.directives();
         let found = match self.select(request.sent(), variants) {
-            Some(variant) => self.judge(&directives, variant, now),
+            Some(variant) => self.evaluate_variant(&directives, variant, now),
             None if variants.is_empty() => Lookup::Forward(Forward::UriMiss),
             None => Lookup::Forward(Forward::VaryMiss),
         };
@@ -71,7 +71,7 @@ impl Policy {
         }
     }
 
-    fn judge<'a, V: AsRef<Stored>>(
+    fn evaluate_variant<'a, V: AsRef<Stored>>(
         &self,
         request: &RequestDirectives,
         variant: &'a V,
@@ -84,7 +84,7 @@ impl Policy {
         }
         let unwanted = request.no_cache || is_too_old(request, stored, now);
         if freshness.is_fresh(now) {
-            let validate = unwanted && self.grants_validation(request, stored, now);
+            let validate = unwanted && self.may_force_validation(request, stored, now);
             return if validate {
                 Lookup::Validate(variant, Forward::Request)
             } else {
@@ -95,10 +95,10 @@ impl Policy {
         let unwanted = unwanted || request.max_age.is_some() && request.max_stale.is_none();
         if !unwanted && !freshness.never_stale() {
             let stale_for = freshness.stale_for(now);
-            if request.max_stale.is_some_and(|limit| allows(limit, stale_for)) {
+            if request.max_stale.is_some_and(|limit| allows_staleness(limit, stale_for)) {
                 return Lookup::Serve(variant);
             }
-            if allows(freshness.stale_while_revalidate(), stale_for) {
+            if allows_staleness(freshness.stale_while_revalidate(), stale_for) {
                 return Lookup::ServeAndValidate(variant);
             }
         }
@@ -107,7 +107,7 @@ impl Policy {
 
     /// Whether a client may force revalidation of a fresh response. The response must have a validator, and `immutable` yields only to
     /// `no-cache`. Revalidations are also rate-limited, because each costs an origin request.
-    fn grants_validation(
+    fn may_force_validation(
         &self,
         request: &RequestDirectives,
         stored: &Stored,
@@ -115,7 +115,7 @@ impl Policy {
     ) -> bool {
         let validated = stored.times().validated;
         let is_due =
-            validated.is_none_or(|time| now.distance(time) >= self.client_validation_interval);
+            validated.is_none_or(|time| now.abs_diff(time) >= self.client_validation_interval);
         // Only `no-cache` asks for more than `immutable` promises (RFC 8246 §2.1).
         let is_pointless = stored.freshness().is_immutable() && !request.no_cache;
         stored.has_validator() && is_due && !is_pointless
@@ -147,12 +147,12 @@ impl Policy {
         let limit = freshness.stale_if_error().or(default);
         let limit = limit.max(request.directives().stale_if_error);
         !freshness.never_stale()
-            && limit.is_some_and(|limit| allows(limit, freshness.stale_for(now)))
+            && limit.is_some_and(|limit| allows_staleness(limit, freshness.stale_for(now)))
     }
 }
 
 /// Whether `stale_for` is within `limit`. A zero limit forbids stale responses altogether, even if `stale_for` is zero.
-fn allows(limit: Duration, stale_for: Duration) -> bool {
+fn allows_staleness(limit: Duration, stale_for: Duration) -> bool {
     !limit.is_zero() && stale_for <= limit
 }
 

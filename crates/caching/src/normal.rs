@@ -10,7 +10,7 @@ use crate::structured::{members, split};
 
 /// Maximum length of a list that is compared regardless of order. Longer lists are compared in order, so that a request cannot make the
 /// comparison slow.
-const MAX_UNORDERED: usize = 16;
+const MAX_UNORDERED_MEMBERS: usize = 16;
 
 /// The normalisation rules for a header: which differences between two values to ignore.
 #[derive(Debug, Clone, Copy)]
@@ -22,7 +22,7 @@ struct Rules {
 }
 
 impl Rules {
-    fn of(name: &HeaderName) -> Self {
+    fn for_header(name: &HeaderName) -> Self {
         let unordered = *name == ACCEPT_ENCODING;
         Self { negotiates: unordered || *name == ACCEPT || *name == ACCEPT_LANGUAGE, unordered }
     }
@@ -34,12 +34,12 @@ impl Rules {
 
 /// Whether two values of a field have the same meaning. Allocates nothing.
 pub(crate) fn is_equal(name: &HeaderName, left: &[u8], right: &[u8]) -> bool {
-    let rules = Rules::of(name);
+    let rules = Rules::for_header(name);
     let mut left = rules.members(left);
     let mut right = rules.members(right);
     let same = |left: &[u8], right: &[u8]| is_same_member(left, right, rules.negotiates);
     if rules.unordered {
-        let mut lists = [[&b""[..]; MAX_UNORDERED]; 2];
+        let mut lists = [[&b""[..]; MAX_UNORDERED_MEMBERS]; 2];
         let lens = [fill(&mut lists[0], &mut left), fill(&mut lists[1], &mut right)];
         if lens[0] != lens[1] {
             return false;
@@ -72,13 +72,13 @@ fn fill<'a>(list: &mut [&'a [u8]], members: &mut impl Iterator<Item = &'a [u8]>)
 
 /// Appends the normalised `value` to `to`, one list member per line. This is unambiguous, because header values cannot contain newlines.
 pub(crate) fn write(name: &HeaderName, value: &[u8], to: &mut Vec<u8>) {
-    let rules = Rules::of(name);
+    let rules = Rules::for_header(name);
     let members = rules.members(value);
     let written = |member: &[u8]| {
         if rules.negotiates { normal_form(member).collect() } else { member.to_vec() }
     };
     let mut members: Vec<Vec<u8>> = members.map(written).collect();
-    if rules.unordered && members.len() <= MAX_UNORDERED {
+    if rules.unordered && members.len() <= MAX_UNORDERED_MEMBERS {
         members.sort_unstable();
     }
     to.extend(members.join(&b'\n'));
@@ -176,7 +176,8 @@ mod tests {
         ] {
             assert_eq!(equal(name, left, right), expected, "{name}: {left:?} {right:?}");
         }
-        let ordered: Vec<_> = (0..=MAX_UNORDERED).map(|coding| format!("x{coding}")).collect();
+        let ordered: Vec<_> =
+            (0..=MAX_UNORDERED_MEMBERS).map(|coding| format!("x{coding}")).collect();
         let mut turned = ordered.clone();
         turned.swap(0, 1);
         let long = ordered.join(",");

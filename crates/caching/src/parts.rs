@@ -37,8 +37,8 @@ impl ContentRange {
         let (unit, text) = text.trim().split_once(' ')?;
         let (range, complete_len) = text.split_once('/')?;
         let (first, last) = range.split_once('-')?;
-        let bytes = number(first)?..number(last)?.checked_add(1)?;
-        let range = Self::new(bytes, number(complete_len)?)?;
+        let bytes = parse_decimal(first)?..parse_decimal(last)?.checked_add(1)?;
+        let range = Self::new(bytes, parse_decimal(complete_len)?)?;
         unit.eq_ignore_ascii_case("bytes").then_some(range)
     }
 
@@ -58,12 +58,12 @@ impl ContentRange {
     }
 
     /// Parses the `Content-Range` of a single-part 206. Returns `None` if the header is invalid or contradicts `Content-Length`.
-    pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let mut lines = headers.get_all(CONTENT_RANGE).iter();
         let range = Self::parse(lines.next()?.as_bytes())?;
         let len = headers
             .get(CONTENT_LENGTH)
-            .map_or(Some(range.end - range.start), |len| number(len.to_str().ok()?.trim()));
+            .map_or(Some(range.end - range.start), |len| parse_decimal(len.to_str().ok()?.trim()));
         (lines.next().is_none() && len == Some(range.end - range.start)).then_some(range)
     }
 }
@@ -76,7 +76,7 @@ impl fmt::Display for ContentRange {
 }
 
 /// Parses a decimal number without a sign.
-pub(crate) fn number(text: &str) -> Option<u64> {
+pub(crate) fn parse_decimal(text: &str) -> Option<u64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
 
@@ -99,10 +99,10 @@ impl Stored {
     /// Returns the byte range of `response` if it is a 206 that can be combined with this stored response. Both must have the same strong
     /// `ETag` and complete length (RFC 9111 §3.4).
     pub fn combines_with(&self, response: &ResponseHead<'_>) -> Option<ContentRange> {
-        let range = ContentRange::of(response.headers)?;
+        let range = ContentRange::from_headers(response.headers)?;
         let stored = strong_tag(self.headers())?;
         let new = strong_tag(response.headers)?;
-        let len = self.headers().get(CONTENT_LENGTH)?.to_str().ok().and_then(number);
+        let len = self.headers().get(CONTENT_LENGTH)?.to_str().ok().and_then(parse_decimal);
         let same = stored.matches(&new, Comparison::Strong) && len == Some(range.complete_len);
         (response.status == 206 && self.status() == 200 && same).then_some(range)
     }

@@ -37,7 +37,7 @@ pub enum Decision {
 /// assert_eq!(decide(b"lines=1-2", 1000), Decision::Whole);
 /// ```
 pub fn decide(header: &[u8], len: u64) -> Decision {
-    let Some(set) = ranges_specifier(header) else { return Decision::Whole };
+    let Some(set) = strip_bytes_unit(header) else { return Decision::Whole };
     if !set.contains(&b',') {
         return match resolve(set.trim_ascii(), len) {
             Resolved::Invalid => Decision::Whole,
@@ -70,7 +70,7 @@ pub fn decide(header: &[u8], len: u64) -> Decision {
 }
 
 /// Strips the case-insensitive prefix `bytes=` from a `Range` value. Returns `None` if the prefix is missing.
-fn ranges_specifier(header: &[u8]) -> Option<&[u8]> {
+fn strip_bytes_unit(header: &[u8]) -> Option<&[u8]> {
     let (unit, set) = header.split_at_checked(6)?;
     unit.eq_ignore_ascii_case(b"bytes=").then_some(set)
 }
@@ -85,7 +85,7 @@ fn resolve(spec: &[u8], len: u64) -> Resolved {
     let Some(dash) = spec.iter().position(|byte| *byte == b'-') else { return Resolved::Invalid };
     let first = &spec[..dash];
     let last = &spec[dash + 1..];
-    match (position(first), position(last)) {
+    match (parse_position(first), parse_position(last)) {
         (Some(Position::At(first)), Some(Position::At(last))) if first > last => Resolved::Invalid,
         (Some(Position::At(first)), Some(last)) if first < len => {
             let end = match last {
@@ -111,7 +111,7 @@ enum Position {
 
 /// Parses a byte position. A number beyond 64 bits saturates, because it is past the end of any
 /// object.
-fn position(digits: &[u8]) -> Option<Position> {
+fn parse_position(digits: &[u8]) -> Option<Position> {
     if digits.is_empty() {
         return Some(Position::Absent);
     }

@@ -4,7 +4,7 @@ use http::{HeaderName, HeaderValue, Method, StatusCode};
 
 use crate::etag::{self, Comparison, EntityTag};
 use crate::parts::strong_tag;
-use crate::refusal::forbidden_for;
+use crate::refusal::refusal_for_request;
 use crate::validation::can_be_offered;
 use crate::{
     Answer, ContentRange, Failure, Policy, RequestHead, ResponseDirectives, ResponseHead, Stored,
@@ -69,16 +69,16 @@ impl Policy {
         now: Timestamp,
     ) -> Outcome<'a, V> {
         if response.status == StatusCode::NOT_MODIFIED {
-            return self.not_modified(request, asked, response);
+            return self.reconcile_not_modified(request, asked, response);
         }
         let extended = |variant: &'a V| Some((variant, variant.as_ref().combines_with(response)?));
         if let Some((variant, range)) = asked.iter().find_map(extended) {
-            return self.partial(request, variant, range, response, now);
+            return self.reconcile_partial(request, variant, range, response, now);
         }
         let fitting = self.select(request.sent(), asked);
         if concerns_the_request(response.status) {
             return match fitting {
-                Some(variant) => self.failed(request, variant, response.status, now),
+                Some(variant) => self.reconcile_error(request, variant, response.status, now),
                 None if asked.is_empty() => Outcome::Replaced,
                 None => Outcome::Unrelated,
             };
@@ -96,7 +96,7 @@ impl Policy {
     }
 
     /// Decides how to handle a 206 that carries a range of the stored response `variant`: store it, only forward it, or retry the request.
-    fn partial<'a, V: AsRef<Stored>>(
+    fn reconcile_partial<'a, V: AsRef<Stored>>(
         &self,
         request: &RequestHead<'_>,
         variant: &'a V,
@@ -106,7 +106,7 @@ impl Policy {
     ) -> Outcome<'a, V> {
         let stored = variant.as_ref();
         let directives = ResponseDirectives::of(response.headers, &self.targeted);
-        let may_be_stored = forbidden_for(request, response.status, &directives).is_none()
+        let may_be_stored = refusal_for_request(request, response.status, &directives).is_none()
             && stored.has_room_for(response.headers);
         // Some servers answer `HEAD` with the head of a 206, which brings no bytes.
         if request.method() == Method::HEAD {
@@ -124,7 +124,7 @@ impl Policy {
         }
     }
 
-    fn failed<'a, V: AsRef<Stored>>(
+    fn reconcile_error<'a, V: AsRef<Stored>>(
         &self,
         request: &RequestHead<'_>,
         variant: &'a V,
@@ -143,7 +143,7 @@ impl Policy {
     }
 
     /// Finds the response that a 304 confirms (RFC 9111 §4.3.4).
-    fn not_modified<'a, V: AsRef<Stored>>(
+    fn reconcile_not_modified<'a, V: AsRef<Stored>>(
         &self,
         request: &RequestHead<'_>,
         asked: &'a [V],
@@ -168,7 +168,9 @@ impl Policy {
             Some(variant) if variant.as_ref().has_room_for(response.headers) => {
                 Outcome::Unchanged(variant)
             }
-            None if !is_validated && is_of_client(request, asked, response) => Outcome::Unrelated,
+            None if !is_validated && answers_client_condition(request, asked, response) => {
+                Outcome::Unrelated
+            }
             _ => Outcome::Repeat,
         }
     }
@@ -181,7 +183,7 @@ fn is_confirmed(stored: &Stored, response: &ResponseHead<'_>, is_only_one: bool)
     let is_same_date = stored.headers().get(LAST_MODIFIED) == modified;
     match (response.headers.get(ETAG), stored.etag()) {
         // Weakly, because nginx marks the tag of a compressed response as weak, but not the same tag in a 304.
-        (Some(tag), Some(stored)) => is_same_weakly(stored, tag),
+        (Some(tag), Some(stored)) => etags_match_weakly(stored, tag),
         // Some servers send the tag only with a 304. A date can be a strong validator as well.
         (Some(_), None) => modified.is_some() && is_same_date && stored.strong_date().is_some(),
         (None, _) if modified.is_some() => is_same_date,
@@ -191,7 +193,7 @@ fn is_confirmed(stored: &Stored, response: &ResponseHead<'_>, is_only_one: bool)
 }
 
 /// Whether a 304 answers a condition of the client, not one that [`offer_variants`](crate::offer_variants) added.
-fn is_of_client<V: AsRef<Stored>>(
+fn answers_client_condition<V: AsRef<Stored>>(
     request: &RequestHead<'_>,
     asked: &[V],
     response: &ResponseHead<'_>,
@@ -219,7 +221,7 @@ fn concerns_the_request(status: StatusCode) -> bool {
 }
 
 /// Whether two `ETag` values are equal, ignoring `W/`. Malformed tags are compared byte for byte.
-pub(crate) fn is_same_weakly(left: &HeaderValue, right: &HeaderValue) -> bool {
+pub(crate) fn etags_match_weakly(left: &HeaderValue, right: &HeaderValue) -> bool {
     match (EntityTag::parse(left.as_bytes()), EntityTag::parse(right.as_bytes())) {
         (Some(left), Some(right)) => left.matches(&right, Comparison::Weak),
         _ => left == right,

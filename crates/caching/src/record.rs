@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
 use crate::freshness::Freshness;
-use crate::selecting::{SelectingFields, are_named};
+use crate::selecting::{SelectingFields, matches_vary_names};
 use crate::{Stored, Times, Timestamp};
 
 const VERSION: u8 = 1;
@@ -14,7 +14,7 @@ const FIXED_BYTES: usize = 64;
 /// The sentinel that encodes an absent timestamp.
 const NO_TIME: u64 = u64::MAX;
 /// The sentinel that encodes an absent duration or header value.
-const NONE: u32 = u32::MAX;
+const NO_VALUE: u32 = u32::MAX;
 
 const MUST_VALIDATE: u8 = 1;
 const NEVER_STALE: u8 = 2;
@@ -22,7 +22,7 @@ const IMMUTABLE: u8 = 4;
 /// The flag for `Vary: *` or an equivalent, which prevents the response from matching any request.
 const VARIES_BY_ALL: u8 = 8;
 const STRONG_DATE: u8 = 16;
-const CREDENTIALS: u8 = 32;
+const HAD_CREDENTIALS: u8 = 32;
 const HTTP: u8 = 64;
 const HTTPS: u8 = 128;
 
@@ -40,7 +40,7 @@ impl Stored {
             (freshness.immutable, IMMUTABLE),
             (selecting.is_none(), VARIES_BY_ALL),
             (self.has_strong_date, STRONG_DATE),
-            (self.had_credentials, CREDENTIALS),
+            (self.had_credentials, HAD_CREDENTIALS),
             (self.is_https == Some(false), HTTP),
             (self.is_https == Some(true), HTTPS),
         ];
@@ -55,8 +55,8 @@ impl Stored {
             freshness.initial_age,
             freshness.lifetime,
             freshness.stale_while_revalidate,
-            freshness.stale_if_error.unwrap_or(NONE),
-            count(self.headers().len()),
+            freshness.stale_if_error.unwrap_or(NO_VALUE),
+            saturate_u32(self.headers().len()),
         ] {
             bytes.extend(number.to_le_bytes());
         }
@@ -94,7 +94,7 @@ impl Stored {
             initial_age: bytes.get_u32_le(),
             lifetime: bytes.get_u32_le(),
             stale_while_revalidate: bytes.get_u32_le(),
-            stale_if_error: Some(bytes.get_u32_le()).filter(|seconds| *seconds != NONE),
+            stale_if_error: Some(bytes.get_u32_le()).filter(|seconds| *seconds != NO_VALUE),
             must_validate: has(MUST_VALIDATE),
             never_stale: has(NEVER_STALE),
             immutable: has(IMMUTABLE),
@@ -113,7 +113,7 @@ impl Stored {
         }
         let selecting: SelectingFields = (!has(VARIES_BY_ALL)).then(|| selecting.into());
         // Without its last fields, a head that was cut off would fit other requests.
-        if !are_named(&selecting, &headers) {
+        if !matches_vary_names(&selecting, &headers) {
             return None;
         }
         let times = Times { requested, received, validated };
@@ -127,19 +127,19 @@ impl Stored {
             modified,
             has_strong_date,
             freshness,
-            had_credentials: has(CREDENTIALS),
+            had_credentials: has(HAD_CREDENTIALS),
             is_https: has(HTTP | HTTPS).then_some(has(HTTPS)),
         })
     }
 }
 
-fn count(len: usize) -> u32 {
-    u32::try_from(len).unwrap_or(NONE)
+fn saturate_u32(len: usize) -> u32 {
+    u32::try_from(len).unwrap_or(NO_VALUE)
 }
 
 fn write_field(to: &mut Vec<u8>, name: &HeaderName, value: Option<&HeaderValue>) {
-    to.extend(count(name.as_str().len()).to_le_bytes());
-    to.extend(value.map_or(NONE, |value| count(value.len())).to_le_bytes());
+    to.extend(saturate_u32(name.as_str().len()).to_le_bytes());
+    to.extend(value.map_or(NO_VALUE, |value| saturate_u32(value.len())).to_le_bytes());
     to.extend(name.as_str().as_bytes());
     to.extend(value.map_or(&b""[..], HeaderValue::as_bytes));
 }
@@ -151,7 +151,7 @@ fn read_field(bytes: &mut Bytes) -> Option<(HeaderName, Option<HeaderValue>)> {
     let name = read_name(name)?;
     let value_len = u32::from_le_bytes(*value_len);
     bytes.advance(bytes.len() - rest.len());
-    if value_len == NONE {
+    if value_len == NO_VALUE {
         return Some((name, None));
     }
     let len = usize::try_from(value_len).ok().filter(|len| *len <= bytes.len())?;

@@ -40,7 +40,7 @@ pub fn resolve_reference(target: &Uri, reference: &[u8]) -> Option<Uri> {
 
 fn with_path(uri: &Uri, path_and_query: &str) -> Option<Uri> {
     let mut parts = uri.clone().into_parts();
-    parts.path_and_query = Some(without_dots(path_and_query).try_into().ok()?);
+    parts.path_and_query = Some(remove_dot_segments(path_and_query).try_into().ok()?);
     Uri::from_parts(parts).ok()
 }
 
@@ -70,7 +70,7 @@ fn is_same_origin(uri: &Uri, other: &Uri) -> bool {
 }
 
 /// Removes the segments `.` and `..` of the path (RFC 3986 §5.2.4).
-fn without_dots(path_and_query: &str) -> String {
+fn remove_dot_segments(path_and_query: &str) -> String {
     let (path, query) = match path_and_query.split_once('?') {
         Some((path, query)) => (path, Some(query)),
         None => (path_and_query, None),

@@ -58,18 +58,18 @@ pub enum NotStored {
 }
 
 /// Returns why the request or the response's directives forbid storing any of the response, or `None` if they do not.
-pub(crate) fn forbidden_for(
+pub(crate) fn refusal_for_request(
     request: &RequestHead<'_>,
     status: StatusCode,
     directives: &ResponseDirectives,
 ) -> Option<NotStored> {
     let is_shared =
         directives.public || directives.must_revalidate || directives.s_maxage.is_some();
-    if let Some(reason) = forbidden(status, directives) {
+    if let Some(reason) = refusal_by_directives(status, directives) {
         Some(reason)
     } else if request.directives().no_store {
         Some(NotStored::RequestNoStore)
-    } else if request.passes_on(&AUTHORIZATION) && !is_shared {
+    } else if request.forwards_header(&AUTHORIZATION) && !is_shared {
         Some(NotStored::Authorization)
     } else {
         None
@@ -77,7 +77,10 @@ pub(crate) fn forbidden_for(
 }
 
 /// Returns why the response's directives forbid storing it, or `None` if they do not.
-pub(crate) fn forbidden(status: StatusCode, directives: &ResponseDirectives) -> Option<NotStored> {
+pub(crate) fn refusal_by_directives(
+    status: StatusCode,
+    directives: &ResponseDirectives,
+) -> Option<NotStored> {
     if directives.must_understand && !is_understood(status) {
         Some(NotStored::NotUnderstood)
     } else if directives.no_store && !directives.must_understand {

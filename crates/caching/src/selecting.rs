@@ -13,16 +13,19 @@ const MAX_NAMES: usize = 32;
 pub(crate) type SelectingFields = Option<Box<[(HeaderName, Option<HeaderValue>)]>>;
 
 /// Extracts the request's values for the headers listed in the response's `Vary`.
-pub(crate) fn selecting(request: &HeaderMap, response: &HeaderMap) -> SelectingFields {
+pub(crate) fn extract_selecting_fields(
+    request: &HeaderMap,
+    response: &HeaderMap,
+) -> SelectingFields {
     let with_value = |name: HeaderName| {
         let value = value_of(request, &name);
         (name, value)
     };
-    Some(names(response)?.into_iter().map(with_value).collect())
+    Some(parse_vary(response)?.into_iter().map(with_value).collect())
 }
 
 /// Returns the distinct header names in `Vary`, or `None` if it contains `*`, an invalid name or more than [`MAX_NAMES`] names.
-fn names(response: &HeaderMap) -> Option<Vec<HeaderName>> {
+fn parse_vary(response: &HeaderMap) -> Option<Vec<HeaderName>> {
     let mut names = Vec::new();
     let listed = response.get_all(VARY).iter().flat_map(|line| members(line.as_bytes()));
     for name in listed.filter(|name| !name.is_empty()) {
@@ -39,12 +42,13 @@ fn names(response: &HeaderMap) -> Option<Vec<HeaderName>> {
 }
 
 /// Whether `selecting` has exactly the header names that the response's `Vary` lists, in the same order.
-pub(crate) fn are_named(selecting: &SelectingFields, response: &HeaderMap) -> bool {
+pub(crate) fn matches_vary_names(selecting: &SelectingFields, response: &HeaderMap) -> bool {
     let selecting = selecting.as_ref();
     if response.keys().all(|name| name != VARY) {
         return selecting.is_some_and(|fields| fields.is_empty());
     }
-    selecting.map(|fields| fields.iter().map(|(name, _)| name.clone()).collect()) == names(response)
+    selecting.map(|fields| fields.iter().map(|(name, _)| name.clone()).collect())
+        == parse_vary(response)
 }
 
 /// Returns the value of header `name`, joining multiple lines with commas (RFC 9110 §5.3).

@@ -48,7 +48,7 @@ impl Policy {
         occasion: Occasion<'_>,
         now: Timestamp,
     ) -> bool {
-        if !self.fits(stored, request.sent()) {
+        if !self.matches_variant(stored, request.sent()) {
             return false;
         }
         if !stored.is_never_fresh() {
@@ -89,7 +89,7 @@ impl RequestHead<'_> {
 
     /// Whether the client's header `name` is forwarded to the origin unchanged. A value that the cache sets for all clients does not count,
     /// because it identifies no client.
-    pub(crate) fn passes_on(&self, name: &HeaderName) -> bool {
+    pub(crate) fn forwards_header(&self, name: &HeaderName) -> bool {
         self.headers().contains_key(name)
             && self.headers().get_all(name) == self.sent().get_all(name)
     }
@@ -97,7 +97,7 @@ impl RequestHead<'_> {
     /// The names of the fields with [credentials](Self::has_credentials).
     #[doc(hidden)]
     pub fn credentials(&self) -> impl Iterator<Item = &HeaderName> {
-        self.headers().keys().filter(|name| is_credential(name) && self.passes_on(name))
+        self.headers().keys().filter(|name| is_credential(name) && self.forwards_header(name))
     }
 }
 

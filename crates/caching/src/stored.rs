@@ -5,7 +5,7 @@ use http::{HeaderValue, StatusCode};
 use crate::directives::ResponseDirectives;
 use crate::freshness::date_of;
 use crate::selecting::is_https;
-use crate::selecting::{SelectingFields, selecting};
+use crate::selecting::{SelectingFields, extract_selecting_fields};
 use crate::{Freshness, Policy, RequestHead, Times, Timestamp};
 
 /// The head of a stored response: its status, headers and caching metadata. The caller stores the body separately.
@@ -53,12 +53,12 @@ impl Stored {
         request: &HeaderMap,
         times: Times,
     ) -> Self {
-        let selecting = selecting(request, &headers);
+        let selecting = extract_selecting_fields(request, &headers);
         let directives = ResponseDirectives::of(&headers, &policy.targeted);
-        Self::judged(policy, status, headers, selecting, times, &directives)
+        Self::from_parts(policy, status, headers, selecting, times, &directives)
     }
 
-    pub(crate) fn judged(
+    pub(crate) fn from_parts(
         policy: &Policy,
         status: StatusCode,
         headers: HeaderMap,
@@ -87,7 +87,7 @@ impl Stored {
     }
 
     /// Records whether the request that fetched or validated this response had credentials and used HTTPS.
-    pub(crate) fn caused_by(self, request: &RequestHead<'_>) -> Self {
+    pub(crate) fn with_request_flags(self, request: &RequestHead<'_>) -> Self {
         Self {
             had_credentials: request.has_credentials(),
             is_https: is_https(request.sent()),

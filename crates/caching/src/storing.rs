@@ -6,11 +6,11 @@ use http::{HeaderMap, Method, StatusCode};
 
 use crate::directives::ResponseDirectives;
 use crate::fields::{add_date, remove_unstorable};
-use crate::freshness::{chosen_lifetime, is_heuristically_cacheable};
+use crate::freshness::{configured_lifetime, is_heuristically_cacheable};
 
 use crate::reference::resolve_same_origin;
-use crate::refusal::{NotStored, forbidden_for};
-use crate::selecting::selecting;
+use crate::refusal::{NotStored, refusal_for_request};
+use crate::selecting::extract_selecting_fields;
 use crate::{ContentRange, Policy, RequestHead, ResponseHead, Stored, Times, Timestamp};
 
 /// A response that may be stored, once its body has arrived completely.
@@ -61,10 +61,10 @@ impl Policy {
         if matches!(response.status.as_u16(), 100..=199 | 304 | 412 | 416 | 428 | 429 | 431 | 511) {
             return Err(NotStored::Status);
         }
-        if let Some(reason) = forbidden_for(request, response.status, &directives) {
+        if let Some(reason) = refusal_for_request(request, response.status, &directives) {
             return Err(reason);
         }
-        let selecting = selecting(request.sent(), response.headers);
+        let selecting = extract_selecting_fields(request.sent(), response.headers);
         if selecting.is_none() {
             return Err(NotStored::Varies);
         }
@@ -80,18 +80,18 @@ impl Policy {
         add_date(&mut headers, received);
         let part = match response.status {
             StatusCode::PARTIAL_CONTENT => {
-                Some(part(request, &mut headers).ok_or(NotStored::Part)?)
+                Some(rewrite_partial_headers(request, &mut headers).ok_or(NotStored::Part)?)
             }
             _ => None,
         };
         let status = if part.is_some() { StatusCode::OK } else { response.status };
         let times = Times::new(requested, received);
-        let stored =
-            Stored::judged(self, status, headers, selecting, times, &directives).caused_by(request);
+        let stored = Stored::from_parts(self, status, headers, selecting, times, &directives)
+            .with_request_flags(request);
         let is_for_all = if stored.is_never_fresh() {
             directives.public || directives.s_maxage.is_some()
         } else {
-            explicit || chosen_lifetime(self, status).is_some()
+            explicit || configured_lifetime(self, status).is_some()
         };
         if stored.had_credentials && !is_for_all {
             return Err(NotStored::Credentials);
@@ -141,9 +141,13 @@ fn is_stream(headers: &HeaderMap, has_lifetime: bool) -> bool {
 
 /// Rewrites a 206's headers to describe the whole representation, and returns the 206's range (RFC 9111 §3.3). Returns `None` if
 /// `Content-Range` is invalid or the request was sent with `If-Range`.
-fn part(request: &RequestHead<'_>, headers: &mut HeaderMap) -> Option<ContentRange> {
+fn rewrite_partial_headers(
+    request: &RequestHead<'_>,
+    headers: &mut HeaderMap,
+) -> Option<ContentRange> {
     // The answer to `If-Range` may lack fields that the client has already (RFC 9110 §15.3.7).
-    let range = ContentRange::of(headers).filter(|_| !request.sent().contains_key(IF_RANGE))?;
+    let range =
+        ContentRange::from_headers(headers).filter(|_| !request.sent().contains_key(IF_RANGE))?;
     headers.remove(CONTENT_RANGE);
     headers.insert(CONTENT_LENGTH, range.complete_len().into());
     Some(range)

@@ -114,7 +114,7 @@ struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
     fn skip(&mut self, any_of: &[u8]) {
-        self.run(|byte| any_of.contains(&byte));
+        self.take_while(|byte| any_of.contains(&byte));
     }
 
     fn take(&mut self, wanted: u8) -> bool {
@@ -124,7 +124,7 @@ impl<'a> Input<'a> {
     }
 
     /// Consumes and returns the leading bytes for which `wanted` holds.
-    fn run(&mut self, wanted: impl Fn(u8) -> bool) -> &'a [u8] {
+    fn take_while(&mut self, wanted: impl Fn(u8) -> bool) -> &'a [u8] {
         let end = self.0.iter().position(|byte| !wanted(*byte)).unwrap_or(self.0.len());
         let (taken, rest) = self.0.split_at(end);
         self.0 = rest;
@@ -133,7 +133,7 @@ impl<'a> Input<'a> {
 
     fn key(&mut self) -> Option<&'a [u8]> {
         let first = *self.0.first()?;
-        let key = self.run(|byte| {
+        let key = self.take_while(|byte| {
             byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_-.*".contains(&byte)
         });
         (first.is_ascii_lowercase() || first == b'*').then_some(key)
@@ -181,7 +181,7 @@ impl<'a> Input<'a> {
             }
             b':' => {
                 self.0 = rest;
-                self.run(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
+                self.take_while(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
                 if !self.take(b':') {
                     return None;
                 }
@@ -197,7 +197,7 @@ impl<'a> Input<'a> {
                 self.display_string()?;
             }
             b'*' | b'A'..=b'Z' | b'a'..=b'z' => {
-                self.run(|byte| {
+                self.take_while(|byte| {
                     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~:/".contains(&byte)
                 });
             }
@@ -208,9 +208,9 @@ impl<'a> Input<'a> {
 
     fn number(&mut self) -> Option<Value<'a>> {
         let negative = self.take(b'-');
-        let whole = self.run(|byte| byte.is_ascii_digit());
+        let whole = self.take_while(|byte| byte.is_ascii_digit());
         if self.take(b'.') {
-            let fraction = self.run(|byte| byte.is_ascii_digit());
+            let fraction = self.take_while(|byte| byte.is_ascii_digit());
             let fits = (1..=12).contains(&whole.len()) && (1..=3).contains(&fraction.len());
             return fits.then_some(Value::Other);
         }
@@ -225,7 +225,7 @@ impl<'a> Input<'a> {
         let inside = self.0.strip_prefix(b"\"")?;
         self.0 = inside;
         loop {
-            self.run(|byte| matches!(byte, b' '..=b'~') && byte != b'"' && byte != b'\\');
+            self.take_while(|byte| matches!(byte, b' '..=b'~') && byte != b'"' && byte != b'\\');
             if self.take(b'"') {
                 return Some(Value::String(&inside[..inside.len() - self.0.len() - 1]));
             }
@@ -243,7 +243,7 @@ impl<'a> Input<'a> {
         let mut decoded = Vec::new();
         loop {
             let plain = |byte| matches!(byte, b' '..=b'~') && byte != b'"' && byte != b'%';
-            decoded.extend(self.run(plain));
+            decoded.extend(self.take_while(plain));
             if self.take(b'"') {
                 return std::str::from_utf8(&decoded).ok().map(drop);
             }

@@ -35,7 +35,7 @@ impl Timestamp {
     }
 
     /// The absolute difference between two timestamps.
-    pub(crate) const fn distance(self, other: Self) -> Duration {
+    pub(crate) const fn abs_diff(self, other: Self) -> Duration {
         Duration::from_millis(self.0.abs_diff(other.0))
     }
 }

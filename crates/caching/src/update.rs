@@ -4,7 +4,7 @@ use http::header::{AGE, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, DATE, E
 
 use crate::directives::ResponseDirectives;
 use crate::fields::{add_date, remove_unstorable};
-use crate::reconcile::is_same_weakly;
+use crate::reconcile::etags_match_weakly;
 use crate::{Policy, RequestHead, ResponseHead, Stored, Times, Timestamp, vary};
 
 /// The fields that an update never replaces. The stored body depends on its length and coding, and
@@ -35,29 +35,30 @@ impl Stored {
         requested: Timestamp,
         received: Timestamp,
     ) -> Self {
-        let mut headers = merged(self.headers(), response.headers);
+        let mut headers = merge_headers(self.headers(), response.headers);
         let directives = ResponseDirectives::of(&headers, &policy.targeted);
         remove_unstorable(&mut headers, policy, &directives);
         add_date(&mut headers, received);
         let times = Times { requested, received: self.times().received, validated: Some(received) };
         let selecting = vary::updated_selecting(policy, self, request.sent(), &headers);
-        let updated = Self::judged(policy, self.status(), headers, selecting, times, &directives);
+        let updated =
+            Self::from_parts(policy, self.status(), headers, selecting, times, &directives);
         // The same date stays as weak or strong as it was when the body came.
         let is_same_date = updated.modified == self.modified;
         let has_strong_date =
             if is_same_date { self.has_strong_date } else { updated.has_strong_date };
-        Self { has_strong_date, ..updated }.caused_by(request)
+        Self { has_strong_date, ..updated }.with_request_flags(request)
     }
 }
 
 /// Returns the `stored` headers overwritten by the `newer` headers. Ignores hop-by-hop headers, [`NEVER_UPDATED`] and an `ETag` that
 /// differs only in `W/`. The old `Age` and `Date` are always dropped.
-fn merged(stored: &HeaderMap, newer: &HeaderMap) -> HeaderMap {
+fn merge_headers(stored: &HeaderMap, newer: &HeaderMap) -> HeaderMap {
     let mut newer = newer.clone();
     crate::remove_hop_by_hop(&mut newer);
     // The same tag stays as weak or strong as it was when the body came.
     if let (Some(old), Some(new)) = (stored.get(ETAG), newer.get(ETAG))
-        && is_same_weakly(old, new)
+        && etags_match_weakly(old, new)
     {
         newer.remove(ETAG);
     }

@@ -59,7 +59,7 @@ impl Stored {
 }
 
 /// Maximum number of entity tags added to `If-None-Match`, so that servers do not reject the request as too long.
-const MAX_OFFERED: usize = 32;
+const MAX_OFFERED_ETAGS: usize = 32;
 
 /// Adds the entity tags of up to 32 stored variants to `If-None-Match`, so that the origin can select a variant with a 304 (RFC 9111
 /// §4.3.1). Call this when no variant matches the request.
@@ -79,7 +79,7 @@ pub fn offer_variants<V: AsRef<Stored>>(variants: &[V], headers: &mut HeaderMap)
     let mut tags = client_lines;
     let offered =
         variants.iter().map(AsRef::as_ref).filter(|stored| can_be_offered(stored, headers));
-    for stored in offered.take(MAX_OFFERED) {
+    for stored in offered.take(MAX_OFFERED_ETAGS) {
         let Some(text) = stored.etag().map(|tag| tag.as_bytes().trim_ascii()) else { continue };
         let Some(tag) = EntityTag::parse(text) else { continue };
         if !tags

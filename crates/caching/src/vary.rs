@@ -4,7 +4,9 @@ use std::cmp::Ordering;
 use http::HeaderValue;
 use http::header::{ACCEPT_ENCODING, ACCEPT_LANGUAGE, CONTENT_LANGUAGE, HeaderMap};
 
-use crate::selecting::{SelectingFields, are_named, is_equal, is_https, selecting};
+use crate::selecting::{
+    SelectingFields, extract_selecting_fields, is_equal, is_https, matches_vary_names,
+};
 
 use crate::structured::members;
 use crate::{Policy, Stored, normal};
@@ -26,8 +28,9 @@ pub(crate) fn updated_selecting(
     request: &HeaderMap,
     updated: &HeaderMap,
 ) -> SelectingFields {
-    let stays = are_named(&stored.selecting, updated) && fit(policy, stored, request).is_some();
-    if stays { stored.selecting.clone() } else { selecting(request, updated) }
+    let stays = matches_vary_names(&stored.selecting, updated)
+        && variant_fit(policy, stored, request).is_some();
+    if stays { stored.selecting.clone() } else { extract_selecting_fields(request, updated) }
 }
 
 /// Computes the secondary cache key from the `request` headers that the response's `Vary` lists.
@@ -53,7 +56,7 @@ pub(crate) fn updated_selecting(
 /// assert_ne!(key("gzip, br"), key("gzip"));
 /// ```
 pub fn variant_key(request: &HeaderMap, response: &HeaderMap) -> Option<Vec<u8>> {
-    let mut selecting = selecting(request, response)?;
+    let mut selecting = extract_selecting_fields(request, response)?;
     selecting.sort_unstable_by(|(name, _), (other, _)| name.as_str().cmp(other.as_str()));
     let mut key = Vec::new();
     for (name, value) in &selecting {
@@ -101,8 +104,8 @@ impl Stored {
 }
 
 impl Policy {
-    pub(crate) fn fits(&self, stored: &Stored, request: &HeaderMap) -> bool {
-        fit(self, stored, request).is_some()
+    pub(crate) fn matches_variant(&self, stored: &Stored, request: &HeaderMap) -> bool {
+        variant_fit(self, stored, request).is_some()
     }
 
     /// Returns the stored variant that best matches the request headers, or `None` if no variant matches.
@@ -115,7 +118,7 @@ impl Policy {
     ) -> Option<&'a V> {
         let fitting = variants.iter().filter_map(|variant| {
             let stored = variant.as_ref();
-            let fit = fit(self, stored, request)?;
+            let fit = variant_fit(self, stored, request)?;
             let varies = stored.selecting.as_ref().is_some_and(|fields| !fields.is_empty());
             Some(((fit, varies, stored.date, stored.times().received), variant))
         });
@@ -123,7 +126,7 @@ impl Policy {
     }
 }
 
-fn fit(policy: &Policy, stored: &Stored, request: &HeaderMap) -> Option<Fit> {
+fn variant_fit(policy: &Policy, stored: &Stored, request: &HeaderMap) -> Option<Fit> {
     // Origins answer by the scheme without saying so in `Vary`, such as with a redirect to https.
     if stored
         .is_https
@@ -168,7 +171,7 @@ fn preferred_language(request: &HeaderMap) -> Option<&[u8]> {
     for member in lines.filter(|member| !member.is_empty()) {
         let mut parts = member.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
         let language = parts.next()?;
-        let weight = parts.next().map_or(Some(1000), thousandths)?;
+        let weight = parts.next().map_or(Some(1000), parse_qvalue)?;
         match weight.cmp(&highest) {
             Ordering::Greater => (best, highest) = (Some(language), weight),
             Ordering::Equal => best = None,
@@ -179,7 +182,7 @@ fn preferred_language(request: &HeaderMap) -> Option<&[u8]> {
 }
 
 /// Parses a weight such as `q=0.5` into thousandths (RFC 9110 §12.4.2).
-fn thousandths(weight: &[u8]) -> Option<u32> {
+fn parse_qvalue(weight: &[u8]) -> Option<u32> {
     let number = weight.strip_prefix(b"q=").or_else(|| weight.strip_prefix(b"Q="))?;
     let (whole, fraction) = number.split_first()?;
     let digits = if fraction.is_empty() { fraction } else { fraction.strip_prefix(b".")? };

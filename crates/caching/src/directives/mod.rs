@@ -5,4 +5,4 @@ mod syntax;
 
 pub use request::RequestDirectives;
 pub use response::{DirectiveScope, ResponseDirectives};
-pub(crate) use syntax::LONGEST;
+pub(crate) use syntax::MAX_DELTA_SECONDS;

@@ -4,7 +4,7 @@ use std::time::Duration;
 use http::header::CACHE_CONTROL;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::syntax::{LONGEST, delta_seconds, directives, unquoted};
+use super::syntax::{MAX_DELTA_SECONDS, delta_seconds, directives, unquote};
 use crate::structured::{self, Value};
 
 /// The cache directives of a response.
@@ -98,19 +98,21 @@ impl ResponseDirectives {
     /// Parses a response's cache directives. Uses the first valid, non-empty header named in `targeted` (such as `CDN-Cache-Control`), and
     /// falls back to `Cache-Control`.
     pub fn of(headers: &HeaderMap, targeted: &[HeaderName]) -> Self {
-        targeted.iter().find_map(|name| Self::of_targeted(headers, name)).unwrap_or_else(|| {
-            let mut found = Self::default();
-            let lines = headers.get_all(CACHE_CONTROL).iter();
-            for (name, argument) in lines.flat_map(|line| directives(line.as_bytes())) {
-                found.add(name, argument.map(unquoted), || delta_seconds(argument));
-            }
-            found
-        })
+        targeted.iter().find_map(|name| Self::from_targeted_header(headers, name)).unwrap_or_else(
+            || {
+                let mut found = Self::default();
+                let lines = headers.get_all(CACHE_CONTROL).iter();
+                for (name, argument) in lines.flat_map(|line| directives(line.as_bytes())) {
+                    found.add(name, argument.map(unquote), || delta_seconds(argument));
+                }
+                found
+            },
+        )
     }
 
     /// Parses a targeted header such as `CDN-Cache-Control` as a structured dictionary. Returns `None` if the header is absent, malformed
     /// or empty (RFC 9213 §2.1).
-    fn of_targeted(headers: &HeaderMap, name: &HeaderName) -> Option<Self> {
+    fn from_targeted_header(headers: &HeaderMap, name: &HeaderName) -> Option<Self> {
         if !headers.contains_key(name) {
             return None;
         }
@@ -130,7 +132,7 @@ impl ResponseDirectives {
             found.add(name, argument, || match value {
                 Value::Integer(seconds) => u64::try_from(seconds)
                     .ok()
-                    .map(|seconds| Duration::from_secs(seconds).min(LONGEST)),
+                    .map(|seconds| Duration::from_secs(seconds).min(MAX_DELTA_SECONDS)),
                 _ => None,
             });
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 use crate::structured::members;
 
 /// Maximum duration in a cache directive. Larger values are clamped to this limit (RFC 9111 §1.2.2).
-pub(crate) const LONGEST: Duration = Duration::from_secs(1 << 31);
+pub(crate) const MAX_DELTA_SECONDS: Duration = Duration::from_secs(1 << 31);
 
 /// Splits a `Cache-Control` line into `(name, argument)` pairs, without changing case or removing quotes.
 pub(super) fn directives(line: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
@@ -19,18 +19,18 @@ pub(super) fn directives(line: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u
     })
 }
 
-/// Parses a directive's argument as whole seconds, quoted or not, clamped to [`LONGEST`]. `None` if
+/// Parses a directive's argument as whole seconds, quoted or not, clamped to [`MAX_DELTA_SECONDS`]. `None` if
 /// it is missing or malformed.
 pub(super) fn delta_seconds(argument: Option<&[u8]>) -> Option<Duration> {
-    let digits = unquoted(argument?);
+    let digits = unquote(argument?);
     let seconds = digits.iter().try_fold(0_u64, |sum, digit| {
         let digit = digit.is_ascii_digit().then(|| u64::from(digit - b'0'))?;
         Some(sum.saturating_mul(10).saturating_add(digit))
     })?;
-    (!digits.is_empty()).then(|| Duration::from_secs(seconds).min(LONGEST))
+    (!digits.is_empty()).then(|| Duration::from_secs(seconds).min(MAX_DELTA_SECONDS))
 }
 
-pub(super) fn unquoted(argument: &[u8]) -> &[u8] {
+pub(super) fn unquote(argument: &[u8]) -> &[u8] {
     let inside = argument.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
     inside.unwrap_or(argument)
 }
